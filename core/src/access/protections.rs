@@ -32,7 +32,7 @@ impl Database {
     }
 
     /// Identifies this copy of the database. A restore changes it, and the recovery of a cluster does not.
-    pub fn restore_generation(&self) -> u64 {
+    pub fn copy_generation(&self) -> u64 {
         let state = self.shard.snapshot();
         state.collections[&state.system_collection_id].descriptor.base_generation()
     }

@@ -124,7 +124,7 @@ impl ServerReplacement {
         }
 
         // This number identifies the restored copy of the database. Each restore changes it.
-        let copy_generation = db.database().restore_generation();
+        let copy_generation = db.database().copy_generation();
         let now = Timestamp::from_micros(db.database().wall_us());
         // The destination may be lost too, and must not keep the server from starting.
         if let Err(error) =

@@ -150,7 +150,7 @@ pub fn record_initial_protections(
 ) -> Result<()> {
     let folder = Some(folder.to_string_lossy().into_owned());
     // `lineage` identifies this copy of the database. A restore changes it.
-    let site = DeploymentSite { folder, lineage: database.restore_generation(), is_cluster: false };
+    let site = DeploymentSite { folder, lineage: database.copy_generation(), is_cluster: false };
     let mut required = RequiredProtections::default();
     required.apply_declaration(0, &ProtectionDeclaration::new(site, config, true));
     required.enforces_tokens = true;
@@ -277,7 +277,7 @@ fn build_declaration(
         server_folder_of(database.dir(), local).map(|path| path.to_string_lossy().into_owned());
     let site = DeploymentSite {
         folder,
-        lineage: database.restore_generation(),
+        lineage: database.copy_generation(),
         is_cluster: server.cluster.is_some(),
     };
     // This setting changes only at a start.
