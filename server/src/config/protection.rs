@@ -51,8 +51,8 @@ macro_rules! section {
         ProtectionSection {
             name: stringify!($field),
             cluster_wide_settings: $cluster_wide_settings,
-            read: |config| to_table(&config.$field),
-            write: |config, table| {
+            read_table: |config| to_table(&config.$field),
+            write_table: |config, table| {
                 config.$field = table.try_into()?;
                 Ok(())
             },

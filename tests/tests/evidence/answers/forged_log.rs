@@ -1,6 +1,6 @@
 //! A log whose owner writes any leaves and any runs, and signs them. Everything follows from a seed.
 //! A *run* is a sorted Merkle tree over a range of leaves, and a *map* is an index that consists of runs.
-//! A `Statement` is the body of a map commitment, and an `Answer` is a completeness proof.
+//! A `MapCommitment` is the body of a map commitment, and an `Answer` is a completeness proof.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -324,7 +324,7 @@ impl ForgedLog {
         let head = self.proof_head(committed, map_index, query);
         let mut pages = Vec::new();
         let mut checker = Checker::new(&head, &self.checkpoint(self.size())).unwrap();
-        // `rest` is the part of the query's range that no page has covered yet. `page` checks the next page.
+        // `remaining_range` is the part of the query's range that no page has covered yet. `verify_page` checks the next page.
         while !checker.is_complete() {
             let page = self.proof_page(
                 &committed.runs[map_index],
