@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::call::{format_transaction_id, take_document};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::answer::followed::{author, changed_columns, committed};
+use crate::proof::answer::followed::{changed_columns, committed, revision_author};
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{self, Cosigner, Leaf, Note, Receipt, TlogProof};
 
@@ -92,7 +92,7 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
         record.change = Some(Change {
             committed: revised.commit_time.to_string(),
             // `author` is the user whom the application has named for the change in PostgreSQL.
-            author: author(&after),
+            author: revision_author(&after),
             columns,
         });
     }

@@ -11,18 +11,18 @@ use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::answer::{AnswerDecoder, is_answer};
 use crate::proof::assessment::Line;
-use crate::proof::period::stream::is_stream;
+use crate::proof::period::stream::has_streamed_body;
 use crate::proof::{
     self, Assessment, CheckOptions, CheckStatus, KeyKind, Receipt, TlogProof, VerifiedCheckpoint,
     VerifierKeys,
 };
 use crate::reader::assessing::{assess, assess_page};
 use crate::reader::completeness::Completeness;
-use crate::reader::file::{EvidenceFile, RECORDS_MAX, Remarks, is_html};
-use crate::reader::proofs::{Findings, fingerprint, fingerprints_of_signers};
+use crate::reader::file::{EvidenceFile, RECORDS_MAX, UnsignedMetadata, is_html};
+use crate::reader::proofs::{ReceiptFindings, fingerprint, fingerprints_of_signers};
 use crate::record::{ReportRecord, add_changes, record_from_receipt};
 use crate::requirements::Requirements;
-use crate::text::{decode, hex};
+use crate::text::{decode_text, hex};
 
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -67,7 +67,7 @@ struct Report {
     /// The fingerprints of the keys that have signed.
     signers: Vec<String>,
     // What the maker of an evidence file has noted in it, such as the time at which it was made.
-    remarks: Option<Remarks>,
+    remarks: Option<UnsignedMetadata>,
     log: Option<LogSummary>,
     records: Vec<ReportRecord>,
     /// The claim of an answer.
@@ -135,8 +135,8 @@ pub fn build_report(
         };
         let keys_with_checkpoints = user_key.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
-            // `of_other_question` recognises the error for a file with another query, collection or key.
-            _ if Assessment::of_other_question(&error).is_some() => Verdict::OtherQuery,
+            // `from_other_query_error` recognises the error for a file with another query, collection or key.
+            _ if Assessment::from_other_query_error(&error).is_some() => Verdict::OtherQuery,
             Code::Unverified => Verdict::Open,
             Code::IntegrityViolation
                 if keys_with_checkpoints.is_some_and(is_valid_without_checkpoints) =>
@@ -155,7 +155,8 @@ fn read_keys(bytes: &[u8]) -> Result<UserKey> {
     if bytes.len() as u64 > VERIFIER_KEYS_BYTES_MAX {
         return Err(Error::invalid("it is too long for a file of verifier keys"));
     }
-    let text = decode(bytes).map_err(|_| Error::invalid("it is not text in UTF-8 or UTF-16"))?;
+    let text =
+        decode_text(bytes).map_err(|_| Error::invalid("it is not text in UTF-8 or UTF-16"))?;
     refuse_secret(&text, "it")?;
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     if digits.is_empty() {
@@ -191,7 +192,7 @@ impl Report {
         match is_html(file) {
             true => self.check_evidence(file, user_key, known_page_hashes, requirements),
             false if is_answer(file) => self.check_answer(file, user_key.keys(), requirements),
-            false if is_stream(file) => Err(Error::invalid(
+            false if has_streamed_body(file) => Err(Error::invalid(
                 "it is a period file; check it with the command `blockdb check`, or ask for the period as an HTML file",
             )),
             false => self.check_receipt(file, user_key.keys(), requirements),
@@ -207,7 +208,7 @@ impl Report {
     ) -> Result<()> {
         let file = EvidenceFile::read(html)?;
         // The pages never get these keys, so that they cannot offer them as the user's own.
-        self.remarks = Some(Remarks { keys: String::new(), ..file.remarks.clone() });
+        self.remarks = Some(UnsignedMetadata { keys: String::new(), ..file.remarks.clone() });
         let check_with = |keys: &VerifierKeys| {
             let reader = requirements.reader(keys);
             assess(&file, &reader, CheckOptions::default(), requirements.expected_query())
@@ -231,13 +232,13 @@ impl Report {
             );
         }
         // `anchor` is the signed checkpoint that contains all records.
-        let Findings { records, anchor, fingerprints, completeness } = findings;
+        let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
         let records = records
             .into_iter()
             .zip(&file.receipts)
             .map(|(it, bytes)| record_from_receipt(it, bytes));
         let records = records.collect::<Result<_>>()?;
-        self.set_findings(Findings { records, anchor, fingerprints, completeness });
+        self.set_findings(ReceiptFindings { records, anchor, fingerprints, completeness });
         match user_key {
             UserKey::Absent => {
                 // `deciding` returns the first requirement that determines the verdict.
@@ -273,7 +274,7 @@ impl Report {
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
         let anchor = verified_checkpoint.checkpoint().clone();
         let fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
-        self.set_findings(Findings {
+        self.set_findings(ReceiptFindings {
             records,
             anchor,
             fingerprints,
@@ -310,7 +311,7 @@ impl Report {
             ReportRecord::from_leaf(&found.key, &found.leaf, Some(document), &verdict.witnesses)
         });
         let verified_checkpoint = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
-        self.set_findings(Findings {
+        self.set_findings(ReceiptFindings {
             records: records.collect::<Result<_>>()?,
             anchor: verdict.checkpoint.clone(),
             fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
@@ -320,8 +321,8 @@ impl Report {
         Ok(())
     }
 
-    fn set_findings(&mut self, findings: Findings<ReportRecord>) {
-        let Findings { mut records, anchor, fingerprints, completeness } = findings;
+    fn set_findings(&mut self, findings: ReceiptFindings<ReportRecord>) {
+        let ReceiptFindings { mut records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
             // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
@@ -333,7 +334,7 @@ impl Report {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_period(&verdict));
                 // A period "of source" is in PostgreSQL's commit times. `earlier` has the revisions that it replaces.
-                if verdict.period.is_of_source() {
+                if verdict.period.uses_source_times() {
                     add_changes(&mut records, &verdict.period.earlier);
                 }
             }
