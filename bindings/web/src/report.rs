@@ -11,7 +11,7 @@ use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::proof::answer::{AnswerDecoder, is_answer};
 use crate::proof::assessment::Line;
-use crate::proof::period::stream::has_streamed_body;
+use crate::proof::period::stream::is_period_file;
 use crate::proof::{
     self, Assessment, CheckOptions, CheckStatus, KeyKind, Receipt, TlogProof, VerifiedCheckpoint,
     VerifierKeys,
@@ -192,7 +192,7 @@ impl Report {
         match is_html(file) {
             true => self.check_evidence(file, user_key, known_page_hashes, requirements),
             false if is_answer(file) => self.check_answer(file, user_key.keys(), requirements),
-            false if has_streamed_body(file) => Err(Error::invalid(
+            false if is_period_file(file) => Err(Error::invalid(
                 "it is a period file; check it with the command `blockdb check`, or ask for the period as an HTML file",
             )),
             false => self.check_receipt(file, user_key.keys(), requirements),
