@@ -108,7 +108,7 @@ impl<'g, 'h> Component<'g, 'h> {
     }
 }
 
-// An auxiliary node of the graph is no transaction. An `Auxiliary` edge continues a dependency from it.
+// An auxiliary node of the graph is not a transaction. An `Auxiliary` edge continues a dependency from it.
 use EdgeClass::{Auxiliary, PredicateReadWrite, ReadWrite, RealTime, WriteRead, WriteWrite};
 
 /// A search for cycles: a first edge, then a shortest path back to its start.

@@ -113,14 +113,15 @@ pub fn lacks_permission(error: &(dyn StdError + 'static)) -> bool {
 
 /// The error for a role whose credentials cannot be fetched.
 pub fn role_credentials_error(role: &str, error: &object_store::Error) -> object_store::Error {
-    let detail = format!("no credentials from {role}: {}", root_cause_text(error));
+    let cause_text = format!("no credentials from {role}: {}", root_cause_text(error));
     // The type that has the status is private. STS refuses a token with 400, and a machine without a role responds
     // with 404.
-    let is_refused = [400, 401, 403, 404].iter().any(|it| detail.contains(&format!("code: {it} ")));
+    let is_refused =
+        [400, 401, 403, 404].iter().any(|it| cause_text.contains(&format!("code: {it} ")));
     let source: Box<dyn StdError + Send + Sync> = if is_refused {
-        Box::new(AccessDenial(detail))
+        Box::new(AccessDenial(cause_text))
     } else {
-        Box::new(io::Error::other(detail))
+        Box::new(io::Error::other(cause_text))
     };
     object_store::Error::Generic { store: "S3", source }
 }
@@ -201,20 +202,20 @@ impl S3Transport {
         let upload_seconds = request.body().content_length() as u64 / UPLOAD_RATE_MIN;
         let request_timeout = self.timeout + Duration::from_secs(upload_seconds);
         let hint = self.client.root_certificates_hint(request.uri());
-        let detail = match timeout(request_timeout, self.client.pool.request(request)).await {
+        let cause_text = match timeout(request_timeout, self.client.pool.request(request)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => root_cause_text(&error),
             Err(_) => {
                 return Err(connection_error(format!("no response within {request_timeout:?}")));
             }
         };
-        let advice = match self.signer.is_some() && detail.contains("UnknownIssuer") {
+        let advice = match self.signer.is_some() && cause_text.contains("UnknownIssuer") {
             true => {
                 "; name the file of its certificate authority in AWS_CA_BUNDLE, or in the setting `authority` of a server"
             }
             false => "",
         };
-        Err(connection_error(format!("no connection: {detail}{advice}{hint}")))
+        Err(connection_error(format!("no connection: {cause_text}{advice}{hint}")))
     }
 
     /// Replaces the content of an error by its code and message. Other parts can repeat the headers of the request,

@@ -65,7 +65,7 @@ pub trait Consensus: Send + Sync {
     fn release_log_up_to(&self, _index: u64) {}
 
     /// Begins to remove all current entries from the files of the replicated log on this node. Each is removed when
-    /// this node has [released](Consensus::release_up_to) it and no other node lacks it. Returns the index of the last
+    /// this node has [released](Consensus::release_log_up_to) it and no other node lacks it. Returns the index of the last
     /// one.
     fn begin_erasure(&self) -> Result<u64> {
         Ok(0)

@@ -33,7 +33,7 @@ impl<'a> SalvageReader<'a> {
         until: LogBound,
         messages: &'a MessageSink,
     ) -> Result<Self> {
-        // `Open` is no bound, `Place` a sequence number or a time, and `Record` the position of one record.
+        // `Open` means unbounded, `Place` is a sequence number or a time, and `Record` is the position of one record.
         let last_seq = match after {
             LogBound::Open => None,
             LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => Some(seq),
