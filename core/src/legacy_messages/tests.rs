@@ -59,7 +59,7 @@ fn the_other_messages_keep_the_phrases_that_earlier_builds_decide_by() {
         "archive/object_store.rs": "\"the archive {} is not available: {";
         "shard/derived_files/maps/commitment.rs": "\"the maps of collection {:?} are being built", "\"maps_building\"";
         "database/verification_fault.rs": "\"invalid signature: {";
-        "verify/report.rs": "\"{collection}: {what}\"";
+        "verify/report.rs": "\"{collection}: {description}\"";
         "verify/evidence.rs": "\"the checkpoint given\"", "\"the checkpoint of the receipt given\"",
             "\"the checkpoint of the answer given\"";
         "verify/signatures.rs": "\"{description} of {size} leaves is newer",
