@@ -31,7 +31,7 @@ pub struct RestoreOptions<'a> {
 /// Creates a database in the new folder `dir` from the backup at `backup`: the path of a folder, `file:///path`, or
 /// `s3://bucket/prefix`. `db_options` has the keys of the new database, and the erasures to apply again. It blocks until
 /// the restore has ended. If a restore has replaced the database of `backup`, this uses the [next
-/// backup](crate::successor).
+/// backup](crate::backup_successor).
 ///
 /// A backup in a bucket is fetched first, so it needs twice its space next to `dir`. The errors are those of
 /// [`blockdb::restore`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses the

@@ -23,7 +23,7 @@ const BACKUP_SWITCHES_MAX: usize = 1000;
 /// Lists the states of the backup at `backup`, and reads and hashes all its data. `backup` is the path of a folder,
 /// `file:///path`, or `s3://bucket/prefix`. `database_options` has the master key. It blocks until all is read, and backups
 /// can run meanwhile. If a restore has replaced the database of `backup`, this reads the [next
-/// backup](crate::successor).
+/// backup](crate::backup_successor).
 ///
 /// Damage is returned in the report. It is also marked in the destination, so that the next backup repairs it. The
 /// errors are those of [`Options::verify_backup`], `unavailable` if the bucket cannot be reached, and
