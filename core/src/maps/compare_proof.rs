@@ -56,7 +56,8 @@ impl ProvenResult {
         // A claim has the query as `question`, and the map commitment as `statement`.
         let query = &self.claim.question;
         let definition = &self.claim.definition;
-        let end = self.claim.statement.end.min(query.as_of_seq.map_or(u64::MAX, |seq| seq + 1));
+        let query_end = query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
+        let end = self.claim.statement.end.min(query_end);
         let proven_seqs: BTreeSet<u64> =
             self.records.iter().map(|record| record.leaf.seq).collect();
         let seqs_with_document = self.records.iter().filter(|record| record.content.is_ok());

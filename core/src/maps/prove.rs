@@ -186,7 +186,7 @@ impl MapProver<'_> {
         key: &[u8],
         leaves: &mut PageLeaves,
     ) -> Result<Range<Bound>> {
-        let bound_after_seq = |seq: u64| Bound { bytes: key.to_vec(), seq: seq + 1 };
+        let bound_after_seq = |seq: u64| Bound { bytes: key.to_vec(), seq: seq.saturating_add(1) };
         let upper_bound = self.query.as_of_seq.map_or_else(|| after(key), bound_after_seq);
         for reader in readers.iter().rev() {
             let (page, index_in_page) =

@@ -77,3 +77,21 @@ fn a_query_on_a_property_of_the_record_gets_the_right_name() {
     find(doc! { "timestamp": 6 }).count().unwrap();
     assert_eq!(warnings.take(), []);
 }
+
+#[test]
+fn several_fields_in_one_name_get_a_warning_unless_a_record_has_that_name() {
+    let db = Db::open(":memory:").unwrap();
+    let events = db.create_collection("events", Default::default()).unwrap();
+    events.insert(doc! { "user": "u1", "at": 1, "user, full name": "Ada" }).unwrap();
+    let warnings = QueryWarnings::default();
+    let warnings_of_sort = |name: &str| {
+        let find = events.find(doc! {}).unwrap().tallying(&warnings);
+        find.sort_by(&[name.to_owned()]).unwrap().all().unwrap();
+        warnings.take()
+    };
+    for name in ["user,-at", "-at, user", "later,-$seq"] {
+        assert!(warnings_of_sort(name)[0].message.ends_with("pass them as a list"), "{name}");
+    }
+    assert_eq!(warnings_of_sort("user, full name"), []);
+    assert_eq!(warnings_of_sort("price, net"), []);
+}

@@ -185,11 +185,19 @@ fn one_collection_is_restored_to_an_earlier_block() {
     );
     // New records appear in all indexes, including `late`, which was created after the restored block.
     commit_transactions(&restored_db, 100..130);
-    for name in ["late", "by_n"] {
-        let found =
-            restored_db.collection("things").find(doc! { "n": { "$gte": 100 } }).expect("a query");
-        assert_eq!(found.count().expect("counts"), 30, "{name}");
+    // Both indexes serve the query, so each one is dropped after it has served, and the other one serves next.
+    let restored_things = restored_db.collection("things");
+    let mut used_indexes = Vec::new();
+    for _ in 0..2 {
+        let found = restored_things.find(doc! { "n": { "$gte": 100 } }).expect("a query");
+        let plan = found.explain().expect("explains");
+        let index = plan.index.expect("an index serves the query");
+        assert_eq!(plan.records_found, 30, "{index}");
+        restored_things.drop_index(&index).expect("drops");
+        used_indexes.push(index);
     }
+    used_indexes.sort();
+    assert_eq!(used_indexes, ["by_n", "late"]);
     // The restored database can itself be backed up and restored.
     let origin = restored_db.collection("things").origin().expect("an origin");
     restored_db.backup("/second").expect("a backup");

@@ -286,7 +286,7 @@ impl Prover<'_> {
 /// first leaf.
 fn as_of_date_line(view: &CollectionView, as_of_seq: u64, tree_size: u64) -> Result<NoteSignature> {
     let collection = &view.collection;
-    let mut seq = (as_of_seq + 1).min(tree_size - 1);
+    let mut seq = as_of_seq.saturating_add(1).min(tree_size - 1);
     while seq > 0 && collection.read_leaf_without_body(seq)?.kind != LeafKind::BlockHeader {
         seq -= 1;
     }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::document::Value;
+use crate::document::{Object, Value};
 use crate::query::filter::FilterNode;
-use crate::query::{FieldPath, Target};
+use crate::query::{FieldPath, PathValues, Target};
 use crate::schema::similar_names::is_similar_name;
 
 /// The fields of the conditions that fail without their field.
@@ -34,6 +34,18 @@ pub(crate) fn find_similar_path(path: &str, value: &Value) -> Option<String> {
         }
         _ => None,
     })
+}
+
+/// Whether `name` seems to be several fields in one text, such as `user,-at`: one of its parts is a field of
+/// `document`, or a property of the record. A field's name can contain a comma, so a query does not split it.
+pub(crate) fn is_list_of_fields(name: &str, document: &Object) -> bool {
+    let is_known = |part: &String| {
+        let part = part.strip_prefix('-').unwrap_or(part);
+        let is_in_document = |path| !PathValues::in_object(document, &path).is_missing();
+        part.starts_with('$') || FieldPath::parse(part).is_ok_and(is_in_document)
+    };
+    let parts = FieldPath::split_list(name);
+    parts.len() > 1 && parts.iter().any(is_known)
 }
 
 /// The name that queries use for the record's property `name`, such as `$time` for `timestamp`.

@@ -169,8 +169,8 @@ impl CollectionView {
         Ok(warnings)
     }
 
-    /// Returns the warning for a field that no record has, if an examined record has a field with a similar name, or
-    /// if the name is that of a record's metadata.
+    /// Returns the warning for a field that no record has, if an examined record has a field with a similar name, if
+    /// the name is that of a record's metadata, or if it is a list of fields.
     fn misspelling_warning(
         &self,
         probe: &WarningProbe,
@@ -194,22 +194,23 @@ impl CollectionView {
             if !query::PathValues::in_object(&document, &probe.path).is_missing() {
                 break;
             }
-            let suggestion = misspelled_fields::find_similar_path(name, &Value::Object(document));
-            let Some(suggestion) =
-                suggestion.or_else(|| misspelled_fields::query_name_of_metadata(name))
-            else {
-                continue;
-            };
+            let is_list = misspelled_fields::is_list_of_fields(name, &document);
+            let suggestion = misspelled_fields::find_similar_path(name, &Value::Object(document))
+                .or_else(|| misspelled_fields::query_name_of_metadata(name));
             // A filter can name both spellings on purpose.
-            if suggestion == name
-                || FieldPath::parse(&suggestion).is_ok_and(|it| filter.references_field(&it))
-            {
-                break;
-            }
+            let is_in_query = |suggestion: &str| {
+                suggestion == name
+                    || FieldPath::parse(suggestion).is_ok_and(|it| filter.references_field(&it))
+            };
+            let advice = match suggestion {
+                Some(suggestion) if is_in_query(&suggestion) => break,
+                Some(suggestion) => format!("did you mean {suggestion:?}?"),
+                None if is_list => "to name several fields, pass them as a list".to_owned(),
+                None => continue,
+            };
             let (None, is_exact) = view.count_mismatches(probe, reads_max)? else { break };
             let scope_note = if is_exact { "" } else { &format!(" among the newest {reads_max}") };
-            let message =
-                format!("no record{scope_note} has a field {name:?}; did you mean {suggestion:?}?");
+            let message = format!("no record{scope_note} has a field {name:?}; {advice}");
             return Ok(Some(Warning {
                 is_exact: true,
                 ..Warning::new(Warning::UNKNOWN_FIELD, name, message)
