@@ -192,7 +192,7 @@ impl Forger {
     fn blocks(&self, id: CollectionId) -> Result<Vec<EditableBlock>> {
         let mut blocks = Vec::new();
         let mut leaves = Vec::new();
-        for leaf in self.ledger(id, self.restart_point.ledger_positions[&id]).iter(0, true) {
+        for leaf in self.ledger(id, self.restart_point.ledger_positions[&id]).iter(0) {
             let leaf = leaf?;
             match &leaf.body_slot {
                 LedgerBodySlot::Header(header) => {

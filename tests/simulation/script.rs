@@ -110,7 +110,7 @@ pub enum ScriptStep {
     Kill,
     /// `close`, then open again with this master key.
     ReopenWithKey {
-        /// Its number.
+        /// The number from which the test derives this key.
         master_key_number: u8,
     },
     /// Encrypts the database.

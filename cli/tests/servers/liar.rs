@@ -56,7 +56,7 @@ fn run_lie(genuine: &GenuineDatabase, lie: Lie, rng: &mut SeededRng) -> Result<u
         shell: &shell,
         url: &proxy.url,
         hidden_payment_key: &genuine.hidden_payment_key,
-        should_pass_key_file: behavior != ProxyBehavior::IgnoresCheckpoint,
+        proves_from_auditor_checkpoint: behavior != ProxyBehavior::IgnoresCheckpoint,
     };
     let mut failures = String::new();
     for audit in AuditKind::ALL {

@@ -7,7 +7,7 @@ use super::management::{AccessManager, NewToken};
 use super::registry::TOKEN_KEY_PREFIX;
 use crate::database::Database;
 use crate::disk::if_exists::if_exists;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 /// The name of the role, and of the first token.
 const ADMINISTRATOR_NAME: &str = "admin";
@@ -63,7 +63,7 @@ pub(crate) fn write_token_file(database: &Database, token: &str) -> Result<PathB
         file.sync_data()?;
         vfs.sync_dir(path.parent().unwrap_or(&env.dir))
     };
-    // `Storage::during` adds the operation and the path to an I/O error.
+    // `IoResultExt::during` adds the operation and the path to an I/O error.
     write().during("write", &path)?;
     Ok(path)
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::claims::{ArchiveClaim, ArchiveClaims};
 use super::ownership::FolderFingerprint;
 use super::{Archive, ArchiveStore};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 
 /// A folder in an object store that another copy of the database has claimed, or this folder before it was moved.
 #[derive(Debug)]

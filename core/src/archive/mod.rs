@@ -26,7 +26,7 @@ use bytes::Bytes;
 
 use crate::disk::Vfs;
 use crate::disk::if_exists::{if_exists, remove_if_exists};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::{Clock, Host, Random, non_blocking};

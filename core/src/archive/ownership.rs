@@ -16,7 +16,7 @@ use super::owner_marker::{OWNER_FOLDER, OwnerMarker, contention_error};
 use super::ownership_rules::{OwnershipEvidence, OwnershipStatus, decide_ownership};
 use super::{Archive, ArchiveStore};
 use crate::disk::fields::impl_binary_field;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::Mutex;
 use crate::text::hex;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::backup::BackupManager;
 use crate::database::in_memory::IN_MEMORY_PATH;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 
 impl BackupManager<'_> {
     /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files.

@@ -7,7 +7,7 @@ use super::ledger_copy::{ArchiveCopyMode, LedgerCopies, prepare_folder};
 use super::references::{ArchiveAlignment, BackupPassOutcome};
 use super::retention::BackupRetention;
 use super::{
-    BackupReport, SNAPSHOT_ATTEMPTS_MAX, backup_states, erased_too_fast_error,
+    BackupReport, SNAPSHOT_ATTEMPTS_MAX, earlier_states, erased_too_fast_error,
     history_mismatch_error, is_collection_damage, validate_existing_backup,
 };
 use crate::collection::{CollectionId, CollectionStatus};
@@ -20,7 +20,7 @@ use crate::ledger::{BackupSourceArchive, LedgerPosition};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::log_generation::SealedSnapshot;
-use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 
 /// A run in progress.
 pub(super) struct FolderBackup<'a> {
@@ -86,16 +86,16 @@ impl<'a> FolderBackup<'a> {
             let reference_at = Box::new(|seq| source.newest_reference_at(seq));
             sources.insert(*id, BackupSourceArchive { end_seq, reference_at });
         }
-        let ArchiveAlignment { referenced_records, has_fetched_blocks, outcome } =
+        let ArchiveAlignment { referenced_records, has_fetched_blocks, first_failure } =
             ledgers.align_with_archive(&mut restart_point, env.system_collection_id, &sources)?;
 
-        let outcome = outcome.and(self.erase_in_copy(&snapshot, &mut restart_point)?);
+        let first_failure = first_failure.and(self.erase_in_copy(&snapshot, &mut restart_point)?);
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
         if self.purge_in_copy(&snapshot, &mut restart_point)? {
             return Ok((report, BackupPassOutcome::StateNotStored));
         }
-        backup_states::add_state(
+        earlier_states::add_state(
             &*env.host.vfs,
             self.dir,
             env.system_collection_id,
@@ -111,7 +111,7 @@ impl<'a> FolderBackup<'a> {
             encryption.encrypt_files(self.dir, &mut |_| env.check_not_stopping())?;
             encryption.finish_encryption(self.dir)?;
         }
-        outcome.map(|()| {
+        first_failure.map(|()| {
             (
                 // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
@@ -132,7 +132,7 @@ impl<'a> FolderBackup<'a> {
             last_time_us: snapshot.time_us,
             clock_record: self.shard.env.clock_record(snapshot.time_us),
             clean_shutdown: true,
-            copy_state: Some(CopyState::Backup),
+            folder_copy_kind: Some(FolderCopyKind::Backup),
             ..RestartPoint::default()
         };
         for id in restart_point.ledger_positions.keys() {

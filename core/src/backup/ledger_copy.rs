@@ -15,7 +15,7 @@ use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::disk::pool::FilePool;
 use crate::disk::{Vfs, VfsLock};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::host::Host;
 use crate::ledger::{
     ArchiveDestination, Ledger, LedgerOptions, LedgerPosition, OldestLocalSegment,
@@ -270,11 +270,11 @@ impl LedgerCopies {
     /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
     /// backup would look like a damaged database, and no backup could use the folder again.
     pub fn begin_backup(&self, existing: &RestartPoint, database_id: CollectionId) -> Result<()> {
-        if existing.copy_state.is_some() {
+        if existing.folder_copy_kind.is_some() {
             return Ok(());
         }
         let empty = RestartPoint {
-            copy_state: Some(restart_point::CopyState::Backup),
+            folder_copy_kind: Some(restart_point::FolderCopyKind::Backup),
             ..RestartPoint::default()
         };
         self.store_restart_point(&empty, database_id)

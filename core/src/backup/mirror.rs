@@ -24,7 +24,7 @@ use crate::backup::restore::{erased_positions_from, read_descriptors};
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::backup::{
-    BackupReport, backup_states, history_mismatch_error, validate_existing_backup,
+    BackupReport, earlier_states, history_mismatch_error, validate_existing_backup,
 };
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::database::{Database, Options};
@@ -39,7 +39,7 @@ use crate::ledger::{
 use crate::maps::audit::{MapAudit, MapAuditResult};
 use crate::proof::answer::MapCommitment;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
-use crate::shard::restart_point::{CopyState, PartialBackup, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, PartialBackup, RestartPoint};
 
 pub use deferred_removals::{DeferredRemovals, MirroredLogReader};
 
@@ -204,11 +204,11 @@ impl BackupMirror {
                 if kind == LeafKind::Erasure {
                     appender.first_erasure_seq.get_or_insert(leaf.seq);
                 }
-                // `is_claimed_by_leaf` is true if the leaf has the form of a map commitment.
+                // `is_marked_in_leaf` is true if the leaf has the form of a map commitment.
                 appender.has_map_commitment |= kind == LeafKind::Settings
                     && salted_body
                         .as_ref()
-                        .is_none_or(|(_, body)| MapCommitment::is_claimed_by_leaf(kind, body));
+                        .is_none_or(|(_, body)| MapCommitment::is_marked_in_leaf(kind, body));
                 match &salted_body {
                     None => appender.awaiting_erasure.push_last(leaf.seq),
                     Some((_, body)) if kind == LeafKind::Erasure => {
@@ -303,7 +303,7 @@ impl BackupMirror {
         self.appenders.retain(|_, appender| appender.awaiting_erasure.is_empty());
         let report = self.sync()?;
         self.merge_group_descriptors()?;
-        self.store_and_apply_removals(&BTreeMap::new())?.outcome?;
+        self.store_and_apply_removals(&BTreeMap::new())?.first_failure?;
         self.finish_encryption()?;
         Ok(report)
     }
@@ -387,7 +387,7 @@ impl BackupMirror {
             snapshot.partial.is_some() || previous_restart_point.partial_backup.is_some();
         if is_either_state_partial && !previous_restart_point.ledger_positions.is_empty() {
             // A crash may have prevented the copy of the last state, which the new one must not replace.
-            backup_states::add_state(
+            earlier_states::add_state(
                 &*vfs,
                 &self.dir,
                 self.database_id,
@@ -398,9 +398,9 @@ impl BackupMirror {
             self.restart_point.last_time_us =
                 snapshot.time_us.max(previous_restart_point.last_time_us + 1);
         }
-        let ArchiveAlignment { referenced_records, has_fetched_blocks: has_fetched, outcome } =
+        let ArchiveAlignment { referenced_records, has_fetched_blocks: has_fetched, first_failure } =
             self.store_and_apply_removals(sources)?;
-        backup_states::add_state(
+        earlier_states::add_state(
             &*vfs,
             &self.dir,
             self.database_id,
@@ -408,7 +408,7 @@ impl BackupMirror {
             retention,
         )?;
         self.finish_encryption()?;
-        outcome.map(|()| {
+        first_failure.map(|()| {
             (
                 // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
@@ -427,7 +427,7 @@ impl BackupMirror {
         self.sync()?;
         self.check_log_ends(sources)?;
         self.restart_point.other_group_descriptors = descriptors;
-        self.store_and_apply_removals(&BTreeMap::new())?.outcome?;
+        self.store_and_apply_removals(&BTreeMap::new())?.first_failure?;
         self.finish_encryption()
     }
 
@@ -490,7 +490,7 @@ impl BackupMirror {
         self.restart_point.last_time_us =
             ends.map(|end| end.last_time_us).max().unwrap_or_default();
         self.restart_point.clean_shutdown = true;
-        self.restart_point.copy_state = Some(CopyState::Backup);
+        self.restart_point.folder_copy_kind = Some(FolderCopyKind::Backup);
         Ok(report)
     }
 

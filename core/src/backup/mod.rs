@@ -10,16 +10,16 @@
 //! Only the ledgers are copied, because everything else can be rebuilt from them. Tables, indexes,
 //! the log and the secret signing keys are left out. The restart point is replaced last, so an
 //! interrupted backup leaves the previous one valid. The backup of an encrypted database has the same keys.
-//! A *state* is the database as one run of the backup has found it. `backup_states.rs` keeps earlier states.
+//! A *state* is the database as one run of the backup has found it. `earlier_states.rs` keeps earlier states.
 //! `references.rs` decides whether archived segments are copied.
 //!
-//! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`backup_states.rs`,
+//! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`earlier_states.rs`,
 //! `retention.rs`, `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go
 //! from the database to a bucket without a local folder (`direct/`). `scrub/` finds and repairs their damage.
 
-pub mod backup_states;
 pub(crate) mod destination;
 pub mod direct;
+pub mod earlier_states;
 mod folder;
 pub(crate) mod ledger_copy;
 pub mod lineage;
@@ -51,7 +51,7 @@ use crate::database::recovery::SHARD_NUMBER;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 
 /// How many snapshots one backup takes at most.
 pub(crate) const SNAPSHOT_ATTEMPTS_MAX: usize = 8;
@@ -240,9 +240,13 @@ pub(crate) fn validate_existing_backup(
     let dir = dir.display();
     match existing {
         None => Ok(RestartPoint::default()),
-        Some((_, restart_point)) if restart_point.copy_state != Some(CopyState::Backup) => Err(
-            Error::invalid(format!("{dir} holds a database; choose another folder for the backup")),
-        ),
+        Some((_, restart_point))
+            if restart_point.folder_copy_kind != Some(FolderCopyKind::Backup) =>
+        {
+            Err(Error::invalid(format!(
+                "{dir} holds a database; choose another folder for the backup"
+            )))
+        }
         Some((id, _)) if id != database_id => {
             Err(Error::invalid(format!("{dir} holds a backup of another database, {id}")))
         }

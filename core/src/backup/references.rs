@@ -28,7 +28,7 @@ pub(super) struct ArchiveAlignment {
     /// Whether blocks were fetched for references.
     pub has_fetched_blocks: bool,
     /// The first failure. It must not keep erased documents in the backup, so the caller returns it last.
-    pub outcome: Result<()>,
+    pub first_failure: Result<()>,
 }
 
 impl LedgerCopies {
@@ -72,17 +72,20 @@ impl LedgerCopies {
         }
         self.store_restart_point(&interim_point, database_id)?;
 
-        let mut alignment =
-            ArchiveAlignment { referenced_records: 0, has_fetched_blocks: false, outcome: Ok(()) };
+        let mut alignment = ArchiveAlignment {
+            referenced_records: 0,
+            has_fetched_blocks: false,
+            first_failure: Ok(()),
+        };
         for (id, ledger, source) in ledgers {
             let fetch_result = ledger.sync_references(source).map_err(explain_missing_object);
             if !matches!(fetch_result, Ok(false)) {
                 restart_point.first_unremoved_erasure_seqs.entry(id).and_modify(|seq| *seq = 0);
             }
             alignment.has_fetched_blocks |= matches!(fetch_result, Ok(true));
-            alignment.outcome = alignment.outcome.and(fetch_result.map(drop));
+            alignment.first_failure = alignment.first_failure.and(fetch_result.map(drop));
             // Its blocks were read back when they were copied, but a whole file is easily lost.
-            alignment.outcome = alignment.outcome.and(ledger.check_segments_complete());
+            alignment.first_failure = alignment.first_failure.and(ledger.check_segments_complete());
             alignment.referenced_records += ledger.referenced_record_count()?;
         }
         if interim_point.first_unremoved_erasure_seqs != restart_point.first_unremoved_erasure_seqs

@@ -24,7 +24,7 @@ use self::ledgers::{check_target_is_new, check_target_path};
 pub(crate) use self::revocations::{PROTECTIONS_RECORD_KEY, TOKEN_RECORD_PREFIX};
 use crate::backup::ledger_copy::{LedgerCopies, check_folder};
 use crate::backup::snapshot::SourceCollection;
-use crate::backup::{backup_states, partial};
+use crate::backup::{earlier_states, partial};
 use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::Options;
 use crate::database::recovery::SHARD_NUMBER;
@@ -35,7 +35,7 @@ use crate::erasure::erasure_file::AppliedErasures;
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
-use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 use crate::shard::state::directory::PendingRestore;
 
 /// The result of a restore.
@@ -278,7 +278,7 @@ impl Options {
             };
             source.target_restart_point = match point_in_time {
                 Some(point_in_time) => point_in_time,
-                None => backup_states::load_state_at(
+                None => earlier_states::load_state_at(
                     vfs,
                     backup,
                     database_id,
@@ -295,7 +295,7 @@ impl Options {
             self.check_partial_state_accepted(
                 Some(partial),
                 time_us,
-                backup_states::last_complete_time_us(vfs, backup, time_us)?,
+                earlier_states::last_complete_time_us(vfs, backup, time_us)?,
             )?;
         }
         let state_time_us = target.last_time_us;
@@ -320,7 +320,7 @@ impl Options {
 pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, RestartPoint)> {
     match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
         Some((_, restart_point))
-            if restart_point.copy_state == Some(CopyState::Backup)
+            if restart_point.folder_copy_kind == Some(FolderCopyKind::Backup)
                 && restart_point.ledger_positions.is_empty() =>
         {
             let detail = format!(
@@ -329,7 +329,9 @@ pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, Re
             );
             Err(Error::new(Code::NotFound, detail))
         }
-        Some((id, restart_point)) if restart_point.copy_state == Some(CopyState::Backup) => {
+        Some((id, restart_point))
+            if restart_point.folder_copy_kind == Some(FolderCopyKind::Backup) =>
+        {
             Ok((id, restart_point))
         }
         Some(_) => Err(Error::invalid(format!("{} is a database, not a backup", dir.display()))),
@@ -368,7 +370,7 @@ pub(crate) fn read_descriptors(
     end_seq: u64,
 ) -> Result<BTreeMap<CollectionId, CollectionDescriptor>> {
     let mut descriptors = BTreeMap::new();
-    for leaf in system_ledger.iter(0, true) {
+    for leaf in system_ledger.iter(0) {
         let leaf = leaf?;
         if leaf.seq >= end_seq {
             break;
@@ -386,7 +388,7 @@ pub(crate) fn read_descriptors(
 /// The records that the leaves from `first_seq` on erase.
 pub(crate) fn erased_positions_from(ledger: &Ledger, first_seq: u64) -> Result<Positions> {
     let mut erased = Positions::default();
-    for leaf in ledger.iter(first_seq, false).leaving_keys_in_bodies() {
+    for leaf in ledger.iter_without_bodies(first_seq).leaving_keys_in_bodies() {
         let leaf = leaf?;
         if leaf.kind == LeafKind::Erasure
             && let Some(StoredLeaf { body_slot: LedgerBodySlot::Live { body, .. }, .. }) =

@@ -13,7 +13,7 @@ use super::{LogChecker, SERVER_FAULT_FILE_NAME, SignedLog, interrupted_error};
 use crate::api::trust::missing_documents::check_no_documents_withheld;
 use crate::backup::mirror::to_stored_leaf;
 use crate::document::Timestamp;
-use crate::error::{Code, Reason, Result, Storage};
+use crate::error::{Code, IoResultExt, Reason, Result};
 use crate::host::parallel::Workers;
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::lsm::BlockCache;

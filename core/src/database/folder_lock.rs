@@ -6,7 +6,7 @@ use crate::database::Options;
 use crate::database::in_memory::IN_MEMORY_PATH;
 use crate::database::local_clients::ProcessKind;
 use crate::disk::{LockHolder, Vfs, VfsLock};
-use crate::error::{Code, Error, Reason, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Reason, Result};
 use crate::host::BackgroundMode;
 use crate::shard::environment::Durability;
 

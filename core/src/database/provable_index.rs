@@ -90,7 +90,7 @@ fn check_records(
         {
             checked_view.end_seq
         }
-        _ => supervision::begin_long_work().map(|()| 0)?,
+        _ => supervision::admit_long_work().map(|()| 0)?,
     };
     for leaf in view.leaves_from(from_seq) {
         let leaf = leaf?;

@@ -16,7 +16,7 @@ use crate::database::recovery_report::clock_jump_warning;
 use crate::database::{Options, archive, encrypt, restored};
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::BackgroundMode;
 use crate::ledger::LedgerBodySlot;
 use crate::proof::{LeafKind, Positions};
@@ -31,7 +31,7 @@ use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::placement::registration;
 use crate::shard::read::KeyRange;
 use crate::shard::replica::offline_replay;
-use crate::shard::restart_point::{CopyState, ParentDatabase, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, ParentDatabase, RestartPoint};
 use crate::shard::state::CollectionView;
 use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalWriter};
 
@@ -97,11 +97,11 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
             "invalid durability for a node of a cluster; use `sync`, which is the default",
         ));
     }
-    let repair_scope = match restart_point.copy_state {
+    let repair_scope = match restart_point.folder_copy_kind {
         None => options.repair_scope.clone(),
-        Some(copy_state) => {
+        Some(folder_copy_kind) => {
             // The restore of a damaged backup asks for a repair, which keeps what is readable.
-            let copy_scope = repair_scope_for_copy(dir, copy_state, options.read_only)?;
+            let copy_scope = repair_scope_for_copy(dir, folder_copy_kind, options.read_only)?;
             Some(
                 options
                     .repair_scope
@@ -173,7 +173,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     }])?;
     let mut descriptors = load_descriptors(&shard).map_err(missing_file_as_corrupt)?;
     restart_point.merge_other_group_descriptors(&mut descriptors);
-    if restart_point.copy_state.is_some() {
+    if restart_point.folder_copy_kind.is_some() {
         for descriptor in descriptors.values_mut() {
             let position = restart_point.ledger_positions.get(&descriptor.id);
             descriptor.clamp_index_backfills_to(position.map_or(0, |position| position.end_seq));
@@ -298,20 +298,22 @@ fn cluster_mismatch_error(dir: &Path, is_member: bool) -> Error {
 /// What must be rebuilt in a folder that was copied. Returns an error if the copy cannot be opened.
 fn repair_scope_for_copy(
     dir: &Path,
-    copy_state: CopyState,
+    folder_copy_kind: FolderCopyKind,
     read_only: bool,
 ) -> Result<RepairScope> {
     let path = dir.display();
-    match copy_state {
-        CopyState::Restored { .. } | CopyState::Replica if !read_only => Ok(RepairScope::Restored),
-        CopyState::Restored { .. } | CopyState::Restoring => {
+    match folder_copy_kind {
+        FolderCopyKind::Restored { .. } | FolderCopyKind::Replica if !read_only => {
+            Ok(RepairScope::Restored)
+        }
+        FolderCopyKind::Restored { .. } | FolderCopyKind::Restoring => {
             Err(restored::unfinished_restore_error(dir))
         }
-        CopyState::Replica => Err(Error::invalid(format!(
+        FolderCopyKind::Replica => Err(Error::invalid(format!(
             "{path} has an unfinished copy of a cluster's data; start its node to complete it: \
              `blockdb --db {path} serve`"
         ))),
-        CopyState::Backup => Err(Error::invalid(format!(
+        FolderCopyKind::Backup => Err(Error::invalid(format!(
             "{path} is a backup; restore it to create a database from it"
         ))),
     }

@@ -92,7 +92,7 @@ impl Database {
         let changes = incompatible_changes(&view);
         let is_same_schema = |old: &SchemaVersion| old.source == *schema_source;
         if !changes.is_empty() && !view.descriptor.schema.as_ref().is_some_and(is_same_schema) {
-            supervision::begin_long_work()?;
+            supervision::admit_long_work()?;
             check_records(&view, 0, &changes)?;
             checked_end_seq = view.end_seq;
         }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::Vfs;
 use super::if_exists::if_exists;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 /// The path where the new content of `path` is written first: the same name with `.tmp` appended.
 /// An existing file there is overwritten.

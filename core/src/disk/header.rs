@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::disk::VfsFile;
 use crate::disk::fields::BinaryField;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 
 /// Bytes of a file header.
 pub const HEADER_BYTES: usize = 64;

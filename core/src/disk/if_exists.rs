@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{DirEntry, FileAccess, Vfs};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 /// Returns `None` instead of the error that a file or folder does not exist.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use super::damage::DamageRegistry;
 use super::{FileAccess, Vfs, VfsFile};
 use crate::archive::Archive;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::host::non_blocking;
 use crate::host::sync::{Condvar, Mutex};
 

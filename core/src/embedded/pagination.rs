@@ -87,7 +87,7 @@ impl Snapshot {
     }
 
     /// Runs `read`, which reads several keys, and counts it as one operation in the statistics.
-    pub fn count_as_one_operation<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub fn run_as_one_read_in_stats<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
         let target = CollectionRef { database: &self.database, name: &self.name, actor: &None };
         target.with_stats(&self.view, CountedOp::Get, read)
     }

@@ -37,7 +37,7 @@ use crate::database::local_clients::{
 use crate::database::{Database, Options, folder_lock};
 use crate::disk::VfsLock;
 use crate::embedded::{EmbeddedEngine, open_folders};
-use crate::error::{Code, Error, Reason, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Reason, Result};
 use crate::host::Random;
 
 /// How long a local client repeats a call while no process responds. Meanwhile, another one becomes the owner.

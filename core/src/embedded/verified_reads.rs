@@ -157,7 +157,7 @@ impl VerifiedScan {
             checkpoint: verify_checkpoint(collection_ref.database, trust, &view, &note)?
                 .checkpoint()
                 .clone(),
-            leaves: view.collection.ledger.iter(seqs.start, true),
+            leaves: view.collection.ledger.iter(seqs.start),
             view,
             next_seq: seqs.start,
             end_seq: seqs.end,

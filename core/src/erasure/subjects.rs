@@ -148,7 +148,7 @@ impl Eraser<'_> {
             let view = collection.view;
             let erased_before = erasures_with_reason(view, reason)?.positions;
             let mut matches = collection.search(query, &erased_before)?;
-            if matches.damaged_leaf_count > 0 && !is_dry_run && matches.correct_damage(view)? {
+            if matches.damaged_leaf_count > 0 && !is_dry_run && matches.try_repair_damage(view)? {
                 matches = collection.search(query, &erased_before)?;
             }
             let CollectionOutcome { erasable_positions: planned, is_removed } =

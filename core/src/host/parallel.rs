@@ -303,7 +303,7 @@ impl Supervisor for HelperSupervisor {
         self.check_caller_connected()
     }
 
-    fn begin_long_work(&self) -> Result<()> {
+    fn admit_long_work(&self) -> Result<()> {
         Ok(())
     }
 

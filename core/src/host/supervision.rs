@@ -23,7 +23,7 @@ pub trait Supervisor {
     /// run.
     fn check_cancelled(&self) -> Result<()>;
     /// Called before work that takes milliseconds and cannot be interrupted. May block like [`Supervisor::check_cancelled`].
-    fn begin_long_work(&self) -> Result<()>;
+    fn admit_long_work(&self) -> Result<()>;
     /// Called before each part of a long write. Fails if the caller has lost its rights since the beginning.
     fn check_still_authorized(&self) -> Result<()>;
     /// Called before a change that cannot be stopped, and during a wait for a lock. Fails if the caller has
@@ -106,12 +106,12 @@ pub fn begin_json_conversion(bytes: usize) -> Result<()> {
     if bytes > NON_BLOCKING_BYTES_MAX {
         non_blocking::check_may_block()?;
     }
-    if bytes > SLOW_CONVERSION_BYTES { begin_long_work() } else { Ok(()) }
+    if bytes > SLOW_CONVERSION_BYTES { admit_long_work() } else { Ok(()) }
 }
 
 /// Must be called before work that takes long and does not call [`check_cancelled`].
-pub fn begin_long_work() -> Result<()> {
-    supervisor().map_or(Ok(()), |supervisor| supervisor.begin_long_work())
+pub fn admit_long_work() -> Result<()> {
+    supervisor().map_or(Ok(()), |supervisor| supervisor.admit_long_work())
 }
 
 /// Must be called before each part of a long write.
@@ -198,7 +198,7 @@ mod tests {
             Ok(())
         }
 
-        fn begin_long_work(&self) -> Result<()> {
+        fn admit_long_work(&self) -> Result<()> {
             Ok(())
         }
 

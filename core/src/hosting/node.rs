@@ -65,7 +65,7 @@ pub mod raft {
     pub use crate::raft::leader::request_coalescing::RequestCoalescer;
     pub use crate::raft::{AnnouncedCommitIndex, RaftLog, TypeConfig};
     pub use crate::shard::commit::call_write_tracker::track_commits;
-    pub use crate::shard::epoch::WritePermit;
+    pub use crate::shard::epoch::EpochWritePermit;
 }
 
 /// Copying all data from another node, and continuing after the loss of a majority.

@@ -23,7 +23,7 @@ use crate::disk::FileAccess;
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::if_exists::if_exists;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 
 /// The change of one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,7 +28,7 @@ use crate::disk::compression::Compression;
 use crate::disk::if_exists::if_exists;
 use crate::disk::pool::FilePool;
 use crate::disk::{DirEntry, FileAccess, VfsFile};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::non_blocking;
 use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use crate::host::sync::{ArcSwap, Mutex, MutexGuard};

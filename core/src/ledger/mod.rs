@@ -304,7 +304,17 @@ impl Ledger {
     }
 
     /// All leaves from `from_seq` up to the current end in sequence order, including header leaves.
-    pub fn iter(&self, from_seq: u64, with_bodies: bool) -> LedgerIter {
+    pub fn iter(&self, from_seq: u64) -> LedgerIter {
+        self.iter_with_optional_bodies(from_seq, true)
+    }
+
+    /// Like [`Ledger::iter`], but does not read the documents.
+    pub fn iter_without_bodies(&self, from_seq: u64) -> LedgerIter {
+        self.iter_with_optional_bodies(from_seq, false)
+    }
+
+    /// Like [`Ledger::iter`], but reads the documents only if `with_bodies` is set.
+    pub fn iter_with_optional_bodies(&self, from_seq: u64, with_bodies: bool) -> LedgerIter {
         LedgerIter::new(self.files.clone(), from_seq, with_bodies)
     }
 
@@ -371,7 +381,7 @@ impl Ledger {
 
     /// Corrects the damaged file that `error` names: single wrong bytes in a segment, or in all segments if the error
     /// names the ledger's folder, and anything in tiles. Returns whether anything was corrected. Only for a writer.
-    pub fn correct_damage(&self, error: &Error) -> Result<bool> {
+    pub fn try_repair_damage(&self, error: &Error) -> Result<bool> {
         // `place` is the file and the offset of the damage.
         let Some((path, _)) = error.place() else { return Ok(false) };
         if path.starts_with(self.files.tiles_dir()) {

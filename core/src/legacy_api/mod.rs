@@ -75,7 +75,7 @@ impl OperationRegistration {
     }
 
     pub const fn typed(spec: OperationSpec) -> OperationRegistration {
-        Self::engine_method(spec)
+        Self::implemented_by_engine(spec)
     }
 }
 
@@ -94,7 +94,7 @@ impl OperationSpec {
     }
 
     pub const fn urgent(self) -> OperationSpec {
-        self.bypasses_queue()
+        self.bypasses_admission_queue()
     }
 
     pub const fn body(self, name: &'static str) -> OperationSpec {
@@ -233,7 +233,7 @@ impl Snapshot {
     }
 
     pub fn counted<T>(&self, read: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.count_as_one_operation(read)
+        self.run_as_one_read_in_stats(read)
     }
 }
 

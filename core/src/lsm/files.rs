@@ -11,7 +11,7 @@ use crate::disk::DirEntry;
 use crate::disk::header::{FileHeader, FileKind};
 use crate::disk::if_exists::remove_if_exists;
 use crate::disk::pool::FilePool;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 /// Folder, names and owner of table files.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use super::footer::TableMeta;
 use super::merge::SortedEntries;
 use super::writer::{TableOptions, TableWriter};
 use crate::disk::pool::FilePool;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 
 /// Number of entries written between two checks of the cancel flag.

@@ -26,7 +26,7 @@ use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
 use crate::disk::if_exists::if_exists;
 use crate::disk::pool::FilePool;
 use crate::disk::{FileAccess, Vfs, varint};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::proof::{ErasureLeaf, Erasures, Positions};
 

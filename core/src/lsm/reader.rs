@@ -21,7 +21,7 @@ use super::table_index::{BlockHandle, IndexBlock};
 use super::writer::checksum_seed_from_header;
 use super::{MalformedTable, SeekBoundary, TableHit, frame};
 use crate::disk::{FileAccess, VfsFile};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 
 const TRUNCATED_MESSAGE: &str = "the table ends early";
 

@@ -16,7 +16,7 @@ use super::{EntryRef, TABLE_KEY_BYTES_MAX, frame};
 use crate::disk::VfsFile;
 use crate::disk::compression::Compression;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage, check_limit};
+use crate::error::{Code, Error, IoResultExt, Result, check_limit};
 use crate::host::bugs::seeded_bug;
 use crate::proof::Erasures;
 

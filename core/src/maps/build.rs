@@ -13,7 +13,7 @@ use super::reader::RunScan;
 use super::{MapEntryBatch, MapEntryMeta, MapRun, MapRunWriter, RunFolder, RunFooter};
 use crate::document::DocumentRef;
 use crate::document::fields::order;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::ledger::{Ledger, LedgerBodySlot, LedgerReader, StoredLeaf};
@@ -158,7 +158,8 @@ impl<'a> MapRunBuilder<'a> {
             first_erasable_seq: u64::MAX,
         };
         // Only a map of fields needs the bodies.
-        let mut leaves = self.ledger.iter(seqs.start, !self.definition.is_key_map());
+        let mut leaves =
+            self.ledger.iter_with_optional_bodies(seqs.start, !self.definition.is_key_map());
         let mut end_seq = seqs.start;
         while end_seq < seqs.end && chunk.batch.value_bytes.len() < CHUNK_BYTES_MAX {
             if (end_seq - seqs.start).is_multiple_of(CANCEL_CHECK_INTERVAL) {

@@ -67,7 +67,7 @@ impl ProvenResult {
         let mut diff = ProofLedgerDiff::default();
         let mut soft_delete_field_and_is_set = None;
         // Replay the leaves to find the matches, and the last field that has marked soft-deleted records.
-        for leaf in ledger.iter(0, true).take(end as usize) {
+        for leaf in ledger.iter(0).take(end as usize) {
             let leaf = leaf?;
             if leaf.kind != LeafKind::Record {
                 soft_delete_field_and_is_set = match soft_delete_field(&leaf) {
@@ -138,7 +138,7 @@ impl ProvenResult {
                 .is_some_and(|(position, _)| self.key_range.contains(&position))
         };
         let mut count = 0;
-        for leaf in ledger.iter(self.end_seq(), true) {
+        for leaf in ledger.iter(self.end_seq()) {
             let leaf = leaf?;
             if leaf.kind != LeafKind::Record {
                 cancel.check()?;
@@ -157,7 +157,7 @@ impl ProvenResult {
 /// Whether a leaf from `first_seq` on makes `field` the `ended_field` again. The operator may have cleared the setting
 /// only to get an answer that counts soft-deleted records.
 fn is_soft_delete_field_set_again(ledger: &Ledger, first_seq: u64, field: &str) -> Result<bool> {
-    for leaf in ledger.iter(first_seq, true) {
+    for leaf in ledger.iter(first_seq) {
         if soft_delete_field(&leaf?).flatten().as_deref() == Some(field) {
             return Ok(true);
         }

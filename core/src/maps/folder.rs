@@ -10,7 +10,7 @@ use super::run::{file_name, parse_file_name};
 use crate::disk::Vfs;
 use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
 use crate::disk::pool::FilePool;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::Ledger;

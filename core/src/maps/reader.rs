@@ -14,7 +14,7 @@ use super::writer::merkle_root;
 use super::{MapEntryBatch, MapEntryMeta, MapRun};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::proof::answer::{Bound, Entry};
 use crate::proof::{Hash, HashSource};
 

@@ -13,7 +13,7 @@ use super::pages::{
 use crate::disk::header::{FileHeader, FileKind};
 use crate::disk::pool::FilePool;
 use crate::disk::{FileAccess, VfsFile, varint};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::proof::answer::hashes::{Masks, Secret};
 use crate::proof::answer::{Definition, ValueKinds};
 use crate::proof::{Hash, Positions};

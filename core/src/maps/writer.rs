@@ -10,7 +10,7 @@ use super::run::{RootPage, run_file_header};
 use super::{MapEntryBatch, MapEntryMeta, MapRun, RunFolder, RunFooter};
 use crate::disk::VfsFile;
 use crate::disk::atomic_replace::temporary_path;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::proof::answer::hashes::{Masks, SENTINELS};
 use crate::proof::answer::{Bound, Totals, ValueKinds};
 use crate::proof::batch::parents;

@@ -8,7 +8,7 @@ use crate::raft::consensus::PRIMARY_GROUP;
 use crate::raft::membership::members;
 use crate::raft::membership::retirement::RetirementReason;
 use crate::shard::environment::feature_level::FeatureLevel;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::member::{MemberState, ReplicaIdentity};
 use crate::shard::metrics::EffortStats;
 
@@ -38,7 +38,7 @@ impl Database {
     }
 
     /// Returns a permit to evaluate writes. Fails with `Code::NotLeader` if another node evaluates them.
-    pub fn write_permit(&self) -> Result<WritePermit> {
+    pub fn write_permit(&self) -> Result<EpochWritePermit> {
         self.shard.write_permit()
     }
 

@@ -3,7 +3,7 @@
 
 use crate::disk::FileAccess;
 use crate::disk::if_exists::if_exists;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::ArcSwap;
 use crate::host::trusted_clock::{ClockDoubtRecord, TrustedTimes};

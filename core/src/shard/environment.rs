@@ -20,7 +20,7 @@ use crate::archive::Archive;
 use crate::collection::CollectionId;
 use crate::disk::if_exists::read_if_exists;
 use crate::disk::pool::FilePool;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::Host;
 use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::key_generator::KeyGenerator;

@@ -1,7 +1,7 @@
 //! Write epochs. In each epoch, one node evaluates all writes of a shard.
 //!
 //! A write is first checked against the current state and logged later. In a cluster, another node could start to
-//! write in between, and both could insert the same key. So each write needs a [`WritePermit`], which the writer obtains
+//! write in between, and both could insert the same key. So each write needs a [`EpochWritePermit`], which the writer obtains
 //! before it asks for its locks and reads the state. The permit contains the epoch. A batch cannot be built without a
 //! permit, and the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is
 //! always in epoch 0.
@@ -16,12 +16,12 @@ const NO_EPOCH: u64 = u64::MAX;
 
 /// Permission to evaluate writes in one epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WritePermit(u64);
+pub struct EpochWritePermit(u64);
 
-impl WritePermit {
+impl EpochWritePermit {
     /// Returns a permit for readers. The committer rejects writes with it.
     pub fn read_only() -> Self {
-        WritePermit(NO_EPOCH)
+        EpochWritePermit(NO_EPOCH)
     }
 }
 
@@ -74,10 +74,10 @@ impl LocalEpoch {
         self.id.store(NO_EPOCH, Ordering::Release);
     }
 
-    pub(in crate::shard) fn permit(&self) -> Result<WritePermit> {
+    pub(in crate::shard) fn permit(&self) -> Result<EpochWritePermit> {
         match self.id.load(Ordering::Acquire) {
             NO_EPOCH => Err(not_leader_error()),
-            id => Ok(WritePermit(id)),
+            id => Ok(EpochWritePermit(id)),
         }
     }
 
@@ -87,7 +87,7 @@ impl LocalEpoch {
     }
 
     /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
-    pub fn term_of_permit(&self, permit: WritePermit) -> Option<u64> {
+    pub fn term_of_permit(&self, permit: EpochWritePermit) -> Option<u64> {
         let is_open = || permit.0 != NO_EPOCH && self.id.load(Ordering::Acquire) == permit.0;
         // The term belongs to this epoch if the epoch was open before and after the term was read.
         let term = is_open().then(|| self.term.load(Ordering::Acquire))?;
@@ -95,7 +95,7 @@ impl LocalEpoch {
     }
 
     /// Rejects a write that was evaluated in another epoch.
-    pub(in crate::shard) fn check_permit(&self, permit: WritePermit) -> Result<()> {
+    pub(in crate::shard) fn check_permit(&self, permit: EpochWritePermit) -> Result<()> {
         match self.permit()? == permit || seeded_bug!("permit_not_checked") {
             true => Ok(()),
             false => Err(not_leader_error()),
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!((epoch.term_of_permit(first), epoch.term_of_permit(second)), (None, Some(4)));
         epoch.end();
         assert_eq!(
-            (epoch.term_of_permit(second), epoch.term_of_permit(WritePermit::read_only())),
+            (epoch.term_of_permit(second), epoch.term_of_permit(EpochWritePermit::read_only())),
             (None, None)
         );
     }

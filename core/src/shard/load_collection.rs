@@ -11,7 +11,7 @@ use crate::collection::{CollectionDescriptor, CollectionId, IndexDescriptor};
 use crate::disk::DirEntry;
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::if_exists::if_exists;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::{LedgerBodySlot, LedgerPosition, StoredLeaf};
 use crate::proof::LeafKind;
@@ -126,7 +126,7 @@ impl ShardRecovery {
             true => {
                 Ok(none_if_corrupt(self.rebuild_tables(shard, collection, descriptor))?.is_some())
             }
-            false => collection.ledger.correct_damage(error),
+            false => collection.ledger.try_repair_damage(error),
         }
     }
 
@@ -273,8 +273,7 @@ impl ShardRecovery {
             }
             _ => Ok(()),
         };
-        let scan_result =
-            collection.ledger.iter(from_seq, true).try_for_each(|leaf| index_leaf(&leaf?));
+        let scan_result = collection.ledger.iter(from_seq).try_for_each(|leaf| index_leaf(&leaf?));
         index.is_damaged.store(none_if_corrupt(scan_result)?.is_none(), Ordering::Release);
         for part in collection.pending.parts_from(from_seq) {
             for leaf in pending_records::stored_leaves(&part).filter(|leaf| leaf.seq >= from_seq) {
@@ -416,7 +415,8 @@ fn rebuild_memtables(
         collection.indexes.load().iter().map(IndexSink::for_active_memtable).collect();
     let mut record_count = 0;
     let mut entries = Vec::new();
-    let mut leaves = collection.ledger.iter(watermark_seq, !indexes.is_empty());
+    let mut leaves =
+        collection.ledger.iter_with_optional_bodies(watermark_seq, !indexes.is_empty());
     while let Some(leaf) = leaves.next() {
         let leaf = match leaf {
             Err(error) if should_skip_damage && error.code() == Code::Corrupt => {

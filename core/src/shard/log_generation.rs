@@ -21,7 +21,7 @@ use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::environment::ShardEnv;
 use crate::shard::placement::registration::retire_other_groups;
-use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 use crate::shard::state::{CollectionView, ShardState};
 use crate::sorting::SizeOptimizedSort;
 
@@ -63,7 +63,7 @@ pub struct SealPoint {
 fn superseded_seqs(view: &CollectionView, erased: &Positions) -> Result<HashSet<u64>> {
     let mut superseded = HashSet::new();
     let first = erased.first().unwrap_or(view.end_seq);
-    for leaf in view.collection.ledger.iter(first, false).leaving_keys_in_bodies() {
+    for leaf in view.collection.ledger.iter_without_bodies(first).leaving_keys_in_bodies() {
         superseded.extend(leaf?.prev_seq.filter(|seq| erased.contains(*seq)));
     }
     Ok(superseded)
@@ -113,18 +113,18 @@ pub fn next_generation(known_generations: impl IntoIterator<Item = u64>, now_us:
 /// Starts the new generation of all logs in a restored database, if this is still to be done. If a crash
 /// interrupts it, the next opening completes it.
 pub fn begin_log_generation(shard: &Shard) -> Result<()> {
-    let copy_state = shard.sealer.lock().copy_state;
-    match copy_state {
-        Some(CopyState::Restored { log_generation: generation }) => {
+    let folder_copy_kind = shard.sealer.lock().folder_copy_kind;
+    match folder_copy_kind {
+        Some(FolderCopyKind::Restored { log_generation: generation }) => {
             record_all_generations(shard, generation)?
         }
         // The ledgers were copied from another node of the cluster, so their logs continue unchanged.
-        Some(CopyState::Replica) => {}
+        Some(FolderCopyKind::Replica) => {}
         _ => return Ok(()),
     }
     shard.make_restart_point()?;
     shard.sealer.lock().update(&shard.env, |next| {
-        next.copy_state = None;
+        next.folder_copy_kind = None;
         next.erasures_to_reapply.clear();
         next.other_group_descriptors.clear();
     })

@@ -95,17 +95,17 @@ use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
+use crate::shard::background::job_scope::JobPermits;
 use crate::shard::background::jobs::JobsState;
 use crate::shard::background::move_cleanup;
 use crate::shard::background::move_cleanup::MovedCollections;
-use crate::shard::background::scope::JobPermits;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::background::toml_files::TomlRenderer;
 use crate::shard::commit::committer::{CommitWork, Committer};
 use crate::shard::context::ShardContext;
 use crate::shard::environment::ShardEnv;
-use crate::shard::epoch::{LocalEpoch, WriteEpoch, WritePermit};
+use crate::shard::epoch::{EpochWritePermit, LocalEpoch, WriteEpoch};
 use crate::shard::erasure::expiry::RecordExpiry;
 use crate::shard::erasure::log_cleaner::LogCleaner;
 use crate::shard::erasure::purge::Purger;
@@ -248,7 +248,7 @@ impl Shard {
     }
 
     /// Returns a permit to evaluate writes. Fails with `not_leader` if another node evaluates them.
-    pub fn write_permit(&self) -> Result<WritePermit> {
+    pub fn write_permit(&self) -> Result<EpochWritePermit> {
         self.committer.epoch.permit()
     }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 pub use self::lock::CollectionLock;
 use crate::collection::settings::BLOCK_BYTES_MAX;
 use crate::collection::{CollectionId, CollectionSettings};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
@@ -282,7 +282,7 @@ impl OpenCollection {
     pub fn check_and_repair_ledger_end(&self) -> Result<()> {
         match self.ledger.check_appendable() {
             Err(error)
-                if error.code() == Code::Corrupt && self.ledger.correct_damage(&error)? =>
+                if error.code() == Code::Corrupt && self.ledger.try_repair_damage(&error)? =>
             {
                 self.ledger.check_appendable()
             }

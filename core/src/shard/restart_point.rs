@@ -48,7 +48,7 @@ const FEATURE_TWO_PHASE: u32 = 1;
 const FEATURE_SIGNED_HEADS: u32 = 2;
 /// The file contains stored results of requests.
 const FEATURE_REQUESTS: u32 = 4;
-/// The folder is a copy, see [`CopyState`].
+/// The folder is a copy, see [`FolderCopyKind`].
 const FEATURE_COPY_STATE: u32 = 8;
 /// The node belongs to a cluster.
 const FEATURE_MEMBER: u32 = 16;
@@ -96,7 +96,7 @@ impl_binary_field!(ParentDatabase { database_id, group });
 
 /// State of a folder that is a copy, and not a database in normal use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyState {
+pub enum FolderCopyKind {
     /// A backup: ledgers without a log. Later backups add to it.
     Backup,
     /// A restore that has not copied everything yet.
@@ -111,25 +111,25 @@ pub enum CopyState {
     Replica,
 }
 
-impl BinaryField for CopyState {
+impl BinaryField for FolderCopyKind {
     fn encode_to(&self, out: &mut Vec<u8>) {
         let state: (u8, u64) = match *self {
-            CopyState::Backup => (1, 0),
-            CopyState::Restoring => (2, 0),
-            CopyState::Restored { log_generation } => (3, log_generation),
-            CopyState::Replica => (4, 0),
+            FolderCopyKind::Backup => (1, 0),
+            FolderCopyKind::Restoring => (2, 0),
+            FolderCopyKind::Restored { log_generation } => (3, log_generation),
+            FolderCopyKind::Replica => (4, 0),
         };
         state.encode_to(out);
     }
 
     fn decode_from(from: &mut &[u8]) -> Option<Self> {
         match <(u8, u64)>::decode_from(from)? {
-            (1, 0) => Some(CopyState::Backup),
-            (2, 0) => Some(CopyState::Restoring),
+            (1, 0) => Some(FolderCopyKind::Backup),
+            (2, 0) => Some(FolderCopyKind::Restoring),
             (3, log_generation) if log_generation > 0 => {
-                Some(CopyState::Restored { log_generation })
+                Some(FolderCopyKind::Restored { log_generation })
             }
-            (4, 0) => Some(CopyState::Replica),
+            (4, 0) => Some(FolderCopyKind::Replica),
             _ => None,
         }
     }
@@ -167,7 +167,7 @@ pub struct RestartPoint {
     /// Stored results of requests, as of `applied_index` or later.
     pub request_results: RequestResults,
     /// State of a copied folder. `None` for a database in normal use.
-    pub copy_state: Option<CopyState>,
+    pub folder_copy_kind: Option<FolderCopyKind>,
     /// State of a cluster node. `None` if the database is not replicated.
     pub member_state: Option<MemberState>,
     /// For each collection with erased records, the first erasure leaf whose documents may still be in files, as of
@@ -233,7 +233,7 @@ impl RestartPoint {
         let two_phase = Some(&self.two_phase).filter(|state| !state.is_empty());
         let features = put_section(FEATURE_SIGNED_HEADS, signed_heads, &mut body)
             | put_section(FEATURE_REQUESTS, requests, &mut body)
-            | put_section(FEATURE_COPY_STATE, self.copy_state.as_ref(), &mut body)
+            | put_section(FEATURE_COPY_STATE, self.folder_copy_kind.as_ref(), &mut body)
             | put_section(FEATURE_MEMBER, self.member_state.as_ref(), &mut body)
             | put_section(
                 FEATURE_ERASED,
@@ -362,7 +362,7 @@ fn decode_body(features: u32, rest: &mut &[u8]) -> Option<RestartPoint> {
         signed_tree_heads: take_section(has_feature(FEATURE_SIGNED_HEADS), rest)?
             .unwrap_or_default(),
         request_results: take_section(has_feature(FEATURE_REQUESTS), rest)?.unwrap_or_default(),
-        copy_state: take_section(has_feature(FEATURE_COPY_STATE), rest)?,
+        folder_copy_kind: take_section(has_feature(FEATURE_COPY_STATE), rest)?,
         member_state: take_section(has_feature(FEATURE_MEMBER), rest)?,
         ..RestartPoint::default()
     };

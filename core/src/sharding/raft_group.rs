@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::raft::GroupTypeConfig;
 use crate::raft::consensus::{RaftNode, RaftRuntime};
 use crate::raft::leader::read_index::ReadIndex;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::state::directory::{ReplicaId, replica_node_id};
 
 /// A replica has caught up if it lacks no more than this many entries.
@@ -133,7 +133,7 @@ where
         self.runtime.block_on_future(self.read_index.wait_for_announced_commit()).map(drop)
     }
 
-    fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+    fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()> {
         self.runtime.block_on_future(async {
             // The caller may wait until its own replica has the entries that the response names.
             self.read_index.announce_commit().await;

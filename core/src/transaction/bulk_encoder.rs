@@ -16,7 +16,7 @@ use crate::proof::LeafKind;
 use crate::shard::Shard;
 use crate::shard::commit::throttle::throttle;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord, Proposal};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 use crate::transaction::bulk_insert::{PreparedBatch, check_batch_size};
@@ -120,7 +120,8 @@ pub(super) struct EncodedBatch {
 impl EncodedBatch {
     fn new(collection: &OpenCollection, actor: &Actor, expected_records: usize) -> Self {
         // The permit is obtained when the batch is checked.
-        let mut batch = BatchBuilder::new(WritePermit::read_only(), None).with_actor(actor.clone());
+        let mut batch =
+            BatchBuilder::new(EpochWritePermit::read_only(), None).with_actor(actor.clone());
         batch.begin_collection_records(collection);
         EncodedBatch {
             batch,
@@ -196,7 +197,7 @@ impl EncodedBatch {
     }
 
     /// The batch for the committer, after [`try_admit`] has accepted it.
-    pub fn into_proposal(self, permit: WritePermit) -> Result<Proposal> {
+    pub fn into_proposal(self, permit: EpochWritePermit) -> Result<Proposal> {
         let batch = self.batch.with_permit(permit);
         check_batch_size(&batch)?;
         Ok(batch.finish())
@@ -211,7 +212,7 @@ pub(super) fn try_admit<'v>(
     shard: &Shard,
     locks: &LockManager,
     view: &'v CollectionView,
-) -> Result<Option<(WritePermit, WriteGuards<'v>)>> {
+) -> Result<Option<(EpochWritePermit, WriteGuards<'v>)>> {
     let collection = &view.collection;
     if batches.iter().any(|(batch, _)| batch.record_count() > BATCH_RECORDS_MAX) {
         return Ok(None);

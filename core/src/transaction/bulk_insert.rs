@@ -8,7 +8,7 @@ use crate::limits::{BATCH_BYTES_MAX, LOCK_WAIT_MS_MAX};
 use crate::shard::Shard;
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::{Actor, BatchBuilder, Proposal};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::state::CollectionView;
 use crate::transaction::LockManager;
 use crate::transaction::bulk_encoder::{self, EncodedBatch};
@@ -223,7 +223,7 @@ fn try_admit_together<'a>(
     locks: &LockManager,
     view: &'a CollectionView,
     batches: &[PreparedBatch],
-) -> Result<Option<(WritePermit, WriteGuards<'a>)>> {
+) -> Result<Option<(EpochWritePermit, WriteGuards<'a>)>> {
     // In a cluster, all log entries of a commit are sent in one message. It has space for a single
     // batch of the maximum size.
     if batches.iter().map(PreparedBatch::encoded_bytes).sum::<usize>() > BATCH_BYTES_MAX {

@@ -12,7 +12,7 @@ use crate::shard::commit::committer::{CommitOutcome, CommitWork};
 use crate::shard::commit::throttle::{throttle, throttle_non_blocking};
 use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 use crate::transaction::bulk_insert::OnError;
@@ -126,7 +126,7 @@ pub(super) struct WritePolicy {
 /// Items that were checked against the stored records, and the locks that the accepted ones need until they are
 /// committed.
 pub(super) struct EvaluatedItems<'a> {
-    permit: WritePermit,
+    permit: EpochWritePermit,
     collection: &'a OpenCollection,
     pub guards: WriteGuards<'a>,
     pub schema_snapshot: SchemaSnapshot,

@@ -209,7 +209,7 @@ impl Verification<'_> {
         // Check the rules that the caller's verifier keys require.
         let read_leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
             let mut stored =
-                collection.ledger.iter(seqs.start, true).take((seqs.end - seqs.start) as usize);
+                collection.ledger.iter(seqs.start).take((seqs.end - seqs.start) as usize);
             stored.try_for_each(|leaf| visit(vec![to_proof_leaf(&leaf?, collection.id.0)?]))
         };
         if let Some(keys) = &self.options.verifier_keys

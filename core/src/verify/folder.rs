@@ -8,7 +8,7 @@ use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::database::groups::GROUPS_FOLDER;
 use crate::disk::if_exists::if_exists;
 use crate::document::Document;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::ledger::LedgerBodySlot;
 use crate::shard::background::{statistics, toml_files};
 use crate::shard::state::{CollectionView, ShardState};

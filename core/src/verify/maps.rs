@@ -50,7 +50,7 @@ pub(crate) struct MapCheck {
 impl MapCheck {
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
         if leaf.kind == LeafKind::Settings
-            && leaf.body().is_none_or(|body| MapCommitment::is_claimed_by_leaf(leaf.kind, &body))
+            && leaf.body().is_none_or(|body| MapCommitment::is_marked_in_leaf(leaf.kind, &body))
         {
             self.commitment_seqs.push(leaf.seq);
         }

@@ -8,7 +8,7 @@ use crate::disk::encryption::{EncryptedVfs, MasterKey};
 use crate::disk::if_exists::{list_if_exists, remove_if_exists};
 use crate::disk::memory::MemoryVfs;
 use crate::disk::pool::FilePool;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::Host;
 use crate::host::real::temporary_folder;
 use crate::text::hex;

@@ -16,7 +16,7 @@ use crate::disk::encryption::folder_keys::FolderKeys;
 use crate::disk::encryption::preamble::{self, PREAMBLE_BYTES};
 use crate::disk::header::{FileHeader, HEADER_BYTES};
 use crate::disk::{Vfs, VfsFile};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::Random;
 
 /// Bytes after the payload of an encrypted frame: its tag and its nonce. The length of the payload includes them.

@@ -11,7 +11,7 @@ use super::folder::WalFolder;
 use super::frame::{self, WalFrameKind};
 use super::segment_reader::WalSegmentReader;
 use crate::disk::VfsFile;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 
 const COPY_CHUNK_BYTES: u64 = 1 << 20;
 

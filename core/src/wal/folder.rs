@@ -18,7 +18,7 @@ use super::{WalOptions, WalPosition};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::if_exists::list_if_exists;
 use crate::disk::{FileAccess, Vfs, VfsFile};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 
 /// Name of a new file until it becomes a segment.
 const NEW_FILE_NAME: &str = "spare.tmp";

@@ -16,7 +16,7 @@ use super::segment_reader::file_header;
 use super::{WalPosition, WalWriter};
 use crate::disk::pool::FilePool;
 use crate::disk::{FileAccess, VfsFile};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::{Mutex, RwLock, RwLockReadGuard};
 
 /// Maximum size of a single read that covers several frames.

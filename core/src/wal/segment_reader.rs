@@ -10,7 +10,7 @@ use super::folder::segment_name;
 use super::frame::{FRAME_HEADER_BYTES, WalFrameHeader};
 use crate::disk::header::{FileHeader, FileKind};
 use crate::disk::{FileAccess, Vfs, VfsFile};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 const READAHEAD_BYTES: u64 = 1 << 20;
 

@@ -170,7 +170,7 @@ impl FollowerProgress {
         }
     }
 
-    /// Notes that all changes before `lsn` are stored. `oldest_us` is the commit time of the oldest new one, on the
+    /// Notes that all changes before `lsn` are stored. `oldest_commit_us` is the commit time of the oldest new one, on the
     /// clock of [`FollowerProgress::now_us`].
     pub(crate) fn record_stored_lsn(&self, lsn: Lsn, oldest_commit_us: Option<i64>) {
         let mut state = self.state.lock();

@@ -467,7 +467,7 @@ pub fn check_limit<N: TryInto<u64> + PartialOrd>(
 
 /// Adds the file to the error of an operating-system call.
 #[doc(hidden)]
-pub trait Storage<T> {
+pub trait IoResultExt<T> {
     /// Converts the error as [`Error::storage`] does.
     fn during(self, operation: &str, path: &Path) -> Result<T>;
 
@@ -475,7 +475,10 @@ pub trait Storage<T> {
     fn reading(self, path: &Path, offset: u64, eof_detail: &str) -> Result<T>;
 }
 
-impl<T> Storage<T> for std::io::Result<T> {
+#[doc(hidden)]
+pub use IoResultExt as Storage;
+
+impl<T> IoResultExt<T> for std::io::Result<T> {
     fn during(self, operation: &str, path: &Path) -> Result<T> {
         self.map_err(|error| Error::storage(operation, path, error))
     }

@@ -101,14 +101,14 @@ impl MapCommitment {
     }
 
     pub fn is_claimed(kind: LeafKind, body: &Bytes) -> bool {
-        Self::is_claimed_by_leaf(kind, body)
+        Self::is_marked_in_leaf(kind, body)
     }
 }
 
 #[doc(hidden)]
 impl LogFacts {
     pub fn is_claimed(kind: LeafKind, body: &Bytes) -> bool {
-        Self::is_claimed_by_leaf(kind, body)
+        Self::is_marked_in_leaf(kind, body)
     }
 
     pub fn of_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {

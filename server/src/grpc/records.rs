@@ -151,7 +151,7 @@ pub async fn get_many(
         });
         // With `in_parts`, the client accepts a part of the result and a cursor. Otherwise it expects all of it.
         let (found, has_more) =
-            snapshot.count_as_one_operation(|| take_fitting_items(found, request.in_parts))?;
+            snapshot.run_as_one_read_in_stats(|| take_fitting_items(found, request.in_parts))?;
         let next_cursor = has_more.then(|| snapshot.cursor()).transpose()?;
         Ok(v1::GetManyResponse { found, next_cursor })
     })

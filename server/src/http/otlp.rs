@@ -145,7 +145,7 @@ impl ExportFormat {
             Protocol::Grpc => framing::unframe(body)?,
         };
         let batch = if is_compressed {
-            supervision::begin_long_work()?;
+            supervision::admit_long_work()?;
             let compression = self.compression.unwrap_or(Compression::Gzip);
             let decompressed = framing::decompress(compression, message, bytes_max, reserve)?;
             OtlpBatch::read(self.signal, self.encoding, &decompressed)?

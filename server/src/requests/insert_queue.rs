@@ -65,7 +65,7 @@ struct CallResults {
     /// The outcomes of each group of inserts.
     results: Vec<Vec<InsertOutcome>>,
     /// If its batch has written something, the permit of that write: the leader's write epoch at that time.
-    write_permit: Option<raft::WritePermit>,
+    write_permit: Option<raft::EpochWritePermit>,
 }
 
 /// The waiting calls. The mutex of `InsertQueue` guards them, and is not held during a commit.

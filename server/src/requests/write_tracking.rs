@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::node::raft::{self, WritePermit};
+use blockdb::hosting::node::raft::{self, EpochWritePermit};
 
 tokio::task_local! {
     /// The permit of the last write of the call.
@@ -12,7 +12,7 @@ tokio::task_local! {
 
 /// The permit of the last write of a call, which names the leader's write epoch. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct LastWrite(Arc<Mutex<Option<WritePermit>>>);
+pub struct LastWrite(Arc<Mutex<Option<EpochWritePermit>>>);
 
 impl LastWrite {
     /// Returns the slot of the current task's call, or `None` if the server is not a node of a cluster.
@@ -21,7 +21,7 @@ impl LastWrite {
     }
 
     /// Records a write.
-    pub fn record(&self, permit: Option<WritePermit>) {
+    pub fn record(&self, permit: Option<EpochWritePermit>) {
         if permit.is_some() {
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = permit;
         }
@@ -29,7 +29,7 @@ impl LastWrite {
 }
 
 /// Runs the handler of a call. Also returns the permit of its last write, if it has written something.
-pub async fn track_writes<F: Future>(handler: F) -> (F::Output, Option<WritePermit>) {
+pub async fn track_writes<F: Future>(handler: F) -> (F::Output, Option<EpochWritePermit>) {
     let last_write = LastWrite::default();
     let response = WRITTEN.scope(last_write.clone(), handler).await;
     let permit = last_write.0.lock().unwrap_or_else(PoisonError::into_inner).take();

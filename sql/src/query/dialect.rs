@@ -40,7 +40,7 @@ pub struct AdaptedQuery {
 }
 
 /// A query with the types of its parameters.
-pub struct TypedQuery {
+pub struct QueryWithParameterTypes {
     pub statement: Statement,
     /// Whether it reads only catalogues. DataFusion then plans it by its own rules.
     pub is_catalog_query: bool,
@@ -90,7 +90,10 @@ pub fn adapt_query(mut statement: Statement, text: Option<&str>) -> SqlResult<Ad
 impl AdaptedQuery {
     /// The statement in which each parameter is cast to its type, if it has one. So DataFusion compares a value with a
     /// column as it compares a literal, and does not convert it to the type of the column.
-    pub(super) fn with_parameter_types(&self, types: &[Option<DataType>]) -> TypedQuery {
+    pub(super) fn with_parameter_types(
+        &self,
+        types: &[Option<DataType>],
+    ) -> QueryWithParameterTypes {
         let mut statement = self.statement.clone();
         let _ = visit_expressions_mut(&mut statement, |expr| {
             let index = parameter_number(expr).flatten().map(|number| number - 1);
@@ -105,7 +108,7 @@ impl AdaptedQuery {
             }
             ControlFlow::<()>::Continue(())
         });
-        TypedQuery { statement, is_catalog_query: self.is_catalog_query }
+        QueryWithParameterTypes { statement, is_catalog_query: self.is_catalog_query }
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 
 use crate::failure::{SqlError, SqlResult, sqlstate};
 use crate::limits::{BATCH_RECORDS_MAX, StatementLimits};
-use crate::query::dialect::TypedQuery;
+use crate::query::dialect::QueryWithParameterTypes;
 use crate::query::settings::SessionSettings;
 use crate::query::{functions, typed};
 use crate::tables::DATABASE_NAME;
@@ -78,7 +78,10 @@ impl QueryEngine {
 }
 
 /// Plans a query, and refuses it if it would change something, as `SELECT … INTO` does.
-pub async fn plan_query(state: &SessionState, query: TypedQuery) -> SqlResult<LogicalPlan> {
+pub async fn plan_query(
+    state: &SessionState,
+    query: QueryWithParameterTypes,
+) -> SqlResult<LogicalPlan> {
     let plan = match query.is_catalog_query {
         true => {
             state.statement_to_plan(FusionStatement::Statement(Box::new(query.statement))).await?

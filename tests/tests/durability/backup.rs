@@ -386,7 +386,7 @@ impl Supervisor for InterruptingSupervisor {
         Ok(())
     }
 
-    fn begin_long_work(&self) -> blockdb::Result<()> {
+    fn admit_long_work(&self) -> blockdb::Result<()> {
         Ok(())
     }
 

@@ -28,7 +28,7 @@ impl Supervisor for ErasingSupervisor {
         Ok(())
     }
 
-    fn begin_long_work(&self) -> Result<()> {
+    fn admit_long_work(&self) -> Result<()> {
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use blockdb::internals::shard::Shard;
-use blockdb::internals::shard::epoch::WritePermit;
+use blockdb::internals::shard::epoch::EpochWritePermit;
 use blockdb::internals::shard::member::RaftPosition;
 use blockdb::internals::shard::replica::consensus::Consensus;
 use blockdb::internals::shard::state::directory::ReplicaId;
@@ -138,7 +138,7 @@ impl RaftGroup for SimGroupMember {
         self.apply_committed()
     }
 
-    fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+    fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()> {
         let (cluster, shard) = self.cluster_and_shard()?;
         cluster.sleep_message_latency();
         let is_still_leader = self.cluster_and_shard().is_ok()

@@ -46,14 +46,14 @@ pub struct Auditor<'a> {
     /// The key of the payment that the operator wants to hide.
     pub hidden_payment_key: &'a str,
     /// Whether proofs are made for the checkpoints in the auditor's file. An operator who hands over a proof can leave that out.
-    pub should_pass_key_file: bool,
+    pub proves_from_auditor_checkpoint: bool,
 }
 
 impl Auditor<'_> {
     /// Returns the result of the command that decides: the check, or the request that has given nothing to check.
     pub fn run(&self, audit: AuditKind) -> CommandOutput {
         let Auditor { shell, url, hidden_payment_key: key, .. } = self;
-        let (since_option, key_file_option) = if self.should_pass_key_file {
+        let (since_option, key_file_option) = if self.proves_from_auditor_checkpoint {
             ("--since auditor.key", KEY_FILE_OPTION)
         } else {
             ("", "")

@@ -103,7 +103,7 @@ impl GenuineDatabase {
             shell: &shell,
             url: &server.url,
             hidden_payment_key: &hidden_payment_key,
-            should_pass_key_file: true,
+            proves_from_auditor_checkpoint: true,
         };
         let output = auditor.run(AuditKind::ExistingMonitor);
         assert_eq!(output.status, 0, "{output:?}");

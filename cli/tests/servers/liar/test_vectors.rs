@@ -30,12 +30,12 @@ fn write_the_files_of_each_lie() {
             let name = format!("{audit:?}");
             let expectation = lie.expected_outcome(audit, &behavior);
             // If no proof from the auditor's checkpoint exists, the operator hands over a file without one.
-            let is_written = [true, false].into_iter().any(|should_pass_key_file| {
+            let is_written = [true, false].into_iter().any(|proves_from_auditor_checkpoint| {
                 Auditor {
                     shell: &shell,
                     url: &proxy.url,
                     hidden_payment_key: &genuine.hidden_payment_key,
-                    should_pass_key_file,
+                    proves_from_auditor_checkpoint,
                 }
                 .run(audit);
                 shell.path(&name).exists()

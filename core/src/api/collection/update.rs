@@ -109,7 +109,7 @@ impl Transaction {
     /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
-        // A suspended call keeps values for its next run with `stash`, and gets them back with `take_kept_value`.
+        // A suspended call keeps values for its next run with `keep_until_resumed`, and gets them back with `take_kept_value`.
         let staged = match suspension::run_suspendable(suspension::take_kept_value) {
             Some(StagedRecord(record)) => record,
             None => {

@@ -64,7 +64,7 @@ impl Operation for ManageAccess {
         database_operation_spec("manage_access", "Manages tokens, roles and tenants.")
             .needs(Permission::Grant)
             .writes()
-            .bypasses_queue()
+            .bypasses_admission_queue()
             .hidden_from_api_docs()
             .scope(OperationScope::Directory)
             .grpc("ManageAccess");

@@ -27,7 +27,7 @@ pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<MakeProvable>(),
     OperationRegistration::dispatched_by_name::<ProvePeriod>(),
     // Over HTTP, a client gets the answer instead, and checks it itself.
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         collection_operation_spec(
             "find_verified",
             "Returns all records of a filter, after verifying that none is left out.",
@@ -36,7 +36,7 @@ pub const OPERATIONS: &[OperationRegistration] = &[
         .writes_idempotently()
         .grpc(GRPC_PERFORM_METHOD),
     ),
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         collection_operation_spec(
             "count_verified",
             "Returns the count and the sum of the records of a filter, verified.",

@@ -23,7 +23,7 @@ use crate::error::{Code, Result};
 pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<CreateCollection>(),
     // Its response is a stream, because a database can have many collections.
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         database_operation_spec("collections", "Lists collections.")
             .http("GET /collections")
             .grpc("ListCollections")
@@ -246,7 +246,7 @@ impl Operation for DropCollection {
         database_operation_spec("drop_collection", "Hides a collection and frees its name.")
             .needs(Permission::Drop)
             .writes()
-            .bypasses_queue()
+            .bypasses_admission_queue()
             .scope(OperationScope::Named)
             .http("DELETE /collections/{collection}")
             .error_codes(&[Code::Retained])
@@ -362,7 +362,7 @@ impl Operation for ConfigureCollection {
         collection_operation_spec("configure", "Changes settings; null restores a default.")
             .needs(Permission::Configure)
             .writes_idempotently()
-            .bypasses_queue()
+            .bypasses_admission_queue()
             .http("PATCH /collections/{collection}")
             .http_body_argument("changes")
             .openapi_operation_id("configureCollection")

@@ -19,7 +19,7 @@ use crate::verify::{VerifyOptions, VerifyReport};
 pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<VerifyDatabase>(),
     OperationRegistration::dispatched_by_name::<GetDatabaseStats>(),
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         database_operation_spec("backup", "Copies new data into a backup, a folder on the server.")
             .needs(Permission::Backup)
             .writes()
@@ -86,6 +86,7 @@ pub fn format_key_lines(keys: &VerifierKeys) -> String {
 }
 
 impl OperationResponse for VerifyReport {
+    /// Fills the fields that the report of an earlier server lacks.
     fn complete(&mut self) {
         legacy_messages::backfill_verify_report(self);
     }
@@ -126,7 +127,7 @@ impl Operation for GetDatabaseStats {
 
     const FACTS: OperationSpec = database_operation_spec("stats", "Returns statistics.")
         .needs(Permission::Operate)
-        .bypasses_queue()
+        .bypasses_admission_queue()
         .http("GET /stats")
         .openapi_operation_id("getStats")
         .grpc("DatabaseStats")

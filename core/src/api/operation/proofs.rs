@@ -16,7 +16,7 @@ use crate::error::{Code, Result};
 use crate::proof::Hash;
 
 /// The operations of this file.
-// `dispatched_by_name` registers an operation that is dispatched by its name, and `engine_method` one that is a typed
+// `dispatched_by_name` registers an operation that is dispatched by its name, and `implemented_by_engine` one that is a typed
 // method of `Engine`.
 pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<SealBlock>(),
@@ -25,7 +25,7 @@ pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<ProveRecord>(),
     OperationRegistration::dispatched_by_name::<ProveConsistency>(),
     // It needs the files of the database.
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         collection_operation_spec(
             "export_tlog",
             "Writes the log in a format that third-party tools read.",

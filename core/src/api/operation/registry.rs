@@ -47,18 +47,18 @@ impl OperationRegistration {
     }
 
     /// An operation that is a typed method of [`Engine`].
-    pub const fn engine_method(spec: OperationSpec) -> OperationRegistration {
+    pub const fn implemented_by_engine(spec: OperationSpec) -> OperationRegistration {
         OperationRegistration { facts: spec, generic: None }
     }
 
-    /// [`OperationRegistration::engine_method`] for a list of operations.
+    /// [`OperationRegistration::implemented_by_engine`] for a list of operations.
     pub const fn engine_methods<const COUNT: usize>(
         specs: [OperationSpec; COUNT],
     ) -> [OperationRegistration; COUNT] {
-        let mut registrations = [OperationRegistration::engine_method(specs[0]); COUNT];
+        let mut registrations = [OperationRegistration::implemented_by_engine(specs[0]); COUNT];
         let mut index = 0;
         while index < COUNT {
-            registrations[index] = OperationRegistration::engine_method(specs[index]);
+            registrations[index] = OperationRegistration::implemented_by_engine(specs[index]);
             index += 1;
         }
         registrations

@@ -176,7 +176,7 @@ impl OperationSpec {
     }
 
     /// A server executes it even if many calls of other clients are waiting.
-    pub const fn bypasses_queue(self) -> OperationSpec {
+    pub const fn bypasses_admission_queue(self) -> OperationSpec {
         OperationSpec { is_urgent: true, ..self }
     }
 

@@ -21,7 +21,7 @@ pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<AddCosignatures>(),
     OperationRegistration::dispatched_by_name::<GetLastCosigned>(),
     // The process of the caller sends the requests, so that no client can make a server connect to other machines.
-    OperationRegistration::engine_method(
+    OperationRegistration::implemented_by_engine(
         collection_operation_spec(
             "ask_witnesses",
             "Asks witnesses to cosign a checkpoint, and stores it.",

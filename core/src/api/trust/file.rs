@@ -12,7 +12,7 @@ use super::state_format;
 use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::if_exists;
 use crate::disk::{FileAccess, Vfs, VfsLock};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::limits::{EVIDENCE_FILES_MAX, TRUST_BYTES_MAX};
 
 /// Number of attempts to take the lock. On a real disk, each attempt waits about 50 ms. The lock is held only

@@ -17,7 +17,7 @@ use super::BackupBucket;
 use super::catalog::{BackupCatalog, LogPiece, StateObject, snapshot_digest};
 use super::objects::ObjectUnpacker;
 use super::previous_pieces::decode_leaves;
-use crate::backup::backup_states::no_state_error;
+use crate::backup::earlier_states::no_state_error;
 use crate::backup::mirror::BackupMirror;
 use crate::backup::restore::{RestoreReport, RestoreScope, RestoreSource, load_backup};
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};

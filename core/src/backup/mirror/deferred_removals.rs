@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::BackupMirror;
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::retention::BackupRetention;
-use crate::backup::{BackupReport, backup_states};
+use crate::backup::{BackupReport, earlier_states};
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::{read_if_exists, remove_if_exists};
@@ -101,7 +101,7 @@ impl BackupMirror {
         let vfs = &*self.host.vfs;
         let keep_all_states = BackupRetention { last: u32::MAX, ..BackupRetention::default() };
         if retains_more {
-            backup_states::add_state(
+            earlier_states::add_state(
                 vfs,
                 &self.dir,
                 self.database_id,
@@ -109,7 +109,7 @@ impl BackupMirror {
                 &keep_all_states,
             )?;
         }
-        backup_states::remove_states_before(
+        earlier_states::remove_states_before(
             vfs,
             &self.dir,
             deferred.values().map(|it| it.first_removal_us).min(),

@@ -35,7 +35,7 @@ use crate::ledger::Ledger;
 use crate::proof::Positions;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::repair_scope::RepairScope;
-use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 use crate::shard::state::collection_not_found_error;
 use crate::shard::state::directory::ShardDirectory;
 use crate::sorting::SizeOptimizedSort;
@@ -117,8 +117,10 @@ impl Options {
         // Lock and prepare the target folder. Its first restart point marks the restore as
         // unfinished.
         let vfs = &*self.host.vfs;
-        let mut restart_point =
-            RestartPoint { copy_state: Some(CopyState::Restoring), ..RestartPoint::default() };
+        let mut restart_point = RestartPoint {
+            folder_copy_kind: Some(FolderCopyKind::Restoring),
+            ..RestartPoint::default()
+        };
         let (lock, system_id, generation, mut abandoned_descriptors) = match scope {
             RestoreScope::Group { generation } => {
                 // The caller has emptied the folder, and its keys are those of the node.
@@ -368,7 +370,8 @@ impl Options {
             .retain(|it| abandoned_descriptors.iter().all(|other| other.id != it.id));
         restart_point.other_group_descriptors.extend(abandoned_descriptors.iter().cloned());
         // Mark the copy as complete, and release the folder.
-        restart_point.copy_state = Some(CopyState::Restored { log_generation: generation });
+        restart_point.folder_copy_kind =
+            Some(FolderCopyKind::Restored { log_generation: generation });
         target_ledgers.store_restart_point(&restart_point, system_id)?;
         drop((lock, target_ledgers));
 
@@ -485,10 +488,12 @@ pub(super) fn check_target_is_new(
 ) -> Result<()> {
     match existing {
         None => Ok(()),
-        Some((_, restart_point)) if restart_point.copy_state == Some(CopyState::Restoring) => {
+        Some((_, restart_point))
+            if restart_point.folder_copy_kind == Some(FolderCopyKind::Restoring) =>
+        {
             Ok(())
         }
-        Some((_, RestartPoint { copy_state: Some(CopyState::Restored { .. }), .. })) => {
+        Some((_, RestartPoint { folder_copy_kind: Some(FolderCopyKind::Restored { .. }), .. })) => {
             Err(unfinished_restore_error(dir))
         }
         Some(_) => Err(Error::invalid(format!(

@@ -53,7 +53,7 @@ impl LaterRevocations {
         let mut later_records = SystemRecords::new();
         let mut revoked_tokens = Vec::new();
         // The flag asks for the bodies of the leaves.
-        for leaf in system_ledger.iter(0, true) {
+        for leaf in system_ledger.iter(0) {
             let leaf = leaf?;
             let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot) else {
                 continue;

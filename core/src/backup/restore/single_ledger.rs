@@ -119,7 +119,7 @@ impl LedgerRestore<'_> {
         }
         let end = ledger.sync()?;
         let mut erased_seqs = Positions::default();
-        for leaf in ledger.iter(0, true).leaving_keys_in_bodies() {
+        for leaf in ledger.iter(0).leaving_keys_in_bodies() {
             let leaf = leaf?;
             if matches!(leaf.body_slot, LedgerBodySlot::Erased(_)) {
                 erased_seqs.push_last(leaf.seq);
@@ -142,7 +142,7 @@ impl LedgerRestore<'_> {
         }
         // The archived part is compared with its objects instead.
         let first_seq = self.source.archived_end_seq()?;
-        let leaves = self.source.iter(first_seq, true).leaving_keys_in_bodies();
+        let leaves = self.source.iter(first_seq).leaving_keys_in_bodies();
         for leaf in leaves.take(self.end_seq.saturating_sub(first_seq) as usize) {
             let leaf = leaf?;
             if leaf.kind == LeafKind::Record && matches!(leaf.body_slot, LedgerBodySlot::Erased(_))

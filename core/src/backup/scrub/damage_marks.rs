@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::disk::if_exists::{list_if_exists, remove_if_exists};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 const MARK_PREFIX: &str = "damaged-";
 const METADATA_SUFFIX: &str = "metadata";

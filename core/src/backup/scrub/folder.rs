@@ -12,7 +12,7 @@ use super::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber, VerifiedBackup, dam
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::collection::CollectionId;
 use crate::database::verification_fault::Fault;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::cancel::CancelFlag;
 use crate::ledger::{self, LedgerFaultKind, LedgerPosition, StoredLeaf, VerifyScope};
 use crate::limits::LEDGER_SEGMENT_BYTES;

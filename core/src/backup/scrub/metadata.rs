@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{BackupState, VerifiedBackup, damage_to_fault};
-use crate::backup::backup_states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
+use crate::backup::earlier_states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::restore::{explain_encrypted_backup_error, load_backup};
 use crate::collection::CollectionId;
@@ -65,9 +65,9 @@ impl BackupMetadata {
     fn read_states(&mut self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         let mut paths = BTreeMap::new();
         for prefix in [COMPLETE_PREFIX, PARTIAL_PREFIX] {
-            let times = backup_states::stored_times(vfs, dir, prefix)?.into_iter();
+            let times = earlier_states::stored_times(vfs, dir, prefix)?.into_iter();
             paths.extend(
-                times.map(|time_us| (time_us, backup_states::state_path(dir, prefix, time_us))),
+                times.map(|time_us| (time_us, earlier_states::state_path(dir, prefix, time_us))),
             );
         }
         let mut readable_states = BTreeMap::new();
@@ -133,7 +133,7 @@ impl BackupMetadata {
 fn verifier_keys(system_ledger: &Ledger) -> Result<Vec<VerifierKey>> {
     let mut keys = BTreeMap::new();
     // Reads all leaves from the first one on, with their bodies.
-    for leaf in system_ledger.iter(0, true) {
+    for leaf in system_ledger.iter(0) {
         let leaf = leaf?;
         if let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot)
             && key.starts_with(KEY_PAIR_RECORD_PREFIX.as_bytes())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::damage_marks::DamageMark;
 use super::folder::LedgerSlice;
 use super::metadata::{BackupMetadata, NewestState};
-use crate::backup::backup_states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
+use crate::backup::earlier_states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::mirror::to_stored_leaf;
 use crate::backup::{BackupManager, history_mismatch_error, validate_existing_backup};
@@ -18,7 +18,7 @@ use crate::database::recovery::{
 use crate::disk::atomic_replace::replace_file;
 use crate::disk::encryption::key_file_repair::KeyFileStatus;
 use crate::disk::if_exists::remove_if_exists;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::ledger::{LedgerPosition, ReceivedBlock};
 use crate::proof::{LeafKind, hash_leaf};
 use crate::shard::placement::transfer::TransferLeaf;
@@ -111,7 +111,7 @@ impl BackupManager<'_> {
         let prefix =
             if restart_point.partial_backup.is_some() { PARTIAL_PREFIX } else { COMPLETE_PREFIX };
         for path in &metadata.damaged_states {
-            match *path == backup_states::state_path(dir, prefix, restart_point.last_time_us) {
+            match *path == earlier_states::state_path(dir, prefix, restart_point.last_time_us) {
                 true => replace_file(vfs, path, &restart_point.encode(database_id, SHARD_NUMBER))?,
                 false => remove_if_exists(vfs, path)?,
             }
@@ -226,7 +226,7 @@ impl BackupManager<'_> {
             ledger.mark_purged();
         }
         let mut leaves = Vec::new();
-        for leaf in ledger.iter(first_seq, true) {
+        for leaf in ledger.iter(first_seq) {
             let leaf = leaf?;
             let mut encoded = TransferLeaf::from_stored(id, &leaf)?;
             // This replica may not have deleted the documents yet.

@@ -94,7 +94,7 @@ impl CollectionSnapshot {
         let mut bundle = Vec::new();
         let mut leaf_bytes = Vec::new();
         let mut leaf_count = 0;
-        for leaf in ledger.iter(first, true).take(count as usize) {
+        for leaf in ledger.iter(first).take(count as usize) {
             leaf_bytes.clear();
             leaf?.encode(ledger.collection_id(), &mut leaf_bytes)?;
             push_entry(&mut bundle, &leaf_bytes)?;

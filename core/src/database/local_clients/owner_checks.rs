@@ -13,7 +13,7 @@ use crate::database::proofs::keyring::key_folder;
 use crate::database::{KeySource, Options};
 use crate::disk::if_exists::list_if_exists;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 
 /// The text of a lock file is far shorter.
 const LOCK_TEXT_BYTES_MAX: usize = 512;

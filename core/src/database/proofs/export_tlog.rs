@@ -177,7 +177,7 @@ impl ExportedLog<'_> {
         progress: &dyn Fn(u64),
     ) -> Result<Hash> {
         let collection_id = self.ledger.collection_id();
-        let mut leaves = self.ledger.iter(0, true).leaving_keys_in_bodies();
+        let mut leaves = self.ledger.iter(0).leaving_keys_in_bodies();
         let mut tree = Frontier::new();
         let mut levels: [Vec<Hash>; TILE_LEVEL_COUNT] = Default::default();
         let mut encoded_leaves = LeafBatch::default();

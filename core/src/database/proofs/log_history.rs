@@ -184,7 +184,7 @@ impl<'a> LogHistory<'a> {
 /// have the same time if the clock was behind.
 fn find_restore_leaf(view: &CollectionView, time_us: i64) -> Result<Option<GenerationStart>> {
     let mut log_start = None;
-    for leaf in view.collection.ledger.iter(view.seq_at_time(time_us)?, false) {
+    for leaf in view.collection.ledger.iter_without_bodies(view.seq_at_time(time_us)?) {
         let leaf = leaf?;
         if leaf.time_us > time_us {
             break;

@@ -147,9 +147,7 @@ impl PeriodLeaves {
         let range = period_times.leaf_range(view)?;
         let first_seq = range.start.min(past_view.end_seq.saturating_sub(1));
         let mut proof_leaves = PeriodLeaves::default();
-        for leaf in
-            view.collection.ledger.iter(first_seq, true).take((range.end - first_seq) as usize)
-        {
+        for leaf in view.collection.ledger.iter(first_seq).take((range.end - first_seq) as usize) {
             supervision::check_cancelled()?;
             let leaf = leaf?;
             let is_record = leaf.kind == LeafKind::Record;

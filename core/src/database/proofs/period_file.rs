@@ -120,7 +120,7 @@ impl Prover<'_> {
             LeafKind::Settings => {
                 Some(leaf.seq) == coverage_seq
                     // A settings leaf that claims to have `LogFacts` is one with proof metadata, such as the coverage.
-                    && leaf.body().is_some_and(|it| LogFacts::is_claimed_by_leaf(leaf.kind, &it))
+                    && leaf.body().is_some_and(|it| LogFacts::is_marked_in_leaf(leaf.kind, &it))
             }
             _ => false,
         };
@@ -242,7 +242,7 @@ fn read_run(view: &CollectionView, first_seq: u64, end_seq: u64) -> Result<Vec<S
     let count = (end_seq - first_seq).min(RUN_LEAVES_MAX as u64) as usize;
     let mut run = Vec::with_capacity(count);
     let mut total_bytes = 0;
-    for leaf in view.collection.ledger.iter(first_seq, true).leaving_keys_in_bodies().take(count) {
+    for leaf in view.collection.ledger.iter(first_seq).leaving_keys_in_bodies().take(count) {
         let leaf = leaf?;
         total_bytes += super::range::message_bytes_upper_bound(&leaf);
         if total_bytes > PERIOD_PROOF_BYTES_MAX && !run.is_empty() {

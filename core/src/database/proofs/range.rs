@@ -87,7 +87,7 @@ impl Prover<'_> {
             return Ok(None);
         };
         let (view, note) = self.checkpoint_covering(&view, last_seq)?;
-        let leaves = view.collection.ledger.iter(first_seq, true).leaving_keys_in_bodies();
+        let leaves = view.collection.ledger.iter(first_seq).leaving_keys_in_bodies();
         let tree_size = note.tree_head.size;
         let shard = self.shard.clone();
         let range = ProvenRange {

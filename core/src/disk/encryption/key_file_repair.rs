@@ -8,7 +8,7 @@ use super::{EncryptedVfs, is_encrypted_preamble, read_preamble};
 use crate::disk::atomic_replace::replace_file;
 use crate::disk::if_exists::if_exists;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 
 /// Which of the two key files are intact. Their checksums decide, so no master key is needed.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::disk::FileAccess;
 use crate::disk::if_exists::{if_exists, list_if_exists};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::sorting::SizeOptimizedSort;
 
 /// How much of a folder is encrypted.

@@ -13,7 +13,7 @@ use super::file_node::{FileContent, OpenFileNode};
 use super::{ENCRYPTION_CHUNK_BYTES, EncryptedFolder, EncryptedVfs, EncryptionProgress};
 use crate::disk::FileAccess;
 use crate::disk::if_exists::if_exists;
-use crate::error::{Result, Storage};
+use crate::error::{IoResultExt, Result};
 use crate::host::sync::atomic::Ordering;
 
 const COPY_BUFFER_BYTES: usize = 1 << 20;

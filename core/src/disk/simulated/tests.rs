@@ -157,7 +157,7 @@ fn unsynced_sectors_are_lost_one_by_one() {
     let mut seen_subsets = BTreeSet::new();
     for bytes in contents_after_crashes(&disk, CrashMode::LostSectors, "f").into_iter().flatten() {
         let sector_values: Vec<u8> = bytes.chunks(512).map(|sector| sector[0]).collect();
-        assert!(bytes.chunks(512).all(|s| s == [s[0]; 512]), "no sector is torn in M1");
+        assert!(bytes.chunks(512).all(|s| s == [s[0]; 512]), "lost sectors are never torn");
         seen_subsets.insert(sector_values);
     }
     assert_eq!(seen_subsets.len(), 16, "every subset occurs");

@@ -18,7 +18,7 @@ pub struct SubjectId<'a> {
     /// Its normalized form.
     normalized_text: Cow<'a, str>,
     lowercase: String,
-    /// The integer that is written as `text`.
+    /// The integer that is written as `normalized_text`.
     number: Option<i64>,
 }
 

@@ -85,11 +85,11 @@ impl SubjectMatches {
 
     /// Corrects single wrong bytes in the damaged files, as an erasure by key does. Returns whether anything was
     /// corrected.
-    pub fn correct_damage(&self, view: &CollectionView) -> Result<bool> {
+    pub fn try_repair_damage(&self, view: &CollectionView) -> Result<bool> {
         let _removal_guard = view.collection.removal_lock.lock();
         let mut is_corrected = false;
         for error in self.first_errors.values() {
-            is_corrected |= view.collection.ledger.correct_damage(error)?;
+            is_corrected |= view.collection.ledger.try_repair_damage(error)?;
         }
         Ok(is_corrected)
     }

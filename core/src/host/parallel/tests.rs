@@ -34,7 +34,7 @@ impl Supervisor for SinglePermitSupervisor {
         Ok(())
     }
 
-    fn begin_long_work(&self) -> Result<()> {
+    fn admit_long_work(&self) -> Result<()> {
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use crate::disk::VfsFile;
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::if_exists::list_if_exists;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::supervision;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};

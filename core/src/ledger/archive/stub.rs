@@ -12,7 +12,7 @@ use crate::disk::damage::none_if_corrupt;
 use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::{FileAccess, VfsFile};
-use crate::error::{Code, Error, Reason, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Reason, Result};
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
 use crate::ledger::format::leaf::LeafTotals;
 use crate::ledger::tree::stored_levels::SegmentKind;

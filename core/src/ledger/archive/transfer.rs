@@ -24,7 +24,7 @@ use super::{ArchiveDestination, ArchivedSegments};
 use crate::archive::ArchiveStore;
 use crate::disk::FileAccess;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;

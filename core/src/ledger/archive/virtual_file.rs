@@ -18,7 +18,7 @@ use super::verify::OBJECT_CHANGED_MESSAGE;
 use crate::archive::Archive;
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::format::footer::{SegmentTrailer, TRAILER_BYTES};

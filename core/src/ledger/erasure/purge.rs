@@ -18,7 +18,7 @@ use std::path::Path;
 
 use super::segment_rewrite::SegmentRewrite;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use super::segment_rewrite::{DamagePolicy, SegmentRewrite};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::FrameKind;
 use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};

@@ -12,7 +12,7 @@ use crate::disk::VfsFile;
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::encryption::ENCRYPTION_CHUNK_BYTES;
 use crate::disk::header::{FileHeader, HEADER_BYTES};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::ledger::error_correction::BytePatch;
 use crate::ledger::format::block::{BlockHead, FrameEntry, HEAD_FIXED_BYTES};
 

@@ -35,7 +35,7 @@ impl Ledger {
         let mut leaves = Vec::new();
         let mut verified_count = 0;
         let mut bytes = 0;
-        for leaf in self.iter(seqs.start, true).leaving_keys_in_bodies() {
+        for leaf in self.iter(seqs.start).leaving_keys_in_bodies() {
             let leaf = leaf?;
             let seq = leaf.seq;
             let header_root = if let LedgerBodySlot::Header(header) = &leaf.body_slot {

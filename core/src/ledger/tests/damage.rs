@@ -27,7 +27,7 @@ fn read_everything(fixture: &LedgerFixture, position: LedgerPosition) -> usize {
         check(ledger.tiles().tile(0, seq, 1).map(|_| ()));
         check(inclusion_path(&ledger.tiles().proof_source(), seq, position.end_seq).map(|_| ()));
     }
-    check(ledger.iter(0, true).try_for_each(|leaf| leaf.map(|_| ())));
+    check(ledger.iter(0).try_for_each(|leaf| leaf.map(|_| ())));
     check(fixture.open(position).extend_from_disk().map(|_| ()));
     failure_count
 }
@@ -318,6 +318,6 @@ fn blocks_in_a_wrong_order_are_not_corrected() {
     let reordered = [&original[..HEADER_BYTES], &blocks.concat(), &original[offset..]].concat();
     fixture.disk.write_file(&path, &reordered);
     let damage = Error::corrupt(&path, 0, "its blocks are exchanged");
-    assert!(!fixture.open(ledger.position()).correct_damage(&damage).expect("a working disk"));
+    assert!(!fixture.open(ledger.position()).try_repair_damage(&damage).expect("a working disk"));
     assert_eq!(fixture.disk.read_file(&path), reordered);
 }

@@ -47,7 +47,7 @@ fn positions_to_erase(ledger: &Ledger) -> Positions {
 fn assert_readers_hide_erased(ledger: &Ledger, erased: &Positions) {
     let mut reader = ledger.reader();
     // The arguments are the first sequence number, and whether bodies are read.
-    for leaf in ledger.iter(0, true) {
+    for leaf in ledger.iter(0) {
         let leaf = leaf.expect("readable");
         let seq = leaf.seq;
         assert_eq!(ledger.read(seq).expect("readable").as_ref(), Some(&leaf));
@@ -100,7 +100,7 @@ fn an_erasure_removes_only_the_named_documents() {
         let hashes = leaf_hashes(&ledger);
         let erased = positions_to_erase(&ledger);
         assert_readers_hide_erased(&ledger, &Positions::default());
-        let mut open_iter = ledger.iter(0, true);
+        let mut open_iter = ledger.iter(0);
         open_iter.next().expect("a leaf").expect("readable");
         ledger.hide_records(&erased);
         assert_readers_hide_erased(&ledger, &erased);

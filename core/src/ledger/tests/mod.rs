@@ -204,7 +204,7 @@ fn leaf_hashes(ledger: &Ledger) -> Vec<Hash> {
 /// The hashes of the leaves from `seq` on.
 fn leaf_hashes_from(ledger: &Ledger, seq: u64) -> Vec<Hash> {
     ledger
-        .iter(seq, true)
+        .iter(seq)
         .map(|leaf| {
             let mut bytes = Vec::new();
             leaf.expect("readable").encode(COLLECTION_ID, &mut bytes).expect("with its body");

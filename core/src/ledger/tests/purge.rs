@@ -30,7 +30,7 @@ fn build_ledger_of_kind(
 
 fn assert_purged(fixture: &LedgerFixture, ledger: &Ledger, hashes: &[Hash]) {
     assert_eq!(leaf_hashes(ledger), hashes);
-    for leaf in ledger.iter(0, true) {
+    for leaf in ledger.iter(0) {
         let leaf = leaf.expect("readable");
         assert_eq!(ledger.read(leaf.seq).expect("readable").as_ref(), Some(&leaf));
         // `body_slot` has the body of the leaf, or what is left in its place.
@@ -62,7 +62,7 @@ fn assert_purge_keeps_the_tree(stores_leaf_hashes: bool) {
     let (ledger, position_before) = build_ledger_of_kind(&fixture, stores_leaf_hashes);
     let hashes = leaf_hashes(&ledger);
     let summary = assert_verifies(&ledger);
-    let iter = ledger.iter(0, true);
+    let iter = ledger.iter(0);
     ledger.purge_bodies().expect("a sound ledger");
     assert_purged(&fixture, &ledger, &hashes);
     assert_eq!(assert_verifies(&ledger), summary);
@@ -212,7 +212,7 @@ fn leaves_and_their_hashes_are_readable_while_a_purge_replaces_the_files() {
     let end = writer.position();
     // This ledger has nothing in its cache.
     let ledger = Arc::new(fixture.open(end));
-    let mut open_iter = ledger.iter(0, true);
+    let mut open_iter = ledger.iter(0);
     open_iter.next().expect("a leaf").expect("readable");
     // After each rename the new file exists, but the purge has not published it yet.
     let readers: Arc<Mutex<Vec<_>>> = Arc::default();

@@ -16,7 +16,7 @@ fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
     assert_eq!(position, ledger.position());
     assert!(position.segment_number > 3, "the segments did not roll: {position:?}");
     for ledger in [ledger, fixture.open(position)] {
-        let streamed: Vec<_> = ledger.iter(0, true).collect::<Result<_>>().expect("readable");
+        let streamed: Vec<_> = ledger.iter(0).collect::<Result<_>>().expect("readable");
         assert_eq!(streamed.len() as u64, position.end_seq);
         let mut reader = ledger.reader();
         for (seq, leaf) in (0..).zip(&streamed) {

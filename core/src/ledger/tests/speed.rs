@@ -135,7 +135,7 @@ fn measures_sealing_appending_and_reading() {
         }
     });
     measure("iter with bodies", end, &mut || {
-        assert_eq!(ledger.iter(0, true).count() as u64, end);
+        assert_eq!(ledger.iter(0).count() as u64, end);
     });
     let tiles = ledger.tiles();
     measure("inclusion path, hot", 100_000, &mut || {

@@ -13,7 +13,7 @@ use super::tiles::{LEVELS_MAX, LevelHashes, extend_frontier, parse_tile_file_nam
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::if_exists::remove_if_exists;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;

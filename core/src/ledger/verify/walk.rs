@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::{FaultSink, LedgerFault, LedgerFaultKind};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Reason, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Reason, Result};
 use crate::ledger::archive::OBJECT_REPLACED_MESSAGE;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;

@@ -15,7 +15,7 @@ use super::recover::Truncator;
 use super::seal::SealedBlock;
 use crate::disk::FileAccess;
 use crate::disk::header::HEADER_BYTES;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;

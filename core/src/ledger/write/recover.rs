@@ -9,7 +9,7 @@ use super::append::build_footer;
 use super::seal::load_frontier;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::{DirEntry, FileAccess, VfsFile};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;

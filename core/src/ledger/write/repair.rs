@@ -13,7 +13,7 @@ use crate::disk::FileAccess;
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::header::HEADER_BYTES;
 use crate::disk::if_exists::{if_exists, remove_if_exists};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::supervision;
 use crate::ledger::Ledger;
 use crate::ledger::files::LedgerFiles;

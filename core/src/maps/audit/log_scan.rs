@@ -145,7 +145,7 @@ impl LogScan {
         ledger: &Ledger,
         cancel: &dyn Cancellation,
     ) -> Result<Vec<u64>> {
-        let leaves = ledger.iter(self.progress.tree_size, false);
+        let leaves = ledger.iter_without_bodies(self.progress.tree_size);
         let mut commitment_seqs = Vec::new();
         // In this order, so that the reader has all of these leaves.
         let mut reader = ledger.reader();
@@ -164,7 +164,7 @@ impl LogScan {
                     let claims =
                         body.as_ref().and_then(|body| LogFacts::from_leaf(leaf.kind, body));
                     commitment_seqs.extend(
-                        body.is_none_or(|body| MapCommitment::is_claimed_by_leaf(leaf.kind, &body))
+                        body.is_none_or(|body| MapCommitment::is_marked_in_leaf(leaf.kind, &body))
                             .then_some(seq),
                     );
                     self.check_expiry_claim(&claims.unwrap_or_default(), &mut reader)?

@@ -53,7 +53,7 @@ use crate::raft::network_adapter::AnnouncedCommitIndex;
 use crate::raft::peer::PeerNetwork;
 use crate::raft::types::{GroupTypeConfig, NodeId, TypeConfig, Vote};
 use crate::shard::Shard;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 /// Time limit for applying entries that other nodes may have applied already.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ where
     /// Time limit of a round. All later reads wait for its end.
     round_timeout: Duration,
     /// Lets concurrent reads share one round. Its result is the permit of the confirmed epoch.
-    round: RequestCoalescer<WritePermit>,
+    round: RequestCoalescer<EpochWritePermit>,
     /// The connections to the other voters. The running round holds the lock.
     voter_prober: Mutex<VoterProber<C, N>>,
 }
@@ -129,7 +129,7 @@ where
 
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was
     /// the newest. Fails with `Code::NotLeader` if it has not, or if no majority answers in time.
-    pub async fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+    pub async fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()> {
         let confirmed_permit = self.round.join_next_round(|| async {
             let timeout_ms = self.round_timeout.as_millis();
             let result = C::timeout(self.round_timeout, self.run_round()).await;
@@ -150,7 +150,10 @@ where
     }
 
     /// [`ReadIndex::confirmed_index`], and the permit whose epoch is confirmed.
-    async fn confirm_epoch_and_index(&self, ack: Option<VoterAck>) -> Result<(WritePermit, u64)> {
+    async fn confirm_epoch_and_index(
+        &self,
+        ack: Option<VoterAck>,
+    ) -> Result<(EpochWritePermit, u64)> {
         let permit =
             self.shard.write_permit().map_err(|_| not_leader_error("this node does not lead"))?;
         let applied_index = self.wait_for_announced_commit().await?;
@@ -254,7 +257,7 @@ where
     }
 
     /// Returns the group in the epoch of `permit`, unless this has ended or the voters are being changed.
-    fn leader_view(&self, permit: WritePermit, applied_index: u64) -> Option<LeaderView> {
+    fn leader_view(&self, permit: EpochWritePermit, applied_index: u64) -> Option<LeaderView> {
         let term = self.shard.epoch().term_of_permit(permit)?;
         let metrics = self.node.metrics();
         let metrics = metrics.borrow_watched();
@@ -270,7 +273,7 @@ where
     }
 
     /// Runs a round. Returns the permit whose epoch is confirmed.
-    async fn run_round(&self) -> Result<WritePermit> {
+    async fn run_round(&self) -> Result<EpochWritePermit> {
         let permit =
             self.shard.write_permit().map_err(|_| not_leader_error("this node does not lead"))?;
         let check = self.quorum_check(permit)?;
@@ -279,7 +282,7 @@ where
     }
 
     /// Returns what a round must confirm for the epoch of `permit`. Fails if this node knows that the epoch has ended.
-    fn quorum_check(&self, permit: WritePermit) -> Result<QuorumCheck> {
+    fn quorum_check(&self, permit: EpochWritePermit) -> Result<QuorumCheck> {
         let epoch_ended_error = || not_leader_error("another node may lead now");
         let term = self.shard.epoch().term_of_permit(permit).ok_or_else(epoch_ended_error)?;
         let (local_id, members) = {

@@ -14,7 +14,7 @@ use crate::database::folder_lock::SERVER_LOCK_FILE;
 use crate::database::{Database, Options, recovery};
 use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::log::encoding::{membership_from_bytes, membership_to_bytes};
 use crate::raft::log::raft_log::{RaftLog, RaftLogOptions};
 use crate::raft::state_transfer::copy_receiver::{

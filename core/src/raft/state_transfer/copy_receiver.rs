@@ -29,7 +29,7 @@ use crate::disk::atomic_replace::{FileReadPermission, FileReplacement};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::if_exists::{if_exists, list_if_exists};
 use crate::disk::{Vfs, VfsFile, VfsLock};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::membership::bootstrap::{log_folder, open_stopped_log};
 use crate::raft::membership::members;
 use crate::raft::types::LogId;

@@ -14,11 +14,11 @@ use super::derived_files;
 use crate::database::Database;
 use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::consensus::PRIMARY_GROUP;
 use crate::raft::log::encoding::membership_from_bytes;
 use crate::raft::membership::node_records::{self, NodeRole};
-use crate::shard::restart_point::CopyState;
+use crate::shard::restart_point::FolderCopyKind;
 
 /// Size of the file chunks that are sent in one message.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -60,7 +60,7 @@ pub fn send_replica_files(
     // Turn the restart point into that of the receiver.
     member.identity.node_id = node;
     restart_point.clean_shutdown = false;
-    restart_point.copy_state = Some(CopyState::Replica);
+    restart_point.folder_copy_kind = Some(FolderCopyKind::Replica);
     let env = &shard.env;
     // The record with the role was logged before the entry that has added the node.
     if env.group_id == PRIMARY_GROUP

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use crate::host::{BackgroundMode, supervision};
 use crate::shard::environment::ShardEnv;

@@ -43,7 +43,7 @@ impl Archiver {
         }
         let pause_us = match self.run_round(shard, cancel) {
             Ok(ArchiveProgress::SegmentMoved) => {
-                // The waiting work on a collection may now be that of another thread (`scope.rs`).
+                // The waiting work on a collection may now be that of another thread (`job_scope.rs`).
                 shard.env.work_signal.notify();
                 return NextRun::Immediately;
             }

@@ -22,7 +22,7 @@ use crate::lsm::MemTable;
 use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::shard::Shard;
 use crate::shard::background::flush_and_compaction::{open_tables, write_index_memtable};
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::background::table_workers::TableWorkers;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::derived_files::{DerivedFiles, DerivedTables};
@@ -203,7 +203,7 @@ impl TableWorkers {
         let is_first_build = !was_ready(view, index);
         let mut built_seq = index.backfill_end_seq;
         // `true` reads the leaves with their bodies.
-        for (count, leaf) in (1u64..).zip(collection.ledger.iter(from_seq, true)) {
+        for (count, leaf) in (1u64..).zip(collection.ledger.iter(from_seq)) {
             let leaf = leaf?;
             if leaf.seq >= index.backfill_end_seq {
                 break;
@@ -257,7 +257,7 @@ impl TableWorkers {
         let file = error.place().map(|(file, _)| file);
         if file.is_some_and(|file| DerivedTables.owns_file(collection, file)) {
             shard.repair_queue.queue_table_rebuild(&shard.env, collection);
-        } else if !collection.ledger.correct_damage(error)? {
+        } else if !collection.ledger.try_repair_damage(error)? {
             self.index_builds
                 .lock()
                 .waiting

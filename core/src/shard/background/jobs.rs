@@ -6,11 +6,11 @@
 //! priority.
 //!
 //! Writers wait for the sealer and for the table workers. So these threads never wait for the archive: they leave such
-//! steps to the archive worker (`scope.rs`).
+//! steps to the archive worker (`job_scope.rs`).
 
 use std::time::Duration;
 
-use super::scope::JobScope;
+use super::job_scope::JobScope;
 use super::wal_sync;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{CancelFlag, Cancellation};

@@ -3,10 +3,10 @@
 
 pub mod flush_and_compaction;
 pub mod index_builder;
+pub mod job_scope;
 pub mod jobs;
 pub mod move_cleanup;
 pub mod restart;
-pub mod scope;
 pub mod sealer;
 pub mod statistics;
 pub(super) mod table_workers;

@@ -13,9 +13,9 @@ use std::path::Path;
 
 use crate::collection::CollectionId;
 use crate::disk::if_exists::list_if_exists;
-use crate::error::{Code, Result, Storage};
+use crate::error::{Code, IoResultExt, Result};
 use crate::host::sync::Mutex;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::environment::ShardEnv;
 use crate::shard::state::ShardState;
 use crate::shard::{Shard, derived_files};

@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 
 use crate::collection::CollectionId;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;

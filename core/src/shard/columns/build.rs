@@ -13,7 +13,7 @@ use crate::collection::column_policy::ColumnPolicy;
 use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::remove_if_exists;
 use crate::document::Value;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::parallel::Workers;
 use crate::host::sync::atomic::Ordering;
@@ -338,7 +338,7 @@ impl OpenCollection {
             columns.iter().map(|_| ColumnBuilder::new(bytes_max)).collect();
         let mut reader = RowReader::new(columns.iter().map(Option::as_ref));
         // `true` reads the leaves with their bodies.
-        let mut leaves = self.ledger.iter(seqs.start, true);
+        let mut leaves = self.ledger.iter(seqs.start);
         for seq in seqs.clone() {
             cancel.check()?;
             let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == seq);

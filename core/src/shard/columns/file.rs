@@ -15,7 +15,7 @@ use crate::disk::header::{
     FileHeader, FileKind, HEADER_BYTES, checksum_verified_body, decode_header, encode_file,
 };
 use crate::disk::if_exists::{if_exists, read_if_exists};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::proof::Hash;
 use crate::query::column::{Column, ColumnBuilder, NumberRange};
 use crate::shard::open_collection::OpenCollection;

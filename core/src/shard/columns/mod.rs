@@ -41,7 +41,7 @@ use self::demand::ColumnDemand;
 use crate::collection::CollectionSettings;
 use crate::collection::column_policy::ColumnPolicy;
 use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
-use crate::error::{Code, Result, Storage};
+use crate::error::{Code, IoResultExt, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::parallel::Workers;
 use crate::host::sync::Mutex;

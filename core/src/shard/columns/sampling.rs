@@ -33,7 +33,7 @@ impl CollectionView {
         let step = ((seqs.end - seqs.start) / SAMPLE_POINTS).max(RECORDS_PER_SAMPLE_POINT);
         for first_seq in seqs.step_by(step as usize) {
             for leaf in
-                self.collection.ledger.iter(first_seq, true).take(RECORDS_PER_SAMPLE_POINT as usize)
+                self.collection.ledger.iter(first_seq).take(RECORDS_PER_SAMPLE_POINT as usize)
             {
                 let document = leaf?.record_document();
                 let Some(document) =

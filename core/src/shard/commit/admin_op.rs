@@ -19,7 +19,7 @@ use crate::shard::Shard;
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
 use crate::shard::environment::ShardEnv;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::state::CollectionView;
 
 /// An administrative operation in progress, with the write permit under which it is evaluated.
@@ -27,7 +27,7 @@ pub struct AdminOp<'a> {
     pub(in crate::shard) shard: &'a Shard,
     /// Excludes other administrative operations. `None` while this one waits for the archive.
     admin_guard: RefCell<Option<MutexGuard<'a, ()>>>,
-    pub(in crate::shard) permit: WritePermit,
+    pub(in crate::shard) permit: EpochWritePermit,
     actor: Actor,
 }
 

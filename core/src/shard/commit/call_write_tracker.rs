@@ -4,16 +4,16 @@
 
 use std::cell::Cell;
 
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 thread_local! {
     /// The permit of the last write that the current thread has committed.
-    static LAST_COMMIT_PERMIT: Cell<Option<WritePermit>> = const { Cell::new(None) };
+    static LAST_COMMIT_PERMIT: Cell<Option<EpochWritePermit>> = const { Cell::new(None) };
 }
 
 /// Runs `call`. Also returns the permit of the last write that this thread has committed meanwhile, for itself or
 /// others.
-pub fn track_commits<T>(call: impl FnOnce() -> T) -> (T, Option<WritePermit>) {
+pub fn track_commits<T>(call: impl FnOnce() -> T) -> (T, Option<EpochWritePermit>) {
     let outer_permit = LAST_COMMIT_PERMIT.take();
     let result = call();
     let last = LAST_COMMIT_PERMIT.take();
@@ -22,6 +22,6 @@ pub fn track_commits<T>(call: impl FnOnce() -> T) -> (T, Option<WritePermit>) {
 }
 
 /// Records a write that was committed with `permit`.
-pub(in crate::shard) fn record_commit(permit: WritePermit) {
+pub(in crate::shard) fn record_commit(permit: EpochWritePermit) {
     LAST_COMMIT_PERMIT.set(Some(permit));
 }

@@ -32,7 +32,7 @@ use crate::shard::commit::write_queue::{TicketMessage, WriteQueue, WriteTicket, 
 use crate::shard::entry::Proposal;
 use crate::shard::entry::signed::TreeHead;
 use crate::shard::environment::Durability;
-use crate::shard::epoch::{LocalEpoch, WritePermit};
+use crate::shard::epoch::{EpochWritePermit, LocalEpoch};
 use crate::shard::member::MemberHistory;
 use crate::shard::placement::transfer::TransferBatch;
 use crate::shard::state::ShardState;
@@ -65,7 +65,7 @@ pub enum CommitWork {
 
 impl CommitWork {
     /// Returns the permit of a write.
-    pub(in crate::shard) fn permit(&self) -> Option<WritePermit> {
+    pub(in crate::shard) fn permit(&self) -> Option<EpochWritePermit> {
         if let CommitWork::Write(proposal) = self { Some(proposal.permit()) } else { None }
     }
 

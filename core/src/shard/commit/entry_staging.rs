@@ -365,7 +365,7 @@ impl Shard {
     ) -> Result<(CommitOutcome, Vec<CollectionId>)> {
         let bytes = proposal.size_bytes() as u64;
         let (first_seqs, ids_with_full_block) =
-            self.stage_parts(commit_state, staged_group, proposal.parts(), bytes);
+            self.assign_seqs_to_parts(commit_state, staged_group, proposal.parts(), bytes);
         let txn = proposal.txn();
         let idempotency_key = proposal.idempotency_key();
         let batch = proposal.assign_seqs(time_us, &first_seqs);
@@ -385,7 +385,7 @@ impl Shard {
 
     /// Assigns sequence numbers. A part is a collection with its number of records in a batch. Returns the first
     /// number of each part, and the collections whose blocks are full.
-    pub(in crate::shard) fn stage_parts(
+    pub(in crate::shard) fn assign_seqs_to_parts(
         &self,
         commit_state: &CommitState,
         staged_group: &mut StagedGroup,

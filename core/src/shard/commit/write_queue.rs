@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::error::Result;
 use crate::host::sync::{Condvar, Mutex};
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 /// A group of this size does not wait for more callers. Writing and syncing it takes much longer than the sync that
 /// the others would share.
@@ -39,7 +39,7 @@ pub(in crate::shard) enum WriterRole {
 #[derive(Default)]
 pub(in crate::shard) struct WriteTicket {
     /// The permit of a write.
-    pub permit: Option<WritePermit>,
+    pub permit: Option<EpochWritePermit>,
     /// Approximate encoded size of the work.
     pub size_bytes: usize,
     /// The thread that commits the group takes it out, exactly once.

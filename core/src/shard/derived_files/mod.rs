@@ -30,7 +30,7 @@ use crate::host::parallel::Workers;
 use crate::ledger::StoredLeaf;
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::environment::ShardEnv;
 use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::open_collection::OpenCollection;

@@ -9,7 +9,7 @@ use super::record::{NewRecord, RECORD_HEADER_BYTES};
 use super::{TAG_BATCH, TAG_ERASURE_BATCH};
 use crate::collection::CollectionId;
 use crate::proof::{Hash, LeafKind};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::secondary_index::RecordKeys;
 
@@ -23,7 +23,7 @@ pub type Actor = Option<Arc<str>>;
 /// numbers and time.
 #[derive(Debug)]
 pub struct BatchBuilder {
-    permit: WritePermit,
+    permit: EpochWritePermit,
     payload: Vec<u8>,
     parts: Vec<BatchPart>,
     txn_id: Option<[u8; 16]>,
@@ -35,7 +35,7 @@ pub struct BatchBuilder {
 impl BatchBuilder {
     /// Creates an empty batch. The caller must have obtained `permit` before it read the state that the records depend
     /// on.
-    pub fn new(permit: WritePermit, txn: Option<[u8; 16]>) -> Self {
+    pub fn new(permit: EpochWritePermit, txn: Option<[u8; 16]>) -> Self {
         let mut payload = Vec::with_capacity(512);
         payload.resize(BATCH_HEADER_BYTES, 0);
         payload[0] = TAG_BATCH;
@@ -112,7 +112,7 @@ impl BatchBuilder {
     }
 
     /// Sets the permit. The caller must have obtained it before it read the state that the records depend on.
-    pub fn with_permit(self, permit: WritePermit) -> Self {
+    pub fn with_permit(self, permit: EpochWritePermit) -> Self {
         BatchBuilder { permit, ..self }
     }
 

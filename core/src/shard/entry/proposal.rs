@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::batch::{BatchPart, WriteBatch};
 use crate::collection::CollectionId;
 use crate::shard::entry::idempotency::IdempotencyKey;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 /// Offset of the batch's time in the payload.
 const TIME_OFFSET: usize = 1;
@@ -16,7 +16,7 @@ const PART_COUNT_OFFSET: usize = 9;
 /// An evaluated batch without sequence numbers and time. The committer fills them in.
 #[derive(Debug)]
 pub struct Proposal {
-    permit: WritePermit,
+    permit: EpochWritePermit,
     payload: Vec<u8>,
     parts: Vec<BatchPart>,
     txn: Option<[u8; 16]>,
@@ -28,7 +28,7 @@ pub struct Proposal {
 impl Proposal {
     /// Creates a proposal without a request id and without successors.
     pub(super) fn new(
-        permit: WritePermit,
+        permit: EpochWritePermit,
         payload: Vec<u8>,
         parts: Vec<BatchPart>,
         txn: Option<[u8; 16]>,
@@ -37,7 +37,7 @@ impl Proposal {
     }
 
     /// Returns the permit under which the batch was evaluated.
-    pub fn permit(&self) -> WritePermit {
+    pub fn permit(&self) -> EpochWritePermit {
         self.permit
     }
 
@@ -129,6 +129,11 @@ impl Proposal {
     /// Creates a proposal from the records of a Prepare when their transaction commits.
     pub fn from_prepared_batch(batch_payload: &[u8], parts: &[BatchPart], txn: [u8; 16]) -> Self {
         // The write permit was checked when the records were prepared.
-        Proposal::new(WritePermit::read_only(), batch_payload.to_vec(), parts.to_vec(), Some(txn))
+        Proposal::new(
+            EpochWritePermit::read_only(),
+            batch_payload.to_vec(),
+            parts.to_vec(),
+            Some(txn),
+        )
     }
 }

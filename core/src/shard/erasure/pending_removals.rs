@@ -9,7 +9,7 @@ use crate::error::{Code, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::CancelFlag;
 use crate::shard::Shard;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::erasure::removal::{
     RemovalOutcome, RemovalQueue, is_archive_error, remove_documents,
 };

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
-use crate::error::{Code, Result, Storage};
+use crate::error::{Code, IoResultExt, Result};
 use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::ledger::LedgerBodySlot;
 use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::lsm::{MemTable, Table, TableFiles, TableManifest, TableSet};
 use crate::proof::LeafKind;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::ShardEnv;
 use crate::shard::environment::feature_level::FeatureLevel;

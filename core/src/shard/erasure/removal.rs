@@ -25,7 +25,7 @@ use crate::host::bugs::seeded_bug;
 use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::{CollectionView, ShardState};

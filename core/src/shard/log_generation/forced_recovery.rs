@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::archive::OWNERSHIP_CLAIMS_FILE;
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::disk::if_exists::remove_if_exists;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::ledger::MissingDocuments;
 use crate::proof::Positions;
 use crate::shard::Shard;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::read_if_exists;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::{Checkpoint, Note};

@@ -14,7 +14,7 @@ use crate::disk::FileAccess;
 use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::damage::none_if_corrupt;
 use crate::disk::if_exists::{if_exists, read_if_exists};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::limits::NOTE_BYTES_MAX;

@@ -139,7 +139,7 @@ impl MoveSource<'_> {
         }
         let mut leaves = Vec::new();
         let mut bytes = 0;
-        for leaf in ledger.iter(first_seq, true) {
+        for leaf in ledger.iter(first_seq) {
             let leaf = TransferLeaf::from_stored(id, &leaf?)?;
             bytes += leaf.log_entry_size_bytes()?;
             leaves.push(leaf);

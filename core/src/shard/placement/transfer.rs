@@ -19,7 +19,7 @@ use crate::shard::commit::entry_staging::{StagedEntry, StagedGroup};
 use crate::shard::commit::state::CommitState;
 use crate::shard::entry::idempotency::RequestResults;
 use crate::shard::entry::{BatchBuilder, NewRecord, Proposal, TAG_REQUEST_RESULTS};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 /// A leaf in the form in which it is sent to another group or to a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl TransferLeaf {
 /// Entries that are logged together.
 #[derive(Debug)]
 pub struct TransferBatch {
-    permit: WritePermit,
+    permit: EpochWritePermit,
     entries: Vec<TransferEntry>,
     size_bytes: usize,
 }
@@ -80,7 +80,7 @@ enum TransferEntry {
 
 impl TransferBatch {
     /// Begins without entries.
-    pub(in crate::shard) fn new(permit: WritePermit) -> Self {
+    pub(in crate::shard) fn new(permit: EpochWritePermit) -> Self {
         TransferBatch { permit, entries: Vec::new(), size_bytes: 0 }
     }
 

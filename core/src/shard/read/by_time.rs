@@ -39,6 +39,8 @@ impl CollectionView {
         }
     }
 
+    /// The positions among which the first leaf at or after `time_us` is, as far as the metadata of the ledger shows
+    /// them. The range ends at `u64::MAX` if the metadata gives no upper bound.
     fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
         // The search may not need a damaged segment.
         Ok(none_if_corrupt(self.collection.ledger.seqs_around_time(time_us))?
@@ -88,8 +90,8 @@ impl CollectionView {
         let leaf = self.collection.read(seq)?;
         // `MapCommitment` is the body of a map commitment, and `LogFacts` that of the leaf with its metadata.
         let is_commitment_body = |body| {
-            MapCommitment::is_claimed_by_leaf(leaf.kind, &body)
-                || LogFacts::is_claimed_by_leaf(leaf.kind, &body)
+            MapCommitment::is_marked_in_leaf(leaf.kind, &body)
+                || LogFacts::is_marked_in_leaf(leaf.kind, &body)
         };
         Ok(leaf.body().is_some_and(is_commitment_body))
     }

@@ -180,7 +180,7 @@ impl CollectionView {
     pub fn leaves_from(&self, from_seq: u64) -> ViewLeaves {
         // Get the pending records first. Records that leave memory after that are found in the ledger.
         let pending = self.collection.pending.parts_from(from_seq);
-        let ledger = self.collection.ledger.iter(from_seq, true);
+        let ledger = self.collection.ledger.iter(from_seq);
         ViewLeaves {
             end_seq: self.end_seq,
             next_seq: from_seq,

@@ -19,7 +19,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::Ordering;
 use crate::lsm::{TableFiles, TableManifest, TableMeta, TableSet};
 use crate::shard::Shard;
-use crate::shard::background::scope::{JobPermits, JobScope};
+use crate::shard::background::job_scope::{JobPermits, JobScope};
 use crate::shard::background::toml_files::METADATA_FILE_NAME;
 use crate::shard::derived_files::{
     DERIVED_KINDS, DerivedFiles, DerivedTables, DerivedTiles, optional_file_error_as_corruption,

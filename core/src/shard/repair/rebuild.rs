@@ -191,7 +191,7 @@ impl ShardRecovery {
             let mut tiles_result = collection.ledger.rebuild_tiles();
             while let Err(error) = &tiles_result
                 && error.code() == Code::Corrupt
-                && collection.ledger.correct_damage(error)?
+                && collection.ledger.try_repair_damage(error)?
             {
                 tiles_result = collection.ledger.rebuild_tiles();
             }
@@ -392,13 +392,14 @@ impl ShardRecovery {
         let mut record_count = 0;
         // A repair reads the documents of collections without indexes too, because it lists those that are damaged.
         let with_documents = !rebuilder.indexes.is_empty() || is_lossy_repair_allowed(env);
-        let mut leaves = collection.ledger.iter(0, with_documents);
+        let mut leaves = collection.ledger.iter_with_optional_bodies(0, with_documents);
         let mut next_seq = 0;
         while let Some(leaf) = leaves.next() {
             let leaf = match leaf {
                 Err(error) if error.code() == Code::Corrupt => {
-                    if collection.ledger.correct_damage(&error)? {
-                        leaves = collection.ledger.iter(next_seq, with_documents);
+                    if collection.ledger.try_repair_damage(&error)? {
+                        leaves =
+                            collection.ledger.iter_with_optional_bodies(next_seq, with_documents);
                         continue;
                     }
                     let skipped_seqs = leaves.skip_damage()?;

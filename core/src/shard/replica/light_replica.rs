@@ -40,7 +40,7 @@ impl RestartPoint {
             last_time_us,
             clean_shutdown,
             log_synced_position,
-            copy_state,
+            folder_copy_kind,
             member_state,
             other_groups,
             ..
@@ -60,7 +60,7 @@ impl RestartPoint {
                 .into_iter()
                 .filter(|(id, _)| *id == system_id)
                 .collect(),
-            copy_state,
+            folder_copy_kind,
             member_state,
             other_groups,
             is_light_replica: true,

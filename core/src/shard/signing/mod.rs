@@ -25,7 +25,7 @@ use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::signed::{HEADS_PER_ENTRY_MAX, SignedNote, TreeHead};
 use crate::shard::environment::{Durability, ShardEnv};
@@ -288,7 +288,7 @@ impl ShardSigner {
             shard.repair_queue.queue_tiles(&shard.env, collection);
             return Err(tile_error);
         }
-        if !collection.ledger.correct_damage(&tile_error)? {
+        if !collection.ledger.try_repair_damage(&tile_error)? {
             return Err(error);
         }
         let next_head = check()?;

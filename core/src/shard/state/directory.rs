@@ -307,7 +307,7 @@ impl ShardDirectory {
     /// Reads the directory from the leaves of a system collection before `end_seq`.
     pub(crate) fn from_ledger(system_ledger: &Ledger, end_seq: u64) -> Result<ShardDirectory> {
         let mut directory = ShardDirectory::default();
-        for leaf in system_ledger.iter(0, true).take(end_seq as usize) {
+        for leaf in system_ledger.iter(0).take(end_seq as usize) {
             let leaf = leaf?;
             if let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, leaf.body_slot)
                 && DirectoryRecord::is_directory_key(key)

@@ -18,7 +18,7 @@ use crate::shard::commit::entry_staging::{StagedEntry, StagedGroup};
 use crate::shard::commit::state::CommitState;
 use crate::shard::entry::Proposal;
 use crate::shard::environment::EventCount;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::prepared::state::{StepEffect, TxnStatus};
 use crate::shard::prepared::step::{PrepareDraft, PreparedTxn, ResolveStep, TwoPhaseStep};
 use crate::shard::prepared::types::{
@@ -67,7 +67,7 @@ struct PreparedLocks {
 /// Evaluated records that are about to be prepared.
 #[derive(Debug)]
 pub struct PrepareRequest {
-    pub(super) permit: WritePermit,
+    pub(super) permit: EpochWritePermit,
     pub(super) draft: PrepareDraft,
     pub(super) lock_holder: Box<dyn TxnLockHolder>,
 }
@@ -414,7 +414,7 @@ impl Participant<'_> {
         let (first_seqs, full_blocks) = match &committing {
             Some(prepared) => {
                 let bytes = prepared.batch_size_bytes() as u64;
-                self.shard.stage_parts(
+                self.shard.assign_seqs_to_parts(
                     commit_state,
                     staged_group,
                     prepared.record_counts_by_collection(),

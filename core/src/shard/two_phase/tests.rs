@@ -18,7 +18,7 @@ use crate::proof::LeafKind;
 use crate::shard::commit::committer::CommitOutcome;
 use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{self, BatchBuilder, LogEntry, NewRecord, Proposal};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::prepared::history::TwoPhaseHistory;
 use crate::shard::prepared::prepared_batch_digest;
 use crate::shard::prepared::state::{
@@ -47,7 +47,7 @@ fn prepare_params(number: u64, local_shard: u32) -> PrepareParams {
 }
 
 fn proposal(id: TxnId, keys: &[&str]) -> Proposal {
-    let mut batch = BatchBuilder::new(WritePermit::read_only(), Some(id.0));
+    let mut batch = BatchBuilder::new(EpochWritePermit::read_only(), Some(id.0));
     batch.begin_collection_part(ACCOUNTS);
     for key in keys {
         let body = doc! { "of": *key };

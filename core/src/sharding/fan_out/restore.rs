@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::backup::restore::RestoreReport;
 use crate::backup::sharded_restore::stored_erasure_file;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::membership::members;
 use crate::raft::state_transfer::copy_receiver::remove_contents;
 use crate::shard::member::ReplicaIdentity;

@@ -44,7 +44,7 @@ impl GroupRouter {
         let survey = self.survey()?;
         // If there are groups, all nodes know them.
         let must_respond = |node: u64| {
-            survey.directory.groups.is_empty() || !survey.is_unresponsive_and_excluded(node)
+            survey.directory.groups.is_empty() || !survey.is_down_and_excluded_from_placement(node)
         };
         for (node, report) in survey.reports.iter().filter(|(node, _)| must_respond(**node)) {
             // An earlier version would show only the collections of group 0.

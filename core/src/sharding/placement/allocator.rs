@@ -70,7 +70,7 @@ impl<'a> ReplicaAllocator<'a> {
             let has_quorum = survey.has_quorum(group_id);
             let is_lost = |node: u64| {
                 !survey.may_host_replicas_by_node.contains_key(&node)
-                    || (has_quorum && survey.is_unresponsive_and_excluded(node))
+                    || (has_quorum && survey.is_down_and_excluded_from_placement(node))
             };
             // A change that waits for a lost node would never end.
             let is_urgent = matches!(step, PlacementStep::Move(from, _) | PlacementStep::Remove(from) if is_lost(from));
@@ -104,10 +104,9 @@ impl<'a> ReplicaAllocator<'a> {
             router.replace_group(group_id, previous_group, updated_group)?;
         }
         let is_busy = has_steps || !changing_groups.is_empty();
-        let all_reported = survey
-            .reports
-            .iter()
-            .all(|(node, report)| report.is_ok() || survey.is_unresponsive_and_excluded(*node));
+        let all_reported = survey.reports.iter().all(|(node, report)| {
+            report.is_ok() || survey.is_down_and_excluded_from_placement(*node)
+        });
         router.update_placement_policy(|policy| {
             // `leaving` has the nodes whose replicas move to other nodes.
             policy.leaving.retain(|node| survey.may_host_replicas_by_node.contains_key(node));
@@ -139,7 +138,7 @@ impl<'a> ReplicaAllocator<'a> {
         for (group_id, group) in &survey.directory.groups {
             let Some(pending_restore) = group.pending_restore() else { continue };
             let needs_node = match group.replicas.first() {
-                Some(id) => survey.is_unresponsive_and_excluded(replica_node_id(*id)),
+                Some(id) => survey.is_down_and_excluded_from_placement(replica_node_id(*id)),
                 // `nodes` is the number of nodes that must run before one of them gets the group.
                 None => usable_nodes.len() >= pending_restore.nodes as usize,
             };

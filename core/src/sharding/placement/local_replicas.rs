@@ -15,7 +15,7 @@ use crate::database::recovery::{SHARD_NUMBER, acquire_folder_lock};
 use crate::database::{Database, Options};
 use crate::disk::if_exists::{if_exists, list_if_exists};
 use crate::erasure::erasure_file::AppliedErasures;
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::Membership;
 use crate::raft::membership::{bootstrap, members, quorum_loss};
 use crate::raft::peer::{Recipient, identity_target};

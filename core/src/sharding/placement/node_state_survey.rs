@@ -119,7 +119,7 @@ impl ClusterSurvey {
     }
 
     /// Whether a node neither answers nor should have replicas. Nothing waits for such a node.
-    pub fn is_unresponsive_and_excluded(&self, node: u64) -> bool {
+    pub fn is_down_and_excluded_from_placement(&self, node: u64) -> bool {
         self.self_report(node).is_none() && self.may_host_replicas_by_node.get(&node) != Some(&true)
     }
 

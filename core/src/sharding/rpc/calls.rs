@@ -12,7 +12,7 @@ use crate::database::Database;
 use crate::disk::fields::BinaryField;
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::sharding::fan_out::{
     admin_token, archive, backup, direct_backup, erasure_confirmation, feed, purge, restore,
     scatter_gather, tenant_usage, timestamps,
@@ -90,7 +90,7 @@ pub struct CallContext<'a> {
     pub router: &'a Arc<GroupRouter>,
     pub replica: &'a HostedReplica,
     /// The permit of the leader when the call arrived.
-    pub permit: WritePermit,
+    pub permit: EpochWritePermit,
 }
 
 impl CallContext<'_> {
@@ -151,7 +151,8 @@ impl GroupRouter {
             )
         })?;
         let shard = &replica.database.shard;
-        let permit = if C::NEEDS_LEADER { shard.write_permit()? } else { WritePermit::read_only() };
+        let permit =
+            if C::NEEDS_LEADER { shard.write_permit()? } else { EpochWritePermit::read_only() };
         call.handle(&CallContext { router: self, replica: &replica, permit }).map_err(|error| {
             match error.code() {
                 // The collection is in another group. The caller asks the directory, as for one that does not exist.

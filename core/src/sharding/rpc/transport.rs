@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::backup::direct::BackupBucket;
 use crate::disk::fields::impl_binary_field;
 use crate::error::Result;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::state::directory::ReplicaId;
 
 /// A call to a replica.
@@ -126,7 +126,7 @@ pub trait RaftGroup: Send + Sync {
     fn wait_for_announced_commit(&self) -> Result<()>;
 
     /// Confirms that this replica has led since it gave `permit`. Fails with `not_leader` otherwise.
-    fn confirm_leadership(&self, permit: WritePermit) -> Result<()>;
+    fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()>;
 
     /// The members.
     fn members(&self) -> GroupMembership;

@@ -11,7 +11,7 @@ use crate::api::engine::Records;
 use crate::embedded::transaction::EmbeddedSession;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::prepared::TxnId;
 
 /// A branch is rolled back if its coordinator sends no heartbeat for this time.
@@ -48,7 +48,7 @@ struct CommitHold {
     /// When commits continue even if the hold was not released.
     expires_us: u64,
     /// The permit under which the running commits have ended. `None` until they have.
-    drained_permit: Option<WritePermit>,
+    drained_permit: Option<EpochWritePermit>,
 }
 
 struct Branch {
@@ -168,7 +168,7 @@ impl OpenBranches {
     }
 
     /// Records that all commits have ended for which a snapshot has waited.
-    pub fn mark_drained(&self, snapshot_id: TxnId, permit: WritePermit) {
+    pub fn mark_drained(&self, snapshot_id: TxnId, permit: EpochWritePermit) {
         self.0
             .lock()
             .commit_holds
@@ -177,7 +177,7 @@ impl OpenBranches {
     }
 
     /// Ends a hold. Returns its permit if it has lasted until now.
-    pub fn release_hold(&self, snapshot_id: TxnId, now_us: u64) -> Option<WritePermit> {
+    pub fn release_hold(&self, snapshot_id: TxnId, now_us: u64) -> Option<EpochWritePermit> {
         self.0
             .lock()
             .commit_holds

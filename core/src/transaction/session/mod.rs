@@ -40,7 +40,7 @@ use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::limits::TRANSACTION_LOCKS_MAX;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::open_transactions::{ExpirableSession, SessionKey, SessionOutcome};
 use crate::shard::state::{CollectionView, ShardState};
 use crate::transaction::locks::{
@@ -68,7 +68,7 @@ pub struct TransactionSession {
     pub(super) id: [u8; 16],
     pub(super) shard: Arc<Shard>,
     /// The write permit from the beginning of the transaction.
-    pub(super) permit: WritePermit,
+    pub(super) permit: EpochWritePermit,
     /// The principal that is recorded as the author of the records.
     pub(super) actor: Actor,
     pub(super) locks: LockManager,
@@ -156,7 +156,7 @@ impl TransactionSession {
         let (snapshot, permit) = match options.read_only {
             true => (
                 Some(shard.prepared_txn_barrier().resolved_snapshot(deadline_us)?),
-                WritePermit::read_only(),
+                EpochWritePermit::read_only(),
             ),
             false => (None, shard.write_permit()?),
         };

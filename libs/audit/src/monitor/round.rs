@@ -47,7 +47,7 @@ pub enum RoundEvent {
     Failed { collection: String, error: Error },
     /// The list of collections cannot be verified, so the server could hide some. The text is the reason.
     ListingUnverified(&'static str),
-    /// The server has listed its collections, of which `watches` are new. Others were created after `time_us`.
+    /// The server has listed its collections, of which `new_audit_states` are new. Others were created after `time_us`.
     CollectionsListed { new_audit_states: CollectionAuditStates, time_us: i64 },
     /// The erasures and drops in new leaves were checked against the retention rules and legal holds.
     RemovalsChecked(RetentionFindings),

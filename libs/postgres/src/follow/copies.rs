@@ -27,9 +27,9 @@ const RECORDS_PER_SWEEP_STEP: usize = 8192;
 
 /// The running copies, by collection. They outlast a stream and a session.
 #[derive(Default)]
-pub(super) struct ActiveCopies(HashMap<String, CopyState>);
+pub(super) struct ActiveCopies(HashMap<String, FolderCopyKind>);
 
-pub(super) struct CopyState {
+pub(super) struct FolderCopyKind {
     pub cursor: CopyCursor,
     /// One bit for each record from before the copy: whether a range has had its row.
     seen_bitmap: Vec<u64>,
@@ -61,11 +61,11 @@ impl ActiveCopies {
                 .remove(&followed.collection)
                 .filter(|it| it.cursor.copy == copy.lsn)
             {
-                Some(state) => CopyState { is_truncated: false, ..state },
+                Some(state) => FolderCopyKind { is_truncated: false, ..state },
                 None => {
                     let cursor = journal.cursor(followed, copy.lsn)?;
                     // `after` is the last key that was stored.
-                    CopyState {
+                    FolderCopyKind {
                         is_bitmap_complete: cursor.after.is_none(),
                         cursor,
                         seen_bitmap: vec![0; copy.size.div_ceil(64) as usize],
@@ -83,7 +83,7 @@ impl ActiveCopies {
         Ok(())
     }
 
-    pub fn get_mut(&mut self, followed: &FollowedTable) -> Option<&mut CopyState> {
+    pub fn get_mut(&mut self, followed: &FollowedTable) -> Option<&mut FolderCopyKind> {
         followed.copy.and_then(|_| self.0.get_mut(&followed.collection))
     }
 
@@ -108,7 +108,7 @@ impl ActiveCopies {
     /// A table whose sweep is not complete.
     pub fn find_table_with_stale_records(&self, journal: &Journal<'_>) -> Option<usize> {
         let is_sweeping = |it: &FollowedTable| {
-            self.0.get(&it.collection).is_some_and(CopyState::is_deleting_stale_records)
+            self.0.get(&it.collection).is_some_and(FolderCopyKind::is_deleting_stale_records)
         };
         journal.source.tables.iter().position(|it| it.copy.is_some() && is_sweeping(it))
     }
@@ -232,7 +232,7 @@ impl ActiveCopies {
     }
 }
 
-impl CopyState {
+impl FolderCopyKind {
     pub fn is_deleting_stale_records(&self) -> bool {
         self.sweep.is_some()
     }

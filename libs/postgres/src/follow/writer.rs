@@ -3,29 +3,32 @@
 //! run between transactions. The journal is the collection in which the follower keeps its position, its
 //! tables and events such as gaps.
 
+mod erased_rows;
+mod previous_revision;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use blockdb::{Code, Document, Object, Result, Timestamp, Value};
+use blockdb::{Document, Object, Result, Timestamp};
 
 use super::FollowerContext;
 use super::copier::CopiedRange;
 use super::copies::ActiveCopies;
 use super::erasures::RecentErasures;
-use super::migration::{self, PendingMigration};
+use super::migration::PendingMigration;
 use super::reader::ItemChunk;
 use super::stream::SharedStreamState;
-use super::transaction::{RowImage, StreamItem};
+use super::transaction::StreamItem;
 use super::watermark::CompletenessWatermark;
+use crate::history::ENDED;
 use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::journal::{
     Journal, JournalEvent, PartialTransaction, StreamPosition, string_array,
 };
 use crate::history::merge::RecordPager;
-use crate::history::revision::{PendingRevision, encode_revision, key_fields, move_column};
-use crate::history::{ENDED, MISSING_COLUMNS_FIELD};
+use crate::history::revision::{PendingRevision, encode_revision, key_fields};
 use crate::lsn::Lsn;
 use crate::progress::FollowerPhase;
 
@@ -38,7 +41,6 @@ const BACKLOG_COMMIT_INTERVAL_US: u64 = 1_000_000;
 const UNSPLIT_TRANSACTION_MAX: BatchSize = BatchSize { rows: 50_000, bytes: 16 << 20 };
 /// While the tables are idle, the position is stored after this much WAL, so that the slot releases the WAL.
 const IDLE_WAL_BYTES_MAX: u64 = 8 << 20;
-const KEY_CHANGED_BEFORE_ERASURE_REASON: &str = "a row got another key before its old key was erased; if PostgreSQL still has the row, erase its new key after the copy";
 
 #[derive(Clone, Copy, Default)]
 struct BatchSize {
@@ -291,14 +293,10 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                 let ends_split_transaction =
                     self.journal.position.partial.is_some_and(|partial| partial.lsn < end);
                 self.must_commit_position |= is_urgent || ends_split_transaction;
-                (self.reached_lsn, self.last_commit_lsn_and_time_us) = (
-                    end,
-                    if new_last_commit.is_some() {
-                        new_last_commit.unzip()
-                    } else {
-                        self.last_commit_lsn_and_time_us
-                    },
-                );
+                self.reached_lsn = end;
+                if new_last_commit.is_some() {
+                    self.last_commit_lsn_and_time_us = new_last_commit.unzip();
+                }
                 if self.complete_txns_size.reaches(BATCH_SIZE) {
                     self.commit_complete_txns()?;
                 }
@@ -377,178 +375,6 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             expected_revision: None,
             erasure_fence_size,
         });
-    }
-
-    /// Adds the large values that an update has not sent. If they are erased or unknown, the revision names their columns.
-    fn fill_unsent_values(&mut self, table: usize, key: &str, row: RowImage) -> Result<Document> {
-        let (mut fields, mut change_metadata, unsent, mut missing, previous_key) = match row {
-            RowImage::Complete(document) => return Ok(document),
-            RowImage::Incomplete {
-                fields,
-                change_metadata: change,
-                unsent_columns: unsent,
-                missing_columns: missing,
-                previous_key,
-            } => (fields, change, unsent, missing, previous_key),
-        };
-        let has_key_changed = previous_key != key;
-        let (seq, mut stored) = match self.newest_revision(table, previous_key)? {
-            Some((seq, found)) => (seq, found.try_to_object()?),
-            None => (None, Object::new()),
-        };
-        let followed = &self.journal.source.tables[table];
-        for name in unsent {
-            let is_known = seq
-                .is_none_or(|seq| self.copies.is_stored_value_current(followed, seq, &name))
-                && !stored.get(&name).is_some_and(Value::is_null);
-            if !is_known || !move_column(&mut stored, &name, &mut fields, &mut change_metadata) {
-                missing.push(name);
-            }
-        }
-        if !missing.is_empty() {
-            change_metadata.insert(MISSING_COLUMNS_FIELD, string_array(missing));
-            // The copy may have passed the new key. `repeats` makes it read the table once more.
-            if has_key_changed && followed.copy.is_some_and(|copy| !copy.repeats) {
-                self.amend_table(table, |followed| {
-                    followed.copy.iter_mut().for_each(|copy| copy.repeats = true);
-                    Vec::new()
-                })?;
-            }
-        }
-        encode_revision(fields, change_metadata)
-    }
-
-    /// Lets an update say which columns a migration has changed since the newest revision of `key`. It reads that revision only between
-    /// a migration and the end of its copy.
-    fn mark_migrated(&mut self, table: usize, key: &str, row: Document) -> Result<Document> {
-        let followed = &self.journal.source.tables[table];
-        // Until the copy after a migration has ended, stored rows have outdated values in `stale_columns`, and lack
-        // those of `filled_columns`.
-        if followed.stale_columns.is_empty()
-            && followed.filled_columns.is_empty()
-            && !self.migrations_by_table.contains_key(&table)
-        {
-            return Ok(row);
-        }
-        let Some((seq, previous)) = self.newest_revision(table, key.to_owned())? else {
-            return Ok(row);
-        };
-        let previous = previous.try_to_object()?;
-        let followed = &self.journal.source.tables[table];
-        let is_outdated = seq.is_some_and(|seq| !self.copies.has_copy_reached(followed, seq));
-        migration::mark_migrated_columns(row, &previous, followed, |column| {
-            is_outdated && migration::is_column_awaiting_copy(followed, &previous, column)
-                || self
-                    .migrations_by_table
-                    .get(&table)
-                    .is_some_and(|it| it.has_changed(&previous, column))
-        })
-    }
-
-    /// Reads the new erasures of a table before its first change in a batch, which PostgreSQL committed at `time`.
-    fn refresh_erasures(&mut self, table: usize, time: Timestamp) -> Result<()> {
-        let erasures = self.erasures_by_table.entry(table).or_default();
-        if erasures.is_read_since_last_commit {
-            return Ok(());
-        }
-        erasures.refresh(
-            &self.follower.db.collection(&self.journal.source.tables[table].collection),
-            time,
-        )
-    }
-
-    /// Whether the row with `key` was erased after `time`. This is unknown for a personal key.
-    fn is_erased_after(&self, table: usize, key: &str, time: Timestamp) -> Result<bool> {
-        let erasures = &self.erasures_by_table[&table];
-        let name = &self.journal.source.tables[table].collection;
-        Ok(!erasures.is_empty()
-            && erasures.is_row_erased(&self.follower.db.collection(name), key, time)?)
-    }
-
-    /// Whether the row was erased after PostgreSQL had committed this change of it. The journal records that the
-    /// change is skipped.
-    fn should_skip_erased_change(
-        &mut self,
-        table: usize,
-        key: &str,
-        old_key: Option<&str>,
-        time: Timestamp,
-        is_insert: bool,
-    ) -> Result<bool> {
-        let followed = &self.journal.source.tables[table];
-        let is_erased = if followed.has_personal_keys {
-            // An erasure does not name personal keys. But only an erasure explains the update of a row without a record.
-            !is_insert
-                && followed.rows == RowSyncState::Current
-                && self.erasures_by_table[&table].has_erased_personal_key(time)
-                && self.newest_revision(table, old_key.unwrap_or(key).to_owned())?.is_none()
-        } else if self.is_erased_after(table, key, time)? {
-            true
-        } else if let Some(old_key) = old_key
-            && self.is_erased_after(table, old_key, time)?
-        {
-            // No erasure explains to a reader why the new key lacks this change.
-            self.record_gap(table, KEY_CHANGED_BEFORE_ERASURE_REASON)?;
-            true
-        } else {
-            false
-        };
-        if !is_erased {
-            return Ok(false);
-        }
-        if !std::mem::replace(
-            &mut self.erasures_by_table.entry(table).or_default().is_skip_recorded,
-            true,
-        ) {
-            let source = self.journal.source.clone();
-            let event = JournalEvent::for_table("changes_erased", &source.tables[table]);
-            self.journal.commit_source(source, self.journal.position, vec![event])?;
-        }
-        Ok(true)
-    }
-
-    /// Whether the key is personal and has no record. A soft delete of it would bring an erased key back.
-    fn is_erased_personal_key(&mut self, table: usize, key: &str) -> Result<bool> {
-        let is_personal = self.journal.source.tables[table].has_personal_keys;
-        let is_erased = is_personal && self.newest_revision(table, key.to_owned())?.is_none();
-        if let Some(copy_state) =
-            self.copies.get_mut(&self.journal.source.tables[table]).filter(|_| is_erased)
-        {
-            copy_state.deleted_personal_keys.insert(key.to_owned());
-        }
-        Ok(is_erased)
-    }
-
-    fn index_pending(&mut self) {
-        for (index, revision) in
-            self.pending_revisions.iter().enumerate().skip(self.indexed_revision_count)
-        {
-            self.newest_pending_index_by_key
-                .insert((revision.table_index, revision.key.clone()), index);
-        }
-        self.indexed_revision_count = self.pending_revisions.len();
-    }
-
-    /// The newest revision of a key, with its sequence number if it is committed.
-    fn newest_revision(
-        &mut self,
-        table: usize,
-        key: String,
-    ) -> Result<Option<(Option<u64>, Document)>> {
-        self.index_pending();
-        let entry = (table, key);
-        if let Some(index) = self.newest_pending_index_by_key.get(&entry) {
-            return Ok(Some((None, self.pending_revisions[*index].document.clone())));
-        }
-        match self
-            .follower
-            .db
-            .collection(&self.journal.source.tables[table].collection)
-            .get(&entry.1)
-        {
-            Err(error) if error.code() == Code::Erased => Ok(None),
-            record => Ok(record?.map(|record| (Some(record.seq), record.document))),
-        }
     }
 
     /// Soft-deletes all records of a table. After an interruption, the next session deletes the remaining ones.

@@ -24,7 +24,7 @@ use super::{ImportOptions, ImportReport, reader_thread, stored_field_types};
 use crate::ambiguity::AmbiguityRecorder;
 use crate::failure::{NOTHING_STORED_NOTE, TransferError, TransferResult};
 use crate::import_profile::StoredProfile;
-use crate::input::{StoredTypesGuard, TableOptions};
+use crate::input::{StoredTypesRegistration, TableOptions};
 use crate::observer::MessageSink;
 use crate::option_names::{self, KEY_FIELD_OPTION, ON_EXISTING_OPTION, STATE};
 
@@ -243,7 +243,7 @@ impl Import {
 
 impl ImportRequest {
     /// Reads what the collection remembers. Until the result is dropped, columns also get the types of stored fields.
-    fn read_profile(&mut self, db: &Db) -> Result<StoredTypesGuard> {
+    fn read_profile(&mut self, db: &Db) -> Result<StoredTypesRegistration> {
         let collection = db.collection(&self.collection_name);
         self.stored_import_profile = StoredProfile::read(&collection)?;
         // `inferred` has the column types that earlier imports have determined from values.

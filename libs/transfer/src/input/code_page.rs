@@ -13,7 +13,8 @@ use crate::event_time::date_words::is_date_name;
 /// The note about stray bytes.
 pub const INVALID_BYTES_NOTE: &str =
     r"some bytes are not UTF-8, and are stored as text such as \xFC";
-/// So many invalid lines are not stray, if they are also one of so many lines.
+/// Lines that are not UTF-8 are accidents in a file of UTF-8, and not a sign of another encoding, if they are fewer
+/// than this number, or fewer than one in this number of lines.
 const STRAY_LINE_THRESHOLD: usize = 20;
 /// The lines from which a language is detected.
 const DETECTION_SAMPLE_LINES: usize = 200;
@@ -105,10 +106,10 @@ pub fn detect_code_page(
         return Ok(None);
     }
     // These options tell how the earlier files of the collection were read.
-    let remembered_read_options =
+    let remembered_encoding =
         options.remembered.encoding.as_deref().and_then(|it| Encoding::parse(it).ok());
     if let Some(encoding) =
-        remembered_read_options.filter(|it| !it.is_utf8() || is_json || !lines.has_invalid_header)
+        remembered_encoding.filter(|it| !it.is_utf8() || is_json || !lines.has_invalid_header)
     {
         return Ok(Some(encoding).filter(|it| !it.is_utf8()));
     }

@@ -2,9 +2,9 @@
 //! UTF-8, UTF-16 or a declared code page.
 //!
 //! ```text
-//!   bytes ──packing──▶ encoding (to UTF-8) ──▶ reader: one document after the other
-//!                                                ├─ table: converts rows to documents
-//!                                                └─ format, logs: name input that cannot be read
+//!   bytes ──▶ compression ──▶ encoding (to UTF-8) ──▶ reader: one document after the other
+//!                                                       ├─ table: converts rows to documents
+//!                                                       └─ foreign_formats, server_logs: name input that cannot be read
 //! ```
 //!
 //! A sheet of a `workbook` is first converted to CSV, and a `parquet` file to lines of JSON.
@@ -18,9 +18,9 @@ mod parquet;
 mod reader;
 mod remembered_options;
 mod server_logs;
+mod stall_detection;
 mod table;
 pub mod time;
-mod wait_tracking;
 mod workbook;
 mod zip_archive;
 
@@ -34,11 +34,11 @@ use crate::files;
 pub use code_page::{INVALID_BYTES_NOTE, escape_invalid_utf8};
 pub use encoding::Encoding;
 pub use reader::{DocumentReader, ReadAhead, RecordsLocation};
-pub use remembered_options::{RememberedReadOptions, UserTableLayout};
+pub use remembered_options::{DeclaredTableLayout, RememberedReadOptions};
 pub use table::values::{begins_with_date, has_payment_columns};
 pub use table::{
-    Column, ColumnType, DecimalSeparator, EarlierTables, InputFormat, RereadableFile, RowCells,
-    StoredTypesGuard, TableOptions, TableStructure, TypesByField, check_separator,
+    Column, ColumnType, DecimalSeparator, EarlierInputTables, InputFormat, RereadableFile,
+    RowCells, StoredTypesRegistration, TableOptions, TableStructure, TypesByField, check_separator,
     declarable_type_by_name, format_type_option, is_missing_value_marker, number, parse_separator,
     parse_type,
 };

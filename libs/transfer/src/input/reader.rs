@@ -28,8 +28,8 @@ use serde_json::Deserializer;
 
 use super::compression::decompress;
 use super::encoding::{Encoding, Transcoder};
+use super::stall_detection::StallDetectingReader;
 use super::table::{TableOptions, TableReader, TableStructure};
-use super::wait_tracking::WaitTrackingReader;
 use super::workbook::Workbook;
 use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BUFFER_BYTES, foreign_formats, server_logs};
 
@@ -103,7 +103,7 @@ impl DocumentReader {
     ) -> Result<DocumentReader> {
         let read_error = |error| Error::storage("read", name, error);
         let is_waiting = Arc::<AtomicBool>::default();
-        let tracked_reader = Box::new(WaitTrackingReader::new(raw, is_waiting.clone()));
+        let tracked_reader = Box::new(StallDetectingReader::new(raw, is_waiting.clone()));
         let mut source = decompress(tracked_reader, name)?;
         let mut first_bytes = Vec::new();
         while needs_more_bytes(&first_bytes) {

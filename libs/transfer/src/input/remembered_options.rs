@@ -20,13 +20,13 @@ pub struct RememberedReadOptions {
     /// The currency of each column of amounts.
     pub currencies: BTreeMap<String, String>,
     /// How the user has described the table, if at all.
-    pub layout: Option<UserTableLayout>,
+    pub layout: Option<DeclaredTableLayout>,
 }
 
 /// The options with which the user has described a table. They apply to tables with the same header.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct UserTableLayout {
+pub struct DeclaredTableLayout {
     pub format: Option<InputFormat>,
     pub separator: Option<u8>,
     /// The number of the line that has the header.

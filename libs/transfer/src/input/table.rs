@@ -13,7 +13,6 @@ mod cells;
 mod decimal_mark;
 mod earlier_tables;
 mod encoder;
-mod evidence;
 mod full_scan;
 mod header;
 mod inference;
@@ -26,10 +25,11 @@ mod preamble;
 mod ragged_rows;
 mod repeated_header;
 mod rows;
-mod sections;
+mod statement_sections;
 mod structure;
 mod summary_rows;
 mod survey;
+mod type_evidence;
 mod types;
 pub mod values;
 
@@ -37,17 +37,17 @@ use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
 pub use cells::RowCells;
-pub use earlier_tables::EarlierTables;
+pub use earlier_tables::EarlierInputTables;
 pub use encoder::RowEncoder;
 pub use full_scan::RereadableFile;
 pub use header::not_utf8_error;
-pub use known_types::{StoredTypesGuard, TypesByField};
+pub use known_types::{StoredTypesRegistration, TypesByField};
 pub use number::DecimalSeparator;
 pub use options::{
     InputFormat, TableOptions, check_separator, declarable_type_by_name, parse_separator,
     parse_type,
 };
-pub use rows::{Dialect, QuoteError, RowExtent, TableSample};
+pub use rows::{Dialect, QuoteError, RowBoundary, TableSample};
 pub use structure::TableStructure;
 pub use types::{Column, ColumnType, format_type_option, is_missing_value_marker};
 
@@ -83,7 +83,7 @@ pub struct TableReader {
     keeps_mismatched_cells: bool,
     /// Whether the splitter has the cells of a row that fits the table.
     has_cells: bool,
-    /// The columns, once cells were taken.
+    /// A copy of the columns that all [`RowCells`] of this table share. It is made for the first of them.
     shared_columns: Option<std::sync::Arc<[Column]>>,
     /// The number of totals and remarks that were left out.
     skipped_summary_count: usize,
@@ -115,15 +115,20 @@ impl TableReader {
         sample: TableSample<'_>,
         options: &TableOptions,
         copy_statement: Option<&CopyStatement>,
-        is_known_table: bool,
+        is_certainly_table: bool,
     ) -> Result<Option<TableReader>> {
         let mut notes = Vec::new();
         let export_options =
             cells::options_for_exported_table(sample, options).filter(|_| copy_statement.is_none());
         let known_types = export_options.as_ref().map(|options| options.known.types());
         let options = export_options.as_ref().unwrap_or(options);
-        let determined =
-            TableStructure::determine(sample, options, copy_statement, is_known_table, &mut notes)?;
+        let determined = TableStructure::determine(
+            sample,
+            options,
+            copy_statement,
+            is_certainly_table,
+            &mut notes,
+        )?;
         let Some(mut structure) = determined else { return Ok(None) };
         if let Some(known) = &known_types {
             cells::find_exported_types(&mut structure, sample, options, known);

@@ -4,7 +4,7 @@
 use super::encode::{encode_value, encoded_head_len, put_map_head, put_text};
 use super::{Document, Value, check_field_name, compare_names};
 
-/// The value of a field for a [`FlatWriter`].
+/// The value of a field for a [`FlatDocumentEncoder`].
 #[derive(Debug)]
 pub enum FlatValue<'a> {
     /// The document lacks the field.
@@ -17,7 +17,7 @@ pub enum FlatValue<'a> {
 
 /// Encodes documents with some of the same field names.
 #[derive(Clone, Debug)]
-pub struct FlatWriter {
+pub struct FlatDocumentEncoder {
     /// In canonical order.
     names: Vec<EncodedName>,
     /// The encoded fields of the current document.
@@ -31,7 +31,7 @@ struct EncodedName {
     bytes: Vec<u8>,
 }
 
-impl FlatWriter {
+impl FlatDocumentEncoder {
     /// A field is identified by its index in `names`. Entries without a name are skipped. Returns `None` if a name is
     /// reserved or repeated.
     pub fn new(names: &[Option<&str>]) -> Option<Self> {
@@ -48,7 +48,7 @@ impl FlatWriter {
             put_text(&mut bytes, name(index));
             EncodedName { index, bytes }
         };
-        Some(FlatWriter {
+        Some(FlatDocumentEncoder {
             names: indexes.into_iter().map(encode).collect(),
             encoded_fields: Vec::new(),
         })
@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn fields_are_written_in_canonical_order() {
-        let mut writer = FlatWriter::new(&[Some("long"), None, Some("b"), Some("a")]).unwrap();
+        let mut writer =
+            FlatDocumentEncoder::new(&[Some("long"), None, Some("b"), Some("a")]).unwrap();
         for length in [0, 23, 24, 255, 256] {
             let text = "x".repeat(length);
             let document = writer.write(|index| match index {
@@ -113,9 +114,9 @@ mod tests {
 
     #[test]
     fn names_and_values_that_a_document_cannot_have_are_refused() {
-        assert!(FlatWriter::new(&[Some("a"), Some("a")]).is_none());
-        assert!(FlatWriter::new(&[Some("$binary")]).is_none());
-        let mut writer = FlatWriter::new(&[Some("a")]).unwrap();
+        assert!(FlatDocumentEncoder::new(&[Some("a"), Some("a")]).is_none());
+        assert!(FlatDocumentEncoder::new(&[Some("$binary")]).is_none());
+        let mut writer = FlatDocumentEncoder::new(&[Some("a")]).unwrap();
         assert_eq!(writer.write(|_| Some(FlatValue::Owned(Value::Float(f64::NAN)))), None);
     }
 }

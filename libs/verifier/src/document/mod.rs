@@ -59,7 +59,7 @@ use from_json::DecimalPolicy;
 pub use borrowed::DocumentRef;
 pub use canonical::check_canonical;
 #[doc(hidden)]
-pub use flat_writer::{FlatValue, FlatWriter};
+pub use flat_writer::{FlatDocumentEncoder, FlatValue};
 pub use key::{key_from_value, validate_key};
 #[doc(hidden)]
 pub use literal::Literal;

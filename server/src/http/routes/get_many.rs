@@ -54,7 +54,7 @@ fn read_records(
     let key_refs: Vec<&str> = keys.iter().map(String::as_str).collect();
     let snapshot = Snapshot::for_keys(engine, &name, &key_refs, snapshot_cursor)?;
     // The records are read while the response is sent, so only their number is counted.
-    snapshot.count_as_one_operation(|| Ok(()))?;
+    snapshot.run_as_one_read_in_stats(|| Ok(()))?;
     let mut snapshot_cursor = snapshot_cursor.map(str::to_owned);
     let remaining = keys.into_iter().enumerate().skip(done_key_count.unwrap_or_default());
     Ok(remaining.filter_map(move |(index, key)| {

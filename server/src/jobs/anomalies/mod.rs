@@ -58,7 +58,7 @@ struct CounterSnapshot {
     /// The nearest border between two steps.
     step_boundary_s: i64,
     /// Whether the reading was on time, and this node had current data.
-    is_timely_and_current: bool,
+    is_on_time_and_caught_up: bool,
     /// Whether this node answers the requests of the whole database. Those of other nodes depend on who leads.
     serves_all_requests: bool,
     collections: BTreeMap<String, CollectionTotals>,
@@ -106,7 +106,7 @@ impl AnomalyJob {
             &mut *state;
         let detector = detector.get_or_insert_with(|| load_model(server.database()));
         if step_start.as_ref().is_some_and(|step_start| {
-            step_start.is_timely_and_current
+            step_start.is_on_time_and_caught_up
                 && step_start.step_boundary_s == step_end.step_boundary_s
         }) {
             // The timer was a little faster than the clock.
@@ -213,7 +213,7 @@ impl CounterSnapshot {
         let leads_only_group = || database.is_leader() && !database.status().has_groups;
         CounterSnapshot {
             step_boundary_s,
-            is_timely_and_current: is_current
+            is_on_time_and_caught_up: is_current
                 && (now_s - step_boundary_s).abs() <= SNAPSHOT_DELAY_S_MAX,
             serves_all_requests: cluster.is_none() || leads_only_group(),
             collections,
@@ -221,8 +221,8 @@ impl CounterSnapshot {
     }
 
     fn is_one_step_before(&self, end: &CounterSnapshot) -> bool {
-        self.is_timely_and_current
-            && end.is_timely_and_current
+        self.is_on_time_and_caught_up
+            && end.is_on_time_and_caught_up
             && self.step_boundary_s + OBSERVATION_STEP_S == end.step_boundary_s
     }
 }

@@ -243,7 +243,7 @@ fn a_node_learns_requests_only_while_it_leads_but_always_learns_writes() {
             [("events".to_owned(), CollectionTotals { id, records: count, reads: count })];
         CounterSnapshot {
             step_boundary_s: at_s,
-            is_timely_and_current: true,
+            is_on_time_and_caught_up: true,
             serves_all_requests,
             collections: collections.into(),
         }

@@ -36,7 +36,7 @@ use arc_swap::ArcSwap;
 use blockdb::hosting::node::groups::{OpenRaftGroup, RaftGroup};
 use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, NodeRecord, ReplicaIdentity};
 use blockdb::hosting::node::peers::{NodeCertificate, PeerServiceState, RestartRequest};
-use blockdb::hosting::node::raft::{RaftLog, RaftNode, ReadIndex, TypeConfig, WritePermit};
+use blockdb::hosting::node::raft::{EpochWritePermit, RaftLog, RaftNode, ReadIndex, TypeConfig};
 use blockdb::hosting::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
@@ -85,7 +85,7 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The node that answers a request.
 pub enum LeaderLocation {
     /// This node. The permit names the epoch in which it leads.
-    Local(WritePermit),
+    Local(EpochWritePermit),
     /// Another node, with its address for clients.
     Remote(String),
 }
@@ -392,7 +392,7 @@ impl ClusterNode {
 
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
     /// newest. Concurrent calls share one request to the other nodes.
-    pub async fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+    pub async fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()> {
         self.read_index.confirm_leadership(permit).await
     }
 

@@ -136,7 +136,7 @@ impl Supervisor for CallSupervisor {
         Ok(())
     }
 
-    fn begin_long_work(&self) -> Result<()> {
+    fn admit_long_work(&self) -> Result<()> {
         if self.cpu_permit.borrow().is_none() {
             // The call keeps its permit until it has the CPU permit, so that only a few calls hold large documents.
             self.acquire_cpu()?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::access::AccessGuard;
-use blockdb::hosting::node::raft::WritePermit;
+use blockdb::hosting::node::raft::EpochWritePermit;
 use blockdb::hosting::system::Mutex;
 use blockdb::{
     Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState,
@@ -62,7 +62,7 @@ struct LeasedTransaction {
     /// When the last call ended, or when the transaction was registered.
     renewed_at: Instant,
     /// The leader's write epoch when the transaction was registered. It cannot commit in another epoch.
-    write_permit: Option<WritePermit>,
+    write_permit: Option<EpochWritePermit>,
 }
 
 /// An open transaction while a call uses it. Dropping this renews the lease.
@@ -98,7 +98,7 @@ impl OpenTransactions {
     }
 
     /// The permit to write now, if this node leads its cluster. A single server always has the same one.
-    fn write_permit(&self) -> Option<WritePermit> {
+    fn write_permit(&self) -> Option<EpochWritePermit> {
         self.registry.db.database().write_permit().ok().filter(|_| !self.spans_groups)
     }
 

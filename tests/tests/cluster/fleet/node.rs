@@ -11,7 +11,7 @@ use blockdb::internals::raft::membership::rejoin::RejoinTask;
 use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
 use blockdb::internals::raft::state_transfer::copy_sender;
 use blockdb::internals::raft::{AnnouncedCommitIndex, RaftLog};
-use blockdb::internals::shard::epoch::WritePermit;
+use blockdb::internals::shard::epoch::EpochWritePermit;
 use blockdb::internals::shard::state::directory::ReplicaId;
 use blockdb::internals::sharding::placement::local_replicas::StartPrerequisite;
 use blockdb::internals::sharding::{
@@ -41,7 +41,7 @@ impl RaftGroup for SimClockRaftGroup {
         self.0.wait_for_announced_commit()
     }
 
-    fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+    fn confirm_leadership(&self, permit: EpochWritePermit) -> Result<()> {
         self.0.confirm_leadership(permit)
     }
 

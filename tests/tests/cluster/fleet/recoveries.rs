@@ -136,8 +136,9 @@ fn a_stale_group_0_adopts_the_groups_and_collections_that_it_has_missed() {
     fleet.stop_stale_node();
     // New groups need all nodes, except for those that are gone.
     fleet.replace_silent_node_after = Some(Duration::from_secs(1));
-    fleet
-        .run_until(|fleet| fleet.survey().filter(|it| it.is_unresponsive_and_excluded(STALE_NODE)));
+    fleet.run_until(|fleet| {
+        fleet.survey().filter(|it| it.is_down_and_excluded_from_placement(STALE_NODE))
+    });
     fleet.add_groups(1);
     fleet.replace_silent_node_after = None;
     fleet.create_collection_in_group_with_record("new", 1);

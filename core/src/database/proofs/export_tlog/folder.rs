@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::{if_exists, read_if_exists, remove_if_exists};
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
-use crate::error::{Code, Error, Result, Storage};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::tile::{TILE_WIDTH, tile_level_hashes};
 use crate::proof::tlog_tiles::{TileContent, TilePath};

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 use crate::disk::atomic_replace::{FileReadPermission, FileReplacement};
 use crate::disk::if_exists::if_exists;
 use crate::disk::{FileAccess, Vfs};
-use crate::error::{Error, Result, Storage};
+use crate::error::{Error, IoResultExt, Result};
 use crate::host::Host;
 use crate::proof::{KeyKind, SigningKey};
 

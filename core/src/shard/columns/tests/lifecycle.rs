@@ -11,7 +11,7 @@ use crate::disk::header::{HEADER_BYTES, encode_file};
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
-use crate::shard::background::scope::JobScope;
+use crate::shard::background::job_scope::JobScope;
 use crate::{Aggregate, Code, Collection, CollectionOptions, Db, Document, MasterKey, Result, doc};
 
 const RECORD_COUNT: i64 = 600;

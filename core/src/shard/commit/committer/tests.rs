@@ -16,16 +16,16 @@ use crate::host::simulated::SimClock;
 use crate::proof::LeafKind;
 use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{BatchBuilder, NewRecord, Proposal};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::{Code, Collection, Options, Tuning};
 
-fn proposal(permit: WritePermit, collection: CollectionId, key: &str) -> Proposal {
+fn proposal(permit: EpochWritePermit, collection: CollectionId, key: &str) -> Proposal {
     proposal_in_txn(None, permit, collection, key)
 }
 
 fn proposal_in_txn(
     txn: Option<[u8; 16]>,
-    permit: WritePermit,
+    permit: EpochWritePermit,
     collection: CollectionId,
     key: &str,
 ) -> Proposal {

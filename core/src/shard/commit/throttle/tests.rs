@@ -32,7 +32,7 @@ impl Supervisor for WaitCounter {
         Ok(())
     }
 
-    fn begin_long_work(&self) -> Result<()> {
+    fn admit_long_work(&self) -> Result<()> {
         Ok(())
     }
 

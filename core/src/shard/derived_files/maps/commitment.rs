@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::document::Document;
-use crate::error::{Code, Error, Reason, Result, Storage, Violation, check_limit};
+use crate::error::{Code, Error, IoResultExt, Reason, Result, Violation, check_limit};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::AtomicU64;
@@ -26,7 +26,7 @@ use crate::shard::derived_files::maps::schedule::{RunBuilder, contiguous_prefix}
 use crate::shard::entry::BatchBuilder;
 use crate::shard::environment::ShardEnv;
 use crate::shard::environment::feature_level::FeatureLevel;
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 use crate::shard::maps::LiveCommitment;
 use crate::shard::state::CollectionView;
 
@@ -253,7 +253,7 @@ impl<'a> MapCommitmentWriter<'a> {
     fn commit_draft(
         &self,
         view: &CollectionView,
-        permit: WritePermit,
+        permit: EpochWritePermit,
         draft: CommitmentDraft,
     ) -> Result<()> {
         let env = self.env;
@@ -293,7 +293,7 @@ impl<'a> MapCommitmentWriter<'a> {
     /// lock.
     pub(in crate::shard) fn commit_leaf(
         &self,
-        permit: WritePermit,
+        permit: EpochWritePermit,
         body: &Document,
     ) -> Result<(u64, i64)> {
         let mut batch = BatchBuilder::new(permit, None);
@@ -355,7 +355,7 @@ impl MapCommitmentWriter<'_> {
     fn commit_facts(
         &self,
         view: &CollectionView,
-        permit: WritePermit,
+        permit: EpochWritePermit,
         facts: &LogFacts,
     ) -> Result<u64> {
         let _collection_guard = view.collection.collection_lock.read();

@@ -5,11 +5,11 @@ use super::*;
 use crate::collection::CollectionId;
 use crate::proof::split_keyed;
 use crate::shard::entry::{BatchBuilder, LogEntry, WriteBatch, decode};
-use crate::shard::epoch::WritePermit;
+use crate::shard::epoch::EpochWritePermit;
 
 /// Encodes records of one collection and gives them the sequence numbers from `first_seq` on.
 fn build_batch(records: &[NewRecord<'_>], first_seq: u64) -> WriteBatch {
-    let mut batch = BatchBuilder::new(WritePermit::read_only(), None);
+    let mut batch = BatchBuilder::new(EpochWritePermit::read_only(), None);
     batch.begin_collection_part(CollectionId([1; 16]));
     records.iter().for_each(|record| batch.add_record(record));
     batch.finish().assign_seqs(5, &[first_seq])

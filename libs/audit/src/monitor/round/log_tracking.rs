@@ -177,7 +177,7 @@ impl AuditState for RoundWorker<'_> {
             // Without a copy, a leaf that claims to be a map commitment (`MapCommitment`) cannot be audited.
             match (&mut self.mirror, opening) {
                 (Some(mirror), opening) => mirror.append_leaf(&leaf, opening)?,
-                (None, Some((_, body))) if MapCommitment::is_claimed_by_leaf(leaf.kind, &body) => {
+                (None, Some((_, body))) if MapCommitment::is_marked_in_leaf(leaf.kind, &body) => {
                     self.emit(RoundEvent::MapsUnaudited { collection: log.name.clone() })?;
                 }
                 (None, _) => {}

@@ -174,7 +174,7 @@ fn an_erased_personal_key_stays_in_no_record_and_does_not_return_with_a_migratio
     users.erase(&["ada@old", "bob@x"], &erase_options).unwrap();
 
     fixture.run_sql("ALTER TABLE users ADD plan text DEFAULT 'free'");
-    follower.wait_until(|_| fixture.journal_events("snapshot").len() == 2);
+    follower.wait_until(|_| fixture.follower_journal_events("snapshot").len() == 2);
     assert_eq!(fixture.revision_operations("users", "ada@new"), "update snapshot");
     let remaining_history = format!(
         "{:?}",

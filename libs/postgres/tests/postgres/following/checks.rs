@@ -131,5 +131,5 @@ fn a_collection_that_refuses_rows_stops_the_follower_but_a_value_that_it_cannot_
     fixture.run_sql_and_catch_up(&mut follower, "UPDATE t SET amount = 'NaN' WHERE id = 2");
     assert!(fixture.newest_document_or_null("t", "2")["_change"]["hashed"]["amount"].is_string());
     fixture.assert_no_differences();
-    assert!(fixture.tables_of_recorded_gaps().is_empty());
+    assert!(fixture.tables_with_missed_changes().is_empty());
 }

@@ -32,7 +32,10 @@ fn a_copy_that_waits_holds_no_lock_and_stops_no_other_table() {
         .unwrap();
     fixture.assert_no_differences();
     assert_eq!(
-        (fixture.newest_row("z", "1")["second"].as_i64(), fixture.tables_of_recorded_gaps().len()),
+        (
+            fixture.newest_row("z", "1")["second"].as_i64(),
+            fixture.tables_with_missed_changes().len()
+        ),
         (Some(2), 0)
     );
 
@@ -86,7 +89,9 @@ fn rows_that_change_during_a_copy_end_as_the_table_has_them() {
         });
         let follower = fixture.start_following("t");
         fixture.run_sql("ALTER TABLE t ALTER body TYPE text USING upper(body)");
-        wait::until("the second copy has ended", || fixture.journal_events("snapshot").len() == 2);
+        wait::until("the second copy has ended", || {
+            fixture.follower_journal_events("snapshot").len() == 2
+        });
         has_ended.store(true, Ordering::Relaxed);
         follower
     });

@@ -34,13 +34,16 @@ fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
     // These changes alter no row, so no table is read again.
     fixture.run_sql("BEGIN; ALTER TABLE t DROP twice, ADD b text; UPDATE t SET b = 'x' WHERE id = 1;
         CREATE TABLE top PARTITION OF parts FOR VALUES FROM (20) TO (30); INSERT INTO parts VALUES (21, 'd'); COMMIT");
-    follower.wait_until(|_| fixture.journal_events("table_altered").len() == 2);
+    follower.wait_until(|_| fixture.follower_journal_events("table_altered").len() == 2);
     assert_eq!(
-        fixture.journal_events("table_altered")[0]["columns"],
+        fixture.follower_journal_events("table_altered")[0]["columns"],
         json!(["id integer", "a integer", "b text"])
     );
     assert_eq!(
-        (fixture.journal_events("snapshot").len(), fixture.revision_operations("parts", "21")),
+        (
+            fixture.follower_journal_events("snapshot").len(),
+            fixture.revision_operations("parts", "21")
+        ),
         (2, "insert".into())
     );
     fixture.assert_no_differences();
@@ -52,7 +55,7 @@ fn an_altered_table_is_recorded_and_rows_that_change_with_it_are_stored() {
     assert_eq!(fixture.newest_row("t", "2"), json!({"id": 2, "a": "3", "b": null, "c": "s"}));
     assert_eq!(fixture.revision_operations("t", "1"), "snapshot update update update");
     assert_eq!(fixture.db.collection("parts").count().unwrap(), 2);
-    assert_eq!(fixture.journal_events("gap").len(), 0);
+    assert_eq!(fixture.follower_journal_events("gap").len(), 0);
 }
 
 #[test]
@@ -149,7 +152,7 @@ fn a_migration_that_keeps_the_types_is_noticed_if_it_changes_rows() {
         ["snapshot delete snapshot", "insert snapshot"]
     );
     assert_eq!(
-        fixture.journal_events("snapshot").len(),
+        fixture.follower_journal_events("snapshot").len(),
         5 + 4,
         "the wider column has the same values"
     );
@@ -231,7 +234,7 @@ fn an_unused_partition_and_a_further_value_of_an_enum_need_no_copy() {
     fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (1, 'paid')");
     fixture.assert_no_differences();
     assert_eq!(
-        (fixture.journal_events("snapshot").len(), fixture.revision_operations("t", "1")),
+        (fixture.follower_journal_events("snapshot").len(), fixture.revision_operations("t", "1")),
         (1, "insert".into())
     );
 

@@ -45,7 +45,7 @@ fn a_row_that_is_erased_while_its_change_is_being_stored_stays_erased() {
             assert!(!fixture.has_values_of(id), "{statement}: {:?}", fixture.revisions("t"));
         }
         assert_eq!(fixture.revision_operations("t", "1"), "snapshot update snapshot");
-        assert!(fixture.tables_of_recorded_gaps().is_empty());
+        assert!(fixture.tables_with_missed_changes().is_empty());
     }
 }
 
@@ -128,7 +128,7 @@ fn a_mark_reaches_the_earlier_names_of_its_column_without_a_follower() {
     let mut follower = fixture.start_following("public.*");
     fixture.assert_no_differences();
     fixture.run_sql("DROP TABLE gone");
-    follower.wait_until(|_| !fixture.journal_events("table_removed").is_empty());
+    follower.wait_until(|_| !fixture.follower_journal_events("table_removed").is_empty());
     mark_email_as_subject("gone");
     let schema_of_gone =
         || fixture.db.collection("gone").describe().unwrap().schema.unwrap().source;

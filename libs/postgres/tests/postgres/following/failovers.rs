@@ -109,7 +109,10 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
         ["insert", "insert"]
     );
     assert_eq!(
-        (fixture.tables_of_recorded_gaps().len(), fixture.journal_events("failover").len()),
+        (
+            fixture.tables_with_missed_changes().len(),
+            fixture.follower_journal_events("failover").len()
+        ),
         (0, 1),
         "{}",
         follower.logged_notes()
@@ -127,7 +130,7 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     let mut follower =
         fixture.follow_and_catch_up_with(fixture.settings_with_standby(&standby, "t"));
     assert_contains_all(
-        fixture.journal_events("gap")[0]["reason"].as_str().unwrap(),
+        fixture.follower_journal_events("gap")[0]["reason"].as_str().unwrap(),
         &["timeline 3 forks"],
     );
     assert_eq!(fixture.revision_operations("t", "4"), "insert snapshot");
@@ -142,7 +145,7 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     });
     fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (5)");
     assert_eq!(
-        (fixture.revision_operations("t", "5"), fixture.tables_of_recorded_gaps().len()),
+        (fixture.revision_operations("t", "5"), fixture.tables_with_missed_changes().len()),
         ("insert".to_owned(), 1)
     );
 
@@ -162,7 +165,7 @@ fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
         .wait_until(|status| status.error.as_ref().is_some_and(|it| it.contains("is a standby")));
     fixture.promote(&mut standby);
     follower.wait_for_phase(FollowerPhase::Following);
-    assert_eq!(fixture.tables_of_recorded_gaps(), ["t", "t"]);
+    assert_eq!(fixture.tables_with_missed_changes(), ["t", "t"]);
     fixture.assert_no_differences();
 }
 
@@ -177,10 +180,11 @@ fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
         ..fixture.settings("t")
     });
     let migrate = |follower: &mut FollowerHandle, name: &str| {
-        let altered_event_count = fixture.journal_events("table_altered").len();
+        let altered_event_count = fixture.follower_journal_events("table_altered").len();
         fixture.run_sql(&format!("BEGIN; ALTER TABLE t RENAME pw TO {name}; ALTER TABLE t ADD pw text DEFAULT 'SECRET'; COMMIT"));
-        follower
-            .wait_until(|_| fixture.journal_events("table_altered").len() > altered_event_count);
+        follower.wait_until(|_| {
+            fixture.follower_journal_events("table_altered").len() > altered_event_count
+        });
         fixture.catch_up(follower);
     };
     migrate(&mut follower, "first");
@@ -214,7 +218,10 @@ fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
     assert_contains_all(&follower.status().error.unwrap(), &causes);
     drop(follower);
     assert_eq!(
-        (fixture.tables_of_recorded_gaps().len(), fixture.journal_events("removed").len()),
+        (
+            fixture.tables_with_missed_changes().len(),
+            fixture.follower_journal_events("removed").len()
+        ),
         (1, 0)
     );
     fixture.postgres = other_server;

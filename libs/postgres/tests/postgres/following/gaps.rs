@@ -15,14 +15,14 @@ const SCHEMA: &str =
 /// The follower refuses to continue for `reason`. After a new snapshot, the journal has the gap.
 #[track_caller]
 fn assert_gap_needs_resync(fixture: &FollowFixture, reason: &str) {
-    let gaps_before = fixture.journal_events("gap").len();
+    let gaps_before = fixture.follower_journal_events("gap").len();
     assert_contains_all(
         &fixture.follow_error_message(fixture.settings("t")),
         &[reason, "--resync"],
     );
     let follower = fixture.follow_with_resync("t");
     assert_contains_all(
-        fixture.journal_events("gap")[gaps_before]["reason"].as_str().unwrap(),
+        fixture.follower_journal_events("gap")[gaps_before]["reason"].as_str().unwrap(),
         &[reason],
     );
     fixture.assert_no_differences();
@@ -33,10 +33,10 @@ fn assert_gap_needs_resync(fixture: &FollowFixture, reason: &str) {
 /// The follower records a gap for `reason` by itself.
 #[track_caller]
 fn assert_gap_is_recorded_automatically(fixture: &FollowFixture, reason: &str) {
-    let gaps_before = fixture.journal_events("gap").len();
+    let gaps_before = fixture.follower_journal_events("gap").len();
     let follower = fixture.start_following("t");
     assert_contains_all(
-        fixture.journal_events("gap")[gaps_before]["reason"].as_str().unwrap(),
+        fixture.follower_journal_events("gap")[gaps_before]["reason"].as_str().unwrap(),
         &[reason],
     );
     fixture.assert_no_differences();
@@ -147,20 +147,20 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     assert_gap_needs_resync(&fixture, "the collection t was dropped");
 
     // Changes of the list of tables and a removal are recorded without a flag.
-    let gaps_before = fixture.journal_events("gap").len();
+    let gaps_before = fixture.follower_journal_events("gap").len();
     drop(fixture.start_following("t,other"));
     drop(fixture.start_following("t"));
     assert_eq!(
         (
-            fixture.journal_events("table_added").len(),
-            fixture.journal_events("table_removed").len()
+            fixture.follower_journal_events("table_added").len(),
+            fixture.follower_journal_events("table_removed").len()
         ),
         (2, 1)
     );
     fixture.run_sql("INSERT INTO other VALUES (2)");
     let follower = fixture.start_following("t,other");
     assert_eq!(
-        (fixture.revision_operations("other", "2"), fixture.journal_events("gap").len()),
+        (fixture.revision_operations("other", "2"), fixture.follower_journal_events("gap").len()),
         ("snapshot".into(), gaps_before + 1)
     );
     assert_eq!(
@@ -180,7 +180,10 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     fixture.run_sql("DELETE FROM t");
     let _follower = fixture.start_following("t,other");
     assert_eq!(
-        (fixture.journal_events("removed").len(), fixture.journal_events("gap").len()),
+        (
+            fixture.follower_journal_events("removed").len(),
+            fixture.follower_journal_events("gap").len()
+        ),
         (1, gaps_before + 3)
     );
     fixture.assert_no_differences();
@@ -218,7 +221,7 @@ fn a_running_follower_takes_the_snapshot_that_another_one_asks_for() {
     fixture.run_sql_and_catch_up(&mut follower, "UPDATE t SET v = 1");
     drop(follower);
     resync_requester.wait_for_phase(FollowerPhase::Following);
-    assert_eq!(fixture.tables_of_recorded_gaps(), ["t"]);
+    assert_eq!(fixture.tables_with_missed_changes(), ["t"]);
     fixture.assert_no_differences();
 }
 
@@ -264,7 +267,7 @@ fn a_server_that_was_reset_to_a_copy_of_its_disk_is_a_gap() {
         [fixture.revision_operations("t", "3"), fixture.revision_operations("t", "4")],
         ["insert snapshot", "snapshot"]
     );
-    assert_eq!(fixture.tables_of_recorded_gaps(), ["lost", "t"]);
+    assert_eq!(fixture.tables_with_missed_changes(), ["lost", "t"]);
 }
 
 #[test]
@@ -311,7 +314,10 @@ fn an_upgraded_server_that_has_kept_the_slot_continues_the_history_on_request() 
     let _follower = fixture.follow_with_resync("t");
     assert_eq!(fixture.revision_operations("t", "1"), "snapshot update update");
     assert_eq!(
-        (fixture.journal_events("upgrade").len(), fixture.tables_of_recorded_gaps().len()),
+        (
+            fixture.follower_journal_events("upgrade").len(),
+            fixture.tables_with_missed_changes().len()
+        ),
         (1, 0)
     );
     fixture.assert_no_differences();

@@ -239,13 +239,13 @@ impl FollowFixture {
         records.map(|record| document_json(&record.unwrap())).collect()
     }
 
-    fn journal_events(&self, kind: &str) -> Vec<Value> {
+    fn follower_journal_events(&self, kind: &str) -> Vec<Value> {
         self.revisions(JOURNAL_NAME).into_iter().filter(|event| event["event"] == kind).collect()
     }
 
     /// The tables of the recorded gaps.
-    fn tables_of_recorded_gaps(&self) -> Vec<String> {
-        self.journal_events("gap")
+    fn tables_with_missed_changes(&self) -> Vec<String> {
+        self.follower_journal_events("gap")
             .iter()
             .map(|gap| gap["table"].as_str().unwrap().to_owned())
             .collect()

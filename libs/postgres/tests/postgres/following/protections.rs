@@ -74,12 +74,12 @@ fn an_excluded_table_is_not_stored_as_a_partition() {
 
     // Only the stream shows that it was attached.
     drop(follower);
-    let gap_count = fixture.tables_of_recorded_gaps().len();
+    let gap_count = fixture.tables_with_missed_changes().len();
     fixture.run_sql(&format!("{attach} {detach}"));
     let _follower = fixture.follow_and_catch_up_with(settings);
     fixture.assert_no_differences();
     assert!(
-        fixture.tables_of_recorded_gaps().len() > gap_count
+        fixture.tables_with_missed_changes().len() > gap_count
             && !fixture.any_revision_contains("SECRET")
     );
 }
@@ -112,7 +112,7 @@ fn an_erased_person_does_not_return_through_another_table() {
     wait_for_shadow_table_note(&follower, "u_new", "u");
     // A copy stays one when its original changes, and common columns do not make one.
     fixture.run_sql("ALTER TABLE p ADD a int, ADD b int, ADD name text, ADD at timestamptz");
-    follower.wait_until(|_| !fixture.journal_events("table_altered").is_empty());
+    follower.wait_until(|_| !fixture.follower_journal_events("table_altered").is_empty());
     fixture.run_sql(
         "CREATE TABLE other (id int PRIMARY KEY, email text, at timestamptz, a int); INSERT INTO other VALUES (1)",
     );

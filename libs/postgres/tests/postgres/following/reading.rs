@@ -158,7 +158,7 @@ fn a_migration_has_its_warning_however_far_the_stream_has_passed_it() {
         "ALTER TABLE t ALTER n TYPE int USING n + 1; SELECT pg_replication_origin_session_setup('later');
         BEGIN; SELECT pg_replication_origin_xact_setup('0/1', now() + interval '1 hour'); UPDATE other SET n = 1; COMMIT",
     );
-    follower.wait_until(|_| fixture.journal_events("snapshot").len() == 3);
+    follower.wait_until(|_| fixture.follower_journal_events("snapshot").len() == 3);
     let warnings =
         join_messages(fixture.db.collection("t").warnings_between(before, after).unwrap());
     assert_contains_all(&warnings, &["a migration may have changed rows of t"]);
@@ -184,7 +184,7 @@ fn a_change_from_before_an_erasure_does_not_bring_the_row_back() {
         let rows = fixture.revisions(name).into_iter().filter(|it| it["n"] == 7);
         assert_eq!(rows.map(|it| it["id"].clone()).collect::<Vec<_>>(), [2], "{name}");
     }
-    assert_eq!(fixture.journal_events("changes_erased").len(), 2);
+    assert_eq!(fixture.follower_journal_events("changes_erased").len(), 2);
     fixture.assert_no_differences();
     fixture.db.collection("t").erase(&["2"], &erase_all_revisions_options()).unwrap();
     fixture.run_sql_and_catch_up(&mut follower, "UPDATE t SET n = 8 WHERE id = 2");

@@ -108,7 +108,7 @@ fn a_snapshot_and_a_large_transaction_continue_after_an_interruption() {
         (401, "snapshot delete".into())
     );
     // A copy that began again would not find the deleted row.
-    assert_eq!(fixture.journal_events("snapshot")[0]["rows"], 400, "after {stored} rows");
+    assert_eq!(fixture.follower_journal_events("snapshot")[0]["rows"], 400, "after {stored} rows");
     drop(follower);
 
     fixture.wait_for_slot_release();
@@ -154,7 +154,7 @@ fn the_follower_leaves_before_it_counts_as_a_synchronous_standby() {
     set_synchronous_standbys("");
     fixture.run_sql_and_catch_up(&mut follower, "INSERT INTO t VALUES (1)");
     assert_eq!(
-        (fixture.revision_operations("t", "1"), fixture.tables_of_recorded_gaps().len()),
+        (fixture.revision_operations("t", "1"), fixture.tables_with_missed_changes().len()),
         ("insert".into(), 0)
     );
 }

@@ -63,7 +63,7 @@ fn a_schema_gains_its_new_tables_and_reports_those_that_cannot_be_followed() {
     fixture.run_sql("UPDATE refunds SET id = 2; ALTER TABLE refunds ADD PRIMARY KEY (id)");
     follower.wait_until(|_| !fixture.newest_document_or_null("refunds", "2").is_null());
     fixture.assert_no_differences();
-    assert_eq!(fixture.tables_of_recorded_gaps(), ["refunds"]);
+    assert_eq!(fixture.tables_with_missed_changes(), ["refunds"]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_dropped_renamed_or_swapped_table_does_not_affect_the_others() {
         "UPDATE other SET n = 2; UPDATE swapped SET n = 3; UPDATE old SET n = 4",
     );
     assert_contains_all(&follower.status().error.unwrap(), &["dropped is not followed"]);
-    assert_eq!(fixture.tables_of_recorded_gaps(), ["swapped"]);
+    assert_eq!(fixture.tables_with_missed_changes(), ["swapped"]);
     for (collection, n) in [("t", 1), ("dropped", 1), ("renamed", 2), ("swapped", 3)] {
         assert_eq!(fixture.revision_operations(collection, "1"), "snapshot update", "{collection}");
         let row = fixture.newest_row(collection, "1");
@@ -148,13 +148,13 @@ fn a_later_table_with_the_old_name_of_a_renamed_one_does_not_take_its_history() 
     );
     let mut follower = fixture.start_following("public.*");
     fixture.run_sql("ALTER TABLE accounts RENAME TO users; UPDATE users SET role = 'admin'");
-    follower.wait_until(|_| fixture.journal_events("table_renamed").len() == 1);
+    follower.wait_until(|_| fixture.follower_journal_events("table_renamed").len() == 1);
     fixture.run_sql("CREATE TABLE accounts (id int PRIMARY KEY, iban text); INSERT INTO accounts VALUES (1, 'XX00')");
-    follower.wait_until(|_| fixture.journal_events("table_added").len() == 2);
+    follower.wait_until(|_| fixture.follower_journal_events("table_added").len() == 2);
     fixture.run_sql_and_catch_up(&mut follower, "UPDATE users SET role = 'guest'");
 
     let roles = fixture.revisions("accounts").into_iter().map(|it| it["role"].clone());
     assert_eq!(Vec::from_iter(roles), ["user", "admin", "guest"]);
     assert_eq!(fixture.newest_row("accounts-2", "1"), json!({"id": 1, "iban": "XX00"}));
-    assert!(fixture.tables_of_recorded_gaps().is_empty());
+    assert!(fixture.tables_with_missed_changes().is_empty());
 }

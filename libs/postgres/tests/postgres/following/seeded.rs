@@ -256,7 +256,7 @@ fn the_history_agrees_with_a_trigger_outside_of_recorded_gaps() {
         println!("seed {seed}, round {round}: {fault:?}");
         let gap_count = |fixture: &FollowFixture| {
             fixture
-                .tables_of_recorded_gaps()
+                .tables_with_missed_changes()
                 .iter()
                 .filter(|table| ["a", "b"].contains(&table.as_str()))
                 .count()

@@ -26,7 +26,7 @@ use super::run::ImportRequest;
 use super::{Conversions, OnExisting, ReadingChanges, keys};
 use crate::ImportOptions;
 use crate::import_profile::Profile;
-use crate::input::{RecordsLocation, TableStructure, UserTableLayout, format_type_option};
+use crate::input::{DeclaredTableLayout, RecordsLocation, TableStructure, format_type_option};
 use crate::option_names::{
     AS_IS_OPTION, EXPAND_DOTS_OPTION, KEEP_ALL_OPTION, KEY_FIELD_OPTION, ON_EXISTING_OPTION,
     RECORDS_AT_OPTION, ROUND_DECIMALS_OPTION, UNPACK_OPTION,
@@ -412,7 +412,7 @@ impl ImportDecision {
             }
         }
         let ImportOptions { format, separator, header, no_quotes, .. } = *options;
-        let user_layout = UserTableLayout {
+        let user_layout = DeclaredTableLayout {
             format,
             separator,
             header,
@@ -420,8 +420,8 @@ impl ImportDecision {
             columns: options.columns.clone(),
             heading: Vec::new(),
         };
-        if user_layout != UserTableLayout::default() && table.columns.len() <= FIELDS_MAX {
-            reading.layout = Some(UserTableLayout {
+        if user_layout != DeclaredTableLayout::default() && table.columns.len() <= FIELDS_MAX {
+            reading.layout = Some(DeclaredTableLayout {
                 heading: table.heading.clone().unwrap_or_default(),
                 ..user_layout
             });

@@ -38,7 +38,7 @@ use crate::files::{self, FileStamp};
 use crate::import::document_comparison::DocumentComparer;
 use crate::import::parse::{ImportBatch, ImportItem};
 use crate::import::sources::InputFile;
-use crate::input::{EarlierTables, TableStructure};
+use crate::input::{EarlierInputTables, TableStructure};
 
 /// The version of the file. In version 1, each path has its own content, whose id is the path.
 const VERSION: u32 = 2;
@@ -249,8 +249,8 @@ impl ImportStateFile {
     }
 
     /// How the stored tables were read.
-    pub fn earlier_tables(&self) -> EarlierTables {
-        let tables = EarlierTables::default();
+    pub fn earlier_tables(&self) -> EarlierInputTables {
+        let tables = EarlierInputTables::default();
         self.tables_by_content_id.values().for_each(|table| tables.add(&table.structure));
         tables
     }

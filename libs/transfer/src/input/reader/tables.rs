@@ -16,7 +16,7 @@ use super::{
 use crate::input::server_logs;
 use crate::input::table::pg_copy::{self, CopyStatement};
 use crate::input::table::{
-    InputFormat, QuoteError, RowExtent, RowOutcome, TableOptions, TableReader, TableSample,
+    InputFormat, QuoteError, RowBoundary, RowOutcome, TableOptions, TableReader, TableSample,
     TableStructure, TypesByField,
 };
 use crate::input::workbook::Workbook;
@@ -140,20 +140,20 @@ impl DocumentReader {
             self.is_line_delimited = Some(true);
             return Ok(());
         }
-        let is_known_table = declared_format.is_some()
+        let is_certainly_table = declared_format.is_some()
             || has_table_name(&self.input_name)
             || self.table_options.first_table_only_option().is_some();
         if declared_format.is_none() {
             let prefix = &beginning[..beginning.len().min(FORMAT_DETECTION_BYTES)];
             let log_format_error =
-                server_logs::log_format_error(prefix).filter(|_| !is_known_table);
+                server_logs::log_format_error(prefix).filter(|_| !is_certainly_table);
             if let Some(refusal) =
                 log_format_error.or_else(|| foreign_formats::text_format_error(prefix))
             {
                 return Err(refusal);
             }
         }
-        if !self.begin_table(None, is_known_table)? {
+        if !self.begin_table(None, is_certainly_table)? {
             let refusal = match self.has_input_ended {
                 true => foreign_formats::lone_header_error(&self.buffer[self.unread_offset..]),
                 false => None,
@@ -245,7 +245,7 @@ impl DocumentReader {
     fn begin_table(
         &mut self,
         statement: Option<&CopyStatement>,
-        is_known_table: bool,
+        is_certainly_table: bool,
     ) -> Result<bool> {
         let text = &self.buffer[self.unread_offset..];
         let length = self.sample_length().unwrap_or(text.len());
@@ -256,7 +256,7 @@ impl DocumentReader {
         if let Some(file) = &mut self.table_options.whole {
             file.encoding = Some(self.encoding);
         }
-        let begun = TableReader::begin(sample, &self.table_options, statement, is_known_table)?;
+        let begun = TableReader::begin(sample, &self.table_options, statement, is_certainly_table)?;
         let Some(mut table) = begun else { return Ok(false) };
         // `structure.start` is the offset of the first row. `structure.end` is set if other tables follow.
         let length = table.structure.start;
@@ -308,20 +308,20 @@ impl DocumentReader {
             let text = &self.buffer[self.unread_offset..];
             let line_number = self.current_line;
             let is_complete = self.has_input_ended && !self.table_options.may_grow;
-            let extent = match dialect.row_extent(text, is_complete) {
+            let extent = match dialect.find_row_boundary(text, is_complete) {
                 // The rest of the line was not read yet.
-                RowExtent::BadQuotes(_)
+                RowBoundary::BadQuotes(_)
                     if !is_complete && memchr(dialect.line_end, text).is_none() =>
                 {
-                    RowExtent::Incomplete
+                    RowBoundary::Incomplete
                 }
                 extent => extent,
             };
             let (next_offset, item) = match extent {
-                RowExtent::Complete { length, next_offset } if length > self.text_bytes_max => {
+                RowBoundary::Complete { length, next_offset } if length > self.text_bytes_max => {
                     (next_offset, Some(Err(too_long_error())))
                 }
-                RowExtent::Complete { length, next_offset } => {
+                RowBoundary::Complete { length, next_offset } => {
                     match table.convert_row(line_number, &text[..length]) {
                         Ok(RowOutcome::Document(document)) => (next_offset, Some(read(document))),
                         Ok(RowOutcome::Empty) => (next_offset, None),
@@ -349,30 +349,30 @@ impl DocumentReader {
                         Err(error) => (next_offset, Some(Err(error))),
                     }
                 }
-                RowExtent::Incomplete if text.len() > self.text_bytes_max => {
+                RowBoundary::Incomplete if text.len() > self.text_bytes_max => {
                     let cause = "the row exceeds the limit; a quote may not be closed";
                     return Err(
                         self.fatal_error_at_line(line_number, &Error::new(Code::TooLarge, cause))
                     );
                 }
-                RowExtent::Incomplete if self.has_input_ended => {
+                RowBoundary::Incomplete if self.has_input_ended => {
                     self.incomplete_row_line = Some(line_number);
                     self.unread_offset = self.buffer.len();
                     return Ok(None);
                 }
-                RowExtent::Incomplete => {
+                RowBoundary::Incomplete => {
                     self.fill_rows(dialect.line_end)?;
                     continue;
                 }
-                RowExtent::BadQuotes(_) if table.is_footer(line_of(text, dialect.line_end)) => {
+                RowBoundary::BadQuotes(_) if table.is_footer(line_of(text, dialect.line_end)) => {
                     table.note_skipped_summary(line_number);
                     (text.len().min(line_of(text, dialect.line_end).len() + 1), None)
                 }
-                RowExtent::BadQuotes(quote_error) => {
+                RowBoundary::BadQuotes(quote_error) => {
                     let length = line_of(text, dialect.line_end).len();
                     // The row ends in this line if the mistake is there, and all of its quotes are closed.
-                    let is_error_in_this_line = dialect.row_extent(&text[..length], true)
-                        == RowExtent::BadQuotes(QuoteError::TextAfterQuote);
+                    let is_error_in_this_line = dialect.find_row_boundary(&text[..length], true)
+                        == RowBoundary::BadQuotes(QuoteError::TextAfterQuote);
                     let has_paired_quotes =
                         memchr_iter(b'"', &text[..length]).count().is_multiple_of(2);
                     if !is_error_in_this_line || !has_paired_quotes {

@@ -3,12 +3,12 @@
 
 use blockdb::{Error, Result};
 
-use super::evidence::CENT_DIGITS;
 use super::inference::CandidateColumn;
 use super::number;
 use super::number::DecimalSeparator::{self, Comma, Point};
 use super::options::TableOptions;
 use super::rows::{Dialect, FieldNotation};
+use super::type_evidence::CENT_DIGITS;
 use super::types::ColumnType;
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 

@@ -12,9 +12,9 @@ type StructuresByPrefix = BTreeMap<usize, HashMap<u64, Vec<TableStructure>>>;
 
 /// Tables that were read before. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct EarlierTables(Arc<Mutex<StructuresByPrefix>>);
+pub struct EarlierInputTables(Arc<Mutex<StructuresByPrefix>>);
 
-impl EarlierTables {
+impl EarlierInputTables {
     /// Adds a structure. One of an earlier build is left out, because it does not identify its table.
     pub fn add(&self, structure: &TableStructure) {
         // `first_row` has the length and the hash of the text up to the end of the first row.

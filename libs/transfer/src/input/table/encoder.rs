@@ -1,7 +1,7 @@
 //! Encodes the ordinary rows of a table as documents, without JSON in between.
 
 use blockdb::Document;
-use blockdb::document::{FlatValue, FlatWriter};
+use blockdb::document::{FlatDocumentEncoder, FlatValue};
 use blockdb::hosting::text::strip_bom;
 
 use super::rows::RowSplitter;
@@ -12,7 +12,7 @@ use crate::event_time::{DERIVED_TIME_FIELD, EventTimeBuilder, TimeDerivation};
 pub struct RowEncoder<'t> {
     table: &'t TableReader,
     splitter: RowSplitter,
-    writer: FlatWriter,
+    writer: FlatDocumentEncoder,
     /// The columns from which the event time is derived.
     time_column_indices: Vec<usize>,
     time_builder: Option<EventTimeBuilder<'t>>,
@@ -30,7 +30,7 @@ impl<'t> RowEncoder<'t> {
             .filter(|it| it.fields.len() == time_column_indices.len())
             .map(TimeDerivation::builder);
         names.push(time_builder.as_ref().map(|_| DERIVED_TIME_FIELD));
-        let writer = FlatWriter::new(&names)
+        let writer = FlatDocumentEncoder::new(&names)
             .filter(|_| !table.has_key_column() && table.structure.continuations.is_empty())?;
         Some(RowEncoder {
             table,

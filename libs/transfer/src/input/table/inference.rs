@@ -6,11 +6,11 @@
 use blockdb::Result;
 
 use super::decimal_mark;
-use super::evidence::{CENT_DIGITS, ColumnEvidence, ExampleValue};
 use super::known_types::TypesByField;
 use super::number::{self, DecimalSeparator};
 use super::options::TableOptions;
 use super::rows::{Dialect, FieldNotation};
+use super::type_evidence::{CENT_DIGITS, ColumnEvidence, ExampleValue};
 use super::types::{Column, ColumnFindings, ColumnType, DecimalPlaces, format_type_option};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 

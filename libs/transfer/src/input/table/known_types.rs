@@ -26,9 +26,9 @@ impl KnownTypes {
     pub fn set_stored_types_loader(
         &self,
         loader: impl FnOnce() -> TypesByField + Send + 'static,
-    ) -> StoredTypesGuard {
+    ) -> StoredTypesRegistration {
         self.lock().load_stored_types = Some(Box::new(loader));
-        StoredTypesGuard(self.clone())
+        StoredTypesRegistration(self.clone())
     }
 
     /// The known types.
@@ -60,9 +60,9 @@ impl KnownTypes {
 
 /// Keeps the function that reads the types of stored records. Dropping it releases the database.
 #[must_use]
-pub struct StoredTypesGuard(KnownTypes);
+pub struct StoredTypesRegistration(KnownTypes);
 
-impl Drop for StoredTypesGuard {
+impl Drop for StoredTypesRegistration {
     fn drop(&mut self) {
         self.0.lock().load_stored_types = None;
     }

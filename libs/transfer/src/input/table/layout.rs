@@ -9,7 +9,7 @@ use super::pg_copy::CopyStatement;
 use super::rows::{Dialect, FieldNotation, NULL_MARKER, RawRow, RowSplitter, TableSample};
 use super::types::{is_missing_value_word, truncate_for_message};
 use super::values::{is_data_value, looks_like_log_line};
-use super::{preamble, sections};
+use super::{preamble, statement_sections};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 use crate::input::server_logs;
 use crate::option_names::{AS_IS_OPTION, COLUMNS_OPTION, HEADER_OPTION};
@@ -44,17 +44,17 @@ pub fn default_column_name(column_index: usize) -> String {
     format!("column_{}", column_index + 1)
 }
 
-/// Returns `None` if the text does not look like a table. `is_known_table` means that the caller takes
+/// Returns `None` if the text does not look like a table. `is_certainly_table` means that the caller takes
 /// it for one already, so that less evidence is needed.
 pub fn find_layout(
     sample: TableSample<'_>,
     options: &TableOptions,
     statement: Option<&CopyStatement>,
-    is_known_table: bool,
+    is_certainly_table: bool,
 ) -> Result<Option<TableLayout>> {
     match remembered_layout(sample, options).filter(|_| statement.is_none()) {
         Some(layout) => Ok(Some(layout)),
-        None => detect_layout(sample, options, statement, is_known_table),
+        None => detect_layout(sample, options, statement, is_certainly_table),
     }
 }
 
@@ -96,7 +96,7 @@ fn detect_layout(
     sample: TableSample<'_>,
     options: &TableOptions,
     statement: Option<&CopyStatement>,
-    is_known_table: bool,
+    is_certainly_table: bool,
 ) -> Result<Option<TableLayout>> {
     let is_copy = statement.is_some() || options.format == Some(InputFormat::Copy);
     // `FieldNotation::Escaped` is the text format of PostgreSQL, in which a backslash begins a special character.
@@ -121,8 +121,8 @@ fn detect_layout(
         .then(|| preamble::find_table_start(sample, default_dialect, separators))
         .flatten()
         .filter(|start| match start.has_header {
-            true => is_known_table || start.column_count > 2,
-            false => is_known_table && can_use_default_names(options, start.column_count),
+            true => is_certainly_table || start.column_count > 2,
+            false => is_certainly_table && can_use_default_names(options, start.column_count),
         });
     // Lines above the table say nothing about its separator.
     let first_line = options.header.or(start.map(|start| start.line)).unwrap_or_default();
@@ -135,7 +135,7 @@ fn detect_layout(
         Some(separator) => separator,
         None => match header::find_separator(table, line_end, notation, &options.doubts)? {
             Some(separator) => separator,
-            None if is_known_table => header::guess_separator_from_line(
+            None if is_certainly_table => header::guess_separator_from_line(
                 table.text.split(|byte| *byte == line_end).next().unwrap_or(line),
             ),
             None => return Ok(None),
@@ -213,12 +213,12 @@ fn detect_layout(
     let section = if dialect.notation == FieldNotation::Escaped {
         None
     } else {
-        sections::choose_section(sample, dialect, options)?
+        statement_sections::choose_section(sample, dialect, options)?
     };
     let line = options.header.or(section.as_ref().map(|it| it.line)).or(start
         .filter(|start| start.has_preamble || start.column_count > 2)
         .map(|start| start.line));
-    if line.is_none() && is_known_table && options.whole.is_some() {
+    if line.is_none() && is_certainly_table && options.whole.is_some() {
         check_header_ambiguity(rest, dialect, options)?;
     }
     let mut found = header::find_header(rest, dialect, line)?;
@@ -234,7 +234,7 @@ fn detect_layout(
     if header_fields.len() == 1 && declared_separator.is_none() {
         check_single_column(rest, dialect, options)?;
     }
-    if !is_known_table {
+    if !is_certainly_table {
         check_not_prose(&header_fields, sample.skip_bytes(first_row_offset, dialect), dialect)?;
     }
     for name in header.names.iter_mut().flatten().filter(|_| !options.is_plain) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::earlier_tables::EarlierTables;
+use super::earlier_tables::EarlierInputTables;
 use super::full_scan::RereadableFile;
 use super::known_types::KnownTypes;
 use super::number::DecimalSeparator;
 use super::rows::TableSample;
-use super::sections::BANK_STATEMENT_BYTES_MAX;
+use super::statement_sections::BANK_STATEMENT_BYTES_MAX;
 use super::structure::TableStructure;
 use super::types::ColumnType;
 use crate::ambiguity::AmbiguityRecorder;
@@ -51,7 +51,7 @@ pub struct TableOptions {
     /// Types of columns in earlier files and in stored records.
     pub known: KnownTypes,
     /// The tables that were imported with the same state file. `None` without one.
-    pub tables: Option<EarlierTables>,
+    pub tables: Option<EarlierInputTables>,
     /// Whether another program may still write the file. Then a last row without a line end is not read.
     pub may_grow: bool,
     /// How an earlier import has read the file of the same name.

@@ -4,7 +4,7 @@
 use super::header::SAMPLE_ROW_COUNT;
 use super::number::{self, DecimalSeparator};
 use super::rows::{Dialect, TableSample, TextRow};
-use super::sections::{BANK_STATEMENT_BYTES_MAX, is_dated_header};
+use super::statement_sections::{BANK_STATEMENT_BYTES_MAX, is_dated_header};
 use super::values::{begins_with_date, has_payment_columns, is_data_value};
 
 /// Number of rows below a header that are compared with it.

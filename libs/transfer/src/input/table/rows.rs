@@ -40,7 +40,7 @@ pub struct Dialect {
 
 /// The result of searching for the end of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RowExtent {
+pub enum RowBoundary {
     /// Length of the row, and the offset of the next one.
     Complete { length: usize, next_offset: usize },
     /// The row may continue after the end of the text.
@@ -73,7 +73,7 @@ impl QuoteError {
 
 impl Dialect {
     /// Finds the end of the row at the beginning of `text`. After the end of the input, the last row needs no line end.
-    pub fn row_extent(self, text: &[u8], is_end_of_input: bool) -> RowExtent {
+    pub fn find_row_boundary(self, text: &[u8], is_end_of_input: bool) -> RowBoundary {
         let line_end_offset = match self.notation {
             FieldNotation::Escaped => pg_copy::unescaped_offsets(self.line_end, text).next(),
             FieldNotation::Quoted | FieldNotation::Plain => memchr(self.line_end, text),
@@ -89,11 +89,11 @@ impl Dialect {
         match line_end_offset {
             Some(end) => self.complete_extent(text, end),
             None if is_end_of_input => self.complete_extent(text, text.len()),
-            None => RowExtent::Incomplete,
+            None => RowBoundary::Incomplete,
         }
     }
 
-    fn quoted_extent(self, text: &[u8], mut offset: usize, is_end_of_input: bool) -> RowExtent {
+    fn quoted_extent(self, text: &[u8], mut offset: usize, is_end_of_input: bool) -> RowBoundary {
         // Each round begins at the first byte of a field, which is `offset`.
         loop {
             if self.skips_space {
@@ -113,32 +113,32 @@ impl Dialect {
                     .take_while(|byte| self.is_line_end_padding(**byte))
                     .count();
                 let is_end = match text.get(offset + padding) {
-                    None if !is_end_of_input => return RowExtent::Incomplete,
+                    None if !is_end_of_input => return RowBoundary::Incomplete,
                     None => true,
                     Some(next) => {
                         *next == self.line_end || (padding == 0 && *next == self.separator)
                     }
                 };
                 if !is_end {
-                    return RowExtent::BadQuotes(QuoteError::TextAfterQuote);
+                    return RowBoundary::BadQuotes(QuoteError::TextAfterQuote);
                 }
             }
             match memchr2(self.separator, self.line_end, &text[offset..]) {
                 Some(found) if text[offset + found] == self.separator => offset += found + 1,
                 Some(found) => return self.complete_extent(text, offset + found),
                 None if is_end_of_input => return self.complete_extent(text, text.len()),
-                None => return RowExtent::Incomplete,
+                None => return RowBoundary::Incomplete,
             }
         }
     }
 
     /// The extent of a row whose line end is at `end`.
-    fn complete_extent(self, text: &[u8], end: usize) -> RowExtent {
+    fn complete_extent(self, text: &[u8], end: usize) -> RowBoundary {
         // MySQL does not escape a carriage return at the end of a value.
         let padding_max = if self.notation == FieldNotation::Escaped { 1 } else { end };
         let last = text[..end].iter().rev().take(padding_max);
         let length = end - last.take_while(|byte| self.is_line_end_padding(**byte)).count();
-        RowExtent::Complete { length, next_offset: text.len().min(end + 1) }
+        RowBoundary::Complete { length, next_offset: text.len().min(end + 1) }
     }
 
     /// Whether a byte before the line end belongs to it. Python on Windows writes two carriage returns before the newline,
@@ -188,17 +188,17 @@ fn offset_after_closing_quote(
     text: &[u8],
     mut offset: usize,
     is_end_of_input: bool,
-) -> std::result::Result<usize, RowExtent> {
+) -> std::result::Result<usize, RowBoundary> {
     loop {
         match memchr(b'"', &text[offset..]) {
             Some(found) => offset += found + 1,
-            None if is_end_of_input => return Err(RowExtent::BadQuotes(QuoteError::NotClosed)),
-            None => return Err(RowExtent::Incomplete),
+            None if is_end_of_input => return Err(RowBoundary::BadQuotes(QuoteError::NotClosed)),
+            None => return Err(RowBoundary::Incomplete),
         }
         match text.get(offset) {
             // A doubled quote is part of the field.
             Some(b'"') => offset += 1,
-            None if !is_end_of_input => return Err(RowExtent::Incomplete),
+            None if !is_end_of_input => return Err(RowBoundary::Incomplete),
             _ => return Ok(offset),
         }
     }
@@ -298,7 +298,7 @@ impl RowSplitter {
         }
     }
 
-    /// Splits a row, whose end was found with [`Dialect::row_extent`].
+    /// Splits a row, whose end was found with [`Dialect::find_row_boundary`].
     pub fn split(&mut self, row: &[u8]) -> Result<()> {
         if self.dialect.notation == FieldNotation::Escaped {
             return pg_copy::split_row(row, self.dialect.separator, &mut self.fields);
@@ -459,10 +459,10 @@ impl<'a> TableSample<'a> {
         std::iter::from_fn(move || {
             let rest = self.text.get(offset..).filter(|rest| !rest.is_empty())?;
             let (length, next_offset, quote_error) =
-                match dialect.row_extent(rest, self.is_whole_table) {
-                    RowExtent::Complete { length, next_offset: next } => (length, next, None),
-                    RowExtent::Incomplete => return None,
-                    RowExtent::BadQuotes(quote_error) => {
+                match dialect.find_row_boundary(rest, self.is_whole_table) {
+                    RowBoundary::Complete { length, next_offset: next } => (length, next, None),
+                    RowBoundary::Incomplete => return None,
+                    RowBoundary::BadQuotes(quote_error) => {
                         let length = memchr(dialect.line_end, rest).unwrap_or(rest.len());
                         (length, rest.len().min(length + 1), Some(quote_error))
                     }
@@ -502,29 +502,29 @@ mod tests {
 
     #[test]
     fn a_row_ends_where_its_quotes_allow() {
-        let complete = |length, next| RowExtent::Complete { length, next_offset: next };
+        let complete = |length, next| RowBoundary::Complete { length, next_offset: next };
         let cases = [
             ("a,b\nc", false, complete(3, 4)),
             ("a,b\r\nc", false, complete(3, 5)),
-            ("a,b", false, RowExtent::Incomplete),
+            ("a,b", false, RowBoundary::Incomplete),
             ("a,b", true, complete(3, 3)),
             ("\"a\nb\",c\n", false, complete(7, 8)),
             ("\"a\"\"\nb\"\r\n", false, complete(7, 9)),
-            ("a,\"b\"", false, RowExtent::Incomplete),
+            ("a,\"b\"", false, RowBoundary::Incomplete),
             ("a,\"b\"", true, complete(5, 5)),
-            ("a,\"b\"\r", false, RowExtent::Incomplete),
+            ("a,\"b\"\r", false, RowBoundary::Incomplete),
             ("5\" pipe,b\n", false, complete(9, 10)),
-            ("\"a", true, RowExtent::BadQuotes(QuoteError::NotClosed)),
-            ("\"a\" b,c\n", false, RowExtent::BadQuotes(QuoteError::TextAfterQuote)),
+            ("\"a", true, RowBoundary::BadQuotes(QuoteError::NotClosed)),
+            ("\"a\" b,c\n", false, RowBoundary::BadQuotes(QuoteError::TextAfterQuote)),
             ("\"\",\"\"\n", false, complete(5, 6)),
         ];
         for (text, has_ended, expected) in cases {
-            assert_eq!(CSV.row_extent(text.as_bytes(), has_ended), expected, "{text:?}");
+            assert_eq!(CSV.find_row_boundary(text.as_bytes(), has_ended), expected, "{text:?}");
         }
         let mac = Dialect { line_end: b'\r', ..CSV };
-        assert_eq!(mac.row_extent(b"a,\"b\"\rc", false), complete(5, 6));
+        assert_eq!(mac.find_row_boundary(b"a,\"b\"\rc", false), complete(5, 6));
         let spaced = Dialect { skips_space: true, ..CSV };
-        assert_eq!(spaced.row_extent(b"a, \"b\n\"\n", false), complete(7, 8));
+        assert_eq!(spaced.find_row_boundary(b"a, \"b\n\"\n", false), complete(7, 8));
     }
 
     #[test]

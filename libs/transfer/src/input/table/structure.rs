@@ -7,7 +7,6 @@ use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::evidence::ColumnEvidence;
 use super::inference::infer_column_types;
 use super::layout::{self, TableLayout};
 use super::number;
@@ -18,6 +17,7 @@ use super::repeated_header::{HeaderMatch, HeaderMatcher};
 use super::rows::{Dialect, FieldNotation, RowFields, RowSplitter, TableSample, TextRow};
 use super::summary_rows::SummaryRows;
 use super::survey::{SurveyResult, TableShape, is_day_first, survey_columns};
+use super::type_evidence::ColumnEvidence;
 use super::types::{Column, ColumnType};
 use super::values::{begins_with_date, has_payment_columns, is_data_value};
 use crate::option_names::{
@@ -70,13 +70,13 @@ pub struct TableStructure {
 }
 
 impl TableStructure {
-    /// Determines the structure. Returns `None` if `sample` is not a table. If `is_known_table`, the input was named as a table,
+    /// Determines the structure. Returns `None` if `sample` is not a table. If `is_certainly_table`, the input was named as a table,
     /// so that a single column is enough. In a dump, `statement` names the columns. Adds sentences for the user to `notes`.
     pub fn determine(
         sample: TableSample<'_>,
         options: &TableOptions,
         statement: Option<&CopyStatement>,
-        is_known_table: bool,
+        is_certainly_table: bool,
         notes: &mut Vec<String>,
     ) -> Result<Option<TableStructure>> {
         let by_file_name =
@@ -95,7 +95,8 @@ impl TableStructure {
                 ..same.clone()
             }));
         }
-        let Some(layout) = layout::find_layout(sample, options, statement, is_known_table)? else {
+        let Some(layout) = layout::find_layout(sample, options, statement, is_certainly_table)?
+        else {
             return Ok(None);
         };
         let TableLayout {

@@ -39,6 +39,7 @@ pub struct SummaryRows {
     /// The columns in which no payment has a value, if one of them is for balances.
     #[serde(default)]
     balance_columns: Vec<usize>,
+    /// How to recognise the rows that only state the balance at the end of a day.
     #[serde(default)]
     daily_balance: Option<DailyBalance>,
     /// The lines that are labelled as an opening balance, but are stored.

@@ -9,13 +9,13 @@ use blockdb::hosting::system::{Host, Workers};
 use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
-use super::evidence::ColumnEvidence;
 use super::full_scan::for_each_row_chunk;
 use super::options::TableOptions;
 use super::pg_copy;
 use super::repeated_header::{HeaderMatch, HeaderMatcher};
 use super::rows::{Dialect, FieldNotation, NULL_MARKER, RawRow, RowSplitter, TableSample};
 use super::summary_rows::{FOOTER_ROWS_MAX, SummaryRows};
+use super::type_evidence::ColumnEvidence;
 use super::types::ColumnType;
 use crate::option_names::HEADER_OPTION;
 

@@ -386,7 +386,7 @@ proptest! {
 #[test]
 fn only_many_words_end_the_search_for_a_type() {
     let is_surely_text = |value: &str, count: u64| {
-        let mut evidence = super::evidence::ColumnEvidence::default();
+        let mut evidence = super::type_evidence::ColumnEvidence::default();
         (0..count).for_each(|line| evidence.add(line, value));
         evidence.is_surely_text()
     };

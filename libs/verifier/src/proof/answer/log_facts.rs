@@ -70,7 +70,7 @@ impl LogFacts {
     }
 
     /// Whether a leaf with this kind and this body claims to have such facts.
-    pub fn is_claimed_by_leaf(kind: LeafKind, body: &Bytes) -> bool {
+    pub fn is_marked_in_leaf(kind: LeafKind, body: &Bytes) -> bool {
         let read_marker = || Document::from_canonical(body.clone())?.get(FACTS_MARKER);
         kind == LeafKind::Settings && read_marker().is_ok_and(|version| version.is_some())
     }
@@ -78,7 +78,7 @@ impl LogFacts {
     /// Reads a leaf. Returns `None` unless it claims to have facts. Unknown fields are ignored, so that later versions
     /// can add some, and a field of another type states nothing.
     pub fn from_leaf(kind: LeafKind, body: &Bytes) -> Option<LogFacts> {
-        let body = Some(body).filter(|body| LogFacts::is_claimed_by_leaf(kind, body))?;
+        let body = Some(body).filter(|body| LogFacts::is_marked_in_leaf(kind, body))?;
         let object = Document::from_trusted(body.clone()).try_to_object().ok()?;
         let to_text = |value: &Value| value.as_str().map(str::to_owned);
         let earlier_fields =

@@ -53,7 +53,7 @@ impl MapCommitment {
     }
 
     /// Whether a leaf with this kind and this body claims to be a statement.
-    pub fn is_claimed_by_leaf(kind: LeafKind, body: &Bytes) -> bool {
+    pub fn is_marked_in_leaf(kind: LeafKind, body: &Bytes) -> bool {
         let read_marker = || Document::from_canonical(body.clone())?.get(MARKER_FIELD);
         kind == LeafKind::Settings && read_marker().is_ok_and(|version| version.is_some())
     }
@@ -61,7 +61,7 @@ impl MapCommitment {
     /// Reads the leaf `seq`. Returns `None` if it does not claim to be a statement. Accepts only the exact form of
     /// [`MapCommitment::to_document`], and returns `unsupported` for a newer one.
     pub fn from_leaf(kind: LeafKind, seq: u64, body: &Bytes) -> Result<Option<MapCommitment>> {
-        if !MapCommitment::is_claimed_by_leaf(kind, body) {
+        if !MapCommitment::is_marked_in_leaf(kind, body) {
             return Ok(None);
         }
         let document = Document::from_trusted(body.clone());

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use super::{SECRET_PREFIX, VerifierKeys};
-use crate::error::{Error, Result, Storage, check_limit};
+use crate::error::{Error, IoResultExt, Result, check_limit};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::text::decode_text;
 

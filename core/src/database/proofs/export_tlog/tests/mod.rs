@@ -49,7 +49,7 @@ impl TestLog {
         }
         ledger.sync().unwrap();
         let leaves: Vec<Vec<u8>> = ledger
-            .iter(0, true)
+            .iter(0)
             .map(|leaf| {
                 let mut bytes = Vec::new();
                 leaf.unwrap().encode(ledger.collection_id(), &mut bytes).unwrap();

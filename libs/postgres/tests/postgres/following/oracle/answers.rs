@@ -84,7 +84,7 @@ impl QueryChecker<'_> {
                 allowed_warnings.iter().any(|it| it.contains(code)),
                 "the steps {first} to {last} have a needless {code}: {:?} {:?}",
                 self.table().warnings_between(self.step_time(first), self.step_time(last)),
-                fixture.journal_events("gap")
+                fixture.follower_journal_events("gap")
             );
             if code == "migration" {
                 AllowedDifferences::MigratedColumns

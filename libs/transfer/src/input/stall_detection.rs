@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A source whose reads are observed.
-pub struct WaitTrackingReader {
+pub struct StallDetectingReader {
     inner: Box<dyn Read + Send>,
     is_waiting: Arc<AtomicBool>,
 }
 
-impl WaitTrackingReader {
+impl StallDetectingReader {
     /// Sets `is_waiting` while a read of `raw` is under way.
     pub fn new(raw: Box<dyn Read + Send>, is_waiting: Arc<AtomicBool>) -> Self {
-        WaitTrackingReader { inner: raw, is_waiting }
+        StallDetectingReader { inner: raw, is_waiting }
     }
 }
 
-impl Read for WaitTrackingReader {
+impl Read for StallDetectingReader {
     fn read(&mut self, buf: &mut [u8]) -> Result<usize> {
         self.is_waiting.store(true, Ordering::Release);
         let read_result = self.inner.read(buf);
