@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use blockdb::{Document, Object, Result, Timestamp};
+use blockdb::{Document, Object, Result};
 
 use super::FollowerContext;
 use super::copier::CopiedRange;
