@@ -1,8 +1,7 @@
 //! Compares three nodes of BlockDB with three nodes of etcd and with a single BlockDB server. Clients and nodes share
 //! this machine. Every write has a value of 256 bytes and is durable on a majority, and every read returns the newest
 //! write. `ETCD` is the path of the etcd program. Without it, only BlockDB is measured. The nodes are the
-//! command that users install (`command.rs`). `OLDER` can be the path of another `blockdb`. Its cluster and its single server then take
-//! part too.
+//! command that users install (`command.rs`). `regressions.py` compares two builds of this program.
 //!
 //! After each workload, the last line calculates how three separate machines would compare with one server. It divides the
 //! processor time that a call needs on the single server by that on the busiest node.
@@ -176,7 +175,6 @@ fn start_cluster(
 fn start_cluster_and_single_server(
     folder: &Path,
     config: &NodeConfig,
-    names: [&'static str; 2],
 ) -> Result<Vec<SystemUnderTest>> {
     std::fs::create_dir(folder)?;
     let (addresses, dir) = (free_local_addresses(7)?, folder.join("single"));
@@ -184,8 +182,8 @@ fn start_cluster_and_single_server(
     create_database(&dir)?;
     let single = vec![config.start(&dir, &addresses[6])?];
     Ok(vec![
-        connect_system(names[CLUSTER_INDEX], nodes, &urls.join(","))?,
-        connect_system(names[SINGLE_SERVER_INDEX], single, &format!("http://{}", addresses[6]))?,
+        connect_system("BlockDB", nodes, &urls.join(","))?,
+        connect_system("one server", single, &format!("http://{}", addresses[6]))?,
     ])
 }
 
@@ -217,15 +215,7 @@ fn parse_workload_arguments(
 
 fn start_systems(folder: &Path, runtime: &'static Runtime) -> Result<Vec<SystemUnderTest>> {
     let config = NodeConfig::new()?;
-    let mut systems =
-        start_cluster_and_single_server(&folder.join("own"), &config, ["BlockDB", "one server"])?;
-    if let Some(older) = std::env::var_os("OLDER") {
-        systems.extend(start_cluster_and_single_server(
-            &folder.join("older"),
-            &NodeConfig { program: older.into(), ..config },
-            ["older", "older, one"],
-        )?);
-    }
+    let mut systems = start_cluster_and_single_server(&folder.join("own"), &config)?;
     if let Ok(program) = std::env::var("ETCD") {
         println!("| peer | version |\n|---|---|\n| etcd | {} |\n", etcd::version(&program)?);
         let (nodes, urls) = etcd::start(&program, folder)?;
