@@ -80,7 +80,7 @@ impl<'a> Connection<'a> {
         socket: &'a mut PgSocket,
         session: Session,
     ) -> Connection<'a> {
-        let random = || i32::from_be_bytes(Host::real().random.array());
+        let random = || i32::from_be_bytes(Host::real().random.random_bytes());
         Connection {
             server,
             cancel_key: (random() & i32::MAX, random()),

@@ -81,10 +81,12 @@ impl BatchBuilder {
                     times.append_option(event_micros(record, column)?);
                 }
                 (ColumnSource::Document, builder) => {
-                    drop(builder.push(record.document.as_bytes())?)
+                    builder.push(record.document.as_bytes())?;
                 }
                 (_, _) if std::mem::take(is_present) => {}
-                (_, builder) => drop(builder.push(CBOR_NULL)?),
+                (_, builder) => {
+                    builder.push(CBOR_NULL)?;
+                }
             }
         }
         Ok(())
