@@ -56,6 +56,8 @@ pub fn connect(dir: &Path) -> io::Result<(Stream, Option<SecretKeyBytes>)> {
 }
 
 #[cfg(not(unix))]
-pub use loopback_port::{SOCKET_FILE_NAME, remove_socket_file};
+pub use loopback_port::{
+    PORT_FILE_NAME as SOCKET_FILE_NAME, remove_port_file as remove_socket_file,
+};
 #[cfg(unix)]
 pub use socket::{SOCKET_FILE_NAME, remove_socket_file};
