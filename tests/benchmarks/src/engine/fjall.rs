@@ -5,8 +5,8 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Engine, EngineSettings, Reader, mib};
-use crate::data::{Item, Key};
+use super::{Engine, EngineSettings, Reader, bytes_to_mib};
+use crate::data::{BenchRecord, Key};
 
 const INGEST_BATCH: usize = 1_000;
 /// fjall has no call that waits for compaction. It counts as idle after this many checks without activity.
@@ -30,8 +30,8 @@ pub fn options(settings: &EngineSettings) -> String {
         "cache {} MiB, memtables of {} MiB; durable writes as batches with PersistMode::SyncData; \
          ingest in batches of {INGEST_BATCH} not synced, then persist(SyncAll); no duplicate \
          check; background work counts as finished after {} ms without activity",
-        mib(cache),
-        mib(buffer),
+        bytes_to_mib(cache),
+        bytes_to_mib(buffer),
         IDLE_POLL_COUNT * POLL_INTERVAL.as_millis() as u32
     )
 }
@@ -45,7 +45,7 @@ impl Fjall {
         Ok(Self { db, bench })
     }
 
-    fn write(&self, items: &[Item], mode: Option<PersistMode>) -> Result<()> {
+    fn write(&self, items: &[BenchRecord], mode: Option<PersistMode>) -> Result<()> {
         let mut batch = self.db.batch().durability(mode);
         for item in items {
             batch.insert(&self.bench, &item.key[..], &item.value[..]);
@@ -61,15 +61,15 @@ impl Fjall {
 }
 
 impl Engine for Fjall {
-    fn put_durable(&self, item: &Item) -> Result<()> {
+    fn put_durable(&self, item: &BenchRecord) -> Result<()> {
         self.write(std::slice::from_ref(item), Some(PersistMode::SyncData))
     }
 
-    fn put_batch_durable(&self, items: &[Item]) -> Result<()> {
+    fn put_batch_durable(&self, items: &[BenchRecord]) -> Result<()> {
         self.write(items, Some(PersistMode::SyncData))
     }
 
-    fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+    fn ingest(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
         let mut batch = self.db.batch();
         for item in items {
             batch.insert(&self.bench, &item.key[..], &item.value[..]);
@@ -86,7 +86,7 @@ impl Engine for Fjall {
     }
 
     // Flushes the memtable, and waits until the background work has ended.
-    fn finish(&self) -> Result<()> {
+    fn wait_for_background_work(&self) -> Result<()> {
         self.bench.rotate_memtable_and_wait()?;
         let mut idle_polls = 0;
         while idle_polls < IDLE_POLL_COUNT {

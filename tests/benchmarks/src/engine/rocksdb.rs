@@ -7,8 +7,8 @@ use rocksdb::{
 };
 use std::path::Path;
 
-use super::{Engine, EngineSettings, Reader, mib};
-use crate::data::{Item, Key};
+use super::{Engine, EngineSettings, Reader, bytes_to_mib};
+use crate::data::{BenchRecord, Key};
 
 const INGEST_BATCH: usize = 1_000;
 const BLOOM_BITS: f64 = 10.0;
@@ -36,8 +36,8 @@ pub fn options(settings: &EngineSettings, checks_duplicates: bool) -> String {
          {BLOOM_BITS} bits, index and filters outside the cache (default); durable writes with \
          sync=true; ingest in batches of {INGEST_BATCH} with the log on and not synced, then one \
          synced flush of the log{duplicate_note}",
-        mib(cache),
-        mib(buffer)
+        bytes_to_mib(cache),
+        bytes_to_mib(buffer)
     )
 }
 
@@ -63,7 +63,7 @@ impl Rocksdb {
         Ok(())
     }
 
-    fn batch(&self, items: &[Item]) -> Result<WriteBatch> {
+    fn batch(&self, items: &[BenchRecord]) -> Result<WriteBatch> {
         let mut batch = WriteBatch::default();
         for item in items {
             self.refuse_duplicate(&item.key)?;
@@ -80,16 +80,16 @@ fn sync_write_options() -> WriteOptions {
 }
 
 impl Engine for Rocksdb {
-    fn put_durable(&self, item: &Item) -> Result<()> {
+    fn put_durable(&self, item: &BenchRecord) -> Result<()> {
         self.refuse_duplicate(&item.key)?;
         Ok(self.db.put_opt(item.key, item.value, &sync_write_options())?)
     }
 
-    fn put_batch_durable(&self, items: &[Item]) -> Result<()> {
+    fn put_batch_durable(&self, items: &[BenchRecord]) -> Result<()> {
         Ok(self.db.write_opt(self.batch(items)?, &sync_write_options())?)
     }
 
-    fn ingest(&self, items: &mut dyn Iterator<Item = Item>) -> Result<()> {
+    fn ingest(&self, items: &mut dyn Iterator<Item = BenchRecord>) -> Result<()> {
         let mut batch = WriteBatch::default();
         for item in items {
             self.refuse_duplicate(&item.key)?;
@@ -106,7 +106,7 @@ impl Engine for Rocksdb {
         Ok(Box::new(RocksdbReader(&self.db)))
     }
 
-    fn finish(&self) -> Result<()> {
+    fn wait_for_background_work(&self) -> Result<()> {
         let mut wait = WaitForCompactOptions::default();
         wait.set_flush(true);
         Ok(self.db.wait_for_compact(&wait)?)
