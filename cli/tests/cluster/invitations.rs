@@ -147,6 +147,24 @@ fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
 }
 
 #[test]
+fn the_audit_log_has_the_end_of_every_transfer_of_the_leadership() {
+    const TRANSFERS: usize = 8;
+    clusters::lock_exclusive_cluster_run();
+    let server = ProtectedServer::run_init(Shell::new(), "");
+    let _first = server.serve("shop");
+    let (_second, _) = add_node(&server, "two");
+
+    for node in [2, 1].into_iter().cycle().take(TRANSFERS) {
+        server.retry_until_ok(&format!("blockdb --db shop cluster transfer-leader {node}"));
+    }
+
+    let filter = r#"'{"operation": "transfer_lead", "outcome": "done"}'"#;
+    let count = server.run_ok_as("auditor", &format!("count _audit {filter}"));
+    // A command that was repeated can add an event.
+    assert!(count.trim().parse::<usize>().unwrap() >= TRANSFERS, "{count}");
+}
+
+#[test]
 fn a_refused_invitation_changes_nothing() {
     let ProtectedServer { shell, port } = &ProtectedServer::run_init(Shell::new(), "");
     shell.run_ok("blockdb init other && echo 'seeds = [' > cut.invitation");

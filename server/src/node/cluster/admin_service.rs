@@ -80,7 +80,7 @@ impl ClusterService for ClusterAdminService {
 
     async fn transfer_lead(&self, request: Request<NodeRequest>) -> StatusResult {
         let node_id = request.get_ref().node;
-        let transfer = members::transfer_leadership(self.0.raft_node(), node_id);
+        let transfer = self.0.transfer_leadership(node_id);
         run_audited(&request, "transfer_lead", node_name(node_id), transfer).await?;
         Ok(Response::new(self.0.status()))
     }

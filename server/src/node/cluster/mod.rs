@@ -16,6 +16,7 @@ mod join;
 mod joining_nodes;
 mod leader_client;
 mod leader_contact;
+mod leader_transfer;
 // A light node is a learner in group 0 that stores only the system collection of that group.
 mod light_nodes;
 mod membership_monitor;
@@ -29,7 +30,6 @@ mod status_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -274,24 +274,6 @@ impl ClusterNode {
         let forwarding = Arc::new(new_forwarding_pool(newest_tls));
         self.resources.forwarding_pool.store(forwarding.clone());
         forwarding
-    }
-
-    /// Prepares this node for maintenance: it hands over the leadership, and does not take it again until it restarts.
-    pub async fn drain(&self) -> Result<()> {
-        self.step_down().await?;
-        self.resources.is_drained.store(true, Ordering::Relaxed);
-        tracing::warn!("this node is drained: it does not lead again until it restarts");
-        Ok(())
-    }
-
-    /// Hands over the leadership of this group, and takes no part in its elections any more.
-    pub(crate) async fn step_down(&self) -> Result<()> {
-        members::drain(&self.raft_node).await
-    }
-
-    /// Whether this node was prepared for maintenance.
-    pub(crate) fn is_drained(&self) -> bool {
-        self.resources.is_drained.load(Ordering::Relaxed)
     }
 
     /// The certificate with which this node connects to others.
