@@ -1,6 +1,6 @@
 //! Invites machines to join a server: `blockdb cluster invite`. A single server becomes node 1 first.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::invitation::{EXTENSION, Invitation};
 use super::{DEFAULT_PORT, RecoveryFolder, ServerFolder, files};
 use crate::config::{Config, wildcard_address};
 use crate::process::bootstrap::{NodeAddresses, bootstrap_request_file};
-use crate::transport::tls::authority::{CertificateSubject, check_hosts, with_localhost_names};
+use crate::transport::tls::authority::{CertificateSubject, check_hosts};
 use crate::transport::tls::subject_alt_names;
 
 /// The pause between two checks of a running server that is to become a node.
@@ -55,8 +55,9 @@ impl Machine {
         }
     }
 
+    /// Whether only programs on the same machine reach this address.
     fn is_local(&self) -> bool {
-        with_localhost_names(&[]).contains(&self.host)
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
     fn addresses(&self) -> NodeAddresses {
@@ -154,12 +155,13 @@ fn check_machines(
     is_new_cluster: bool,
 ) -> Result<()> {
     let mut taken_addresses = if is_new_cluster { nodes.to_vec() } else { Vec::new() };
+    let first_node = Machine::parse(&nodes[0].client)?;
     for machine in machines {
-        if !machine.is_local() && Machine::parse(&nodes[0].client)?.is_local() {
+        if !machine.is_local() && first_node.is_local() {
             return Err(Error::invalid(format!(
                 "{} could not reach this server, whose address is {}; give it a name with `blockdb certs FOLDER --renew --authority \
-                 RECOVERY --host NAME`, set server.listen to \"0.0.0.0:{DEFAULT_PORT}\", and restart it",
-                machine.host, nodes[0].client
+                 RECOVERY --host NAME`, set server.listen to \"0.0.0.0:{}\", and restart it",
+                machine.host, nodes[0].client, first_node.port
             )));
         }
         let addresses = machine.addresses();
@@ -265,5 +267,17 @@ mod tests {
         for text in ["https://db2", "a,b", "db2:0", "db2:65535", "../db2", "*.example.com", ""] {
             assert!(Machine::parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_server_on_a_loopback_address_can_invite_only_other_loopback_addresses() {
+        let nodes = [Machine::parse("localhost:7500").unwrap().addresses()];
+        let check = |text| check_machines(&nodes, &[Machine::parse(text).unwrap()], true);
+        for text in ["localhost:7430", "127.0.0.1:7430", "127.0.0.2", "[::1]:7430"] {
+            check(text).unwrap();
+        }
+        // The advice keeps the port that the server's clients use.
+        let error = check("db2.example.com").unwrap_err();
+        assert!(error.detail().contains("server.listen to \"0.0.0.0:7500\""), "{error}");
     }
 }
