@@ -196,8 +196,8 @@ fn check_new_schema(
         None => Ok(()),
         Some(field) => {
             let problem = format!(
-                "marks {field:?} with \"x-subject\", and the declared schema does not, so erase_subject would miss \
-                 records; add the mark to the declaration, or remove it with set_schema"
+                "marks {field:?} with \"x-subject\", and the declared schema does not; a declaration never \
+                 removes this mark, so add it to the declaration, or remove it with set_schema"
             );
             Err(exists_error(current, &problem))
         }

@@ -340,11 +340,19 @@ fn find_violations(
 fn schema_violation_error(name: &str, changes: &[Violation], violations: &[Violation]) -> Error {
     let violates_rule = |rule: &str| violations.iter().any(|violation| violation.rule == rule);
     let advice = if violates_rule("required") {
-        "; give a new required field a `default`, or write it into the records first"
+        "; give a new required field a `default`, or write it into the records first".to_owned()
     } else if violates_rule("additionalProperties") {
-        "; keep the field in the schema without a `default` until no record has it"
+        // The audit log keeps this message. So it quotes only a name from the schema, and none from a record.
+        let is_in_a_record =
+            |change: &&Violation| violations.iter().any(|violation| violation.path == change.path);
+        let removed_field = changes
+            .iter()
+            .filter(|change| change.rule == "additionalProperties")
+            .find(is_in_a_record)
+            .map_or("the field".to_owned(), |change| format!("the field {:?}", change.path));
+        format!("; keep {removed_field} in the schema without a `default` until no record has it")
     } else {
-        ""
+        String::new()
     };
     let detail = format!("records of collection {name:?} violate the new schema{advice}");
     Error::new(Code::SchemaViolation, detail).with_errors([changes, violations].concat())

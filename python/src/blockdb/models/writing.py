@@ -162,8 +162,8 @@ def _refuse_unwritten(given: Any, read: Any, name: str, path: str) -> None:
     if (is_set or isinstance(value, (list, dict, set))) and value != getattr(read, name):
         raise InvalidArgument(
             f"field {path}{name}: the model {type(given).__name__} does not write this field, so "
-            "its value would be lost; write with a model that does not exclude it, and use this "
-            "one only to read"
+            "its value would be lost; to keep the value, write with a model that does not exclude "
+            "the field; to remove it, set the field to its default"
         )
 
 
