@@ -229,6 +229,8 @@ fn check_macos() -> anyhow::Result<()> {
     )
     .args(crates.into_iter().flat_map(|name| ["-p", name]).map(str::to_owned))
     .env("CC_aarch64_apple_darwin", "true")
+    // The build script of mimalloc does not recognise `true` as a C compiler, and then asks for one for C++.
+    .env("CXX_aarch64_apple_darwin", "true")
     .env("AR_aarch64_apple_darwin", "true")
     .run()
 }
