@@ -1,7 +1,7 @@
 //! Hands the leadership to another node on an operator's request.
 //!
-//! A node wins its election a moment before it takes writes. A transfer ends only when it takes them, because the next
-//! write follows at once: the audit log records the end of the operation.
+//! The new leader wins its election a moment before it accepts writes. A transfer waits for this moment to pass, because
+//! a write follows at once: the audit log records the end of the transfer.
 
 use std::sync::atomic::Ordering;
 
