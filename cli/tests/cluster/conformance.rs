@@ -1,7 +1,6 @@
 //! Plays the scenarios of `tests/conformance` on clusters whose leader is killed during a call.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::{ConnectOptions, Reads};
@@ -29,15 +28,6 @@ pub fn scenarios() -> Vec<Scenario> {
         Scenario::parse(&name, &std::fs::read_to_string(&path).unwrap()).unwrap()
     };
     files.into_iter().map(read).filter(|scenario| !scenario.is_embedded_only).collect()
-}
-
-/// Sets the flag when it is dropped.
-pub struct SetFlagOnDrop<'a>(pub &'a AtomicBool);
-
-impl Drop for SetFlagOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// The lines of the commands during which the leader is killed. No transaction is open then, because it would be lost.

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use crate::shell::Shell;
 
 const CHECK_COMMAND: &str = "check a.answer --verifier-key log.key";
+const CREATE_PROVABLE_INDEX: &str =
+    "blockdb index create payments by_customer customer --provable --sum amount";
 const CUSTOMER_17_FILTER: &str = r#"--filter '{"customer":17}'"#;
 
 /// Adds the collection `payments`, which is not provable yet. Customer 17 has p-1 with two revisions, and p-2.
@@ -23,7 +25,7 @@ fn with_payments(shell: Shell) -> Shell {
 /// [`with_payments`] in a folder, with a provable index.
 fn provable_payments() -> Shell {
     let shell = with_payments(Shell::new());
-    shell.run_ok("blockdb index create payments by_customer customer --provable --sum amount");
+    shell.run_ok(CREATE_PROVABLE_INDEX);
     shell
 }
 
@@ -55,44 +57,64 @@ fn assert_fails(shell: &Shell, arguments: &str, status: i32, cause: &str) {
     assert!(output.status == status && output.stderr.contains(cause), "{arguments}: {output:?}");
 }
 
+/// [`with_payments`] in a folder and in a server.
+fn payments_in_both_ways() -> [Shell; 2] {
+    [Shell::new(), Shell::with_server()].map(with_payments)
+}
+
 #[test]
-fn each_kind_of_question_is_answered_by_a_folder_and_by_a_server() {
-    for shell in [Shell::new(), Shell::with_server()].map(with_payments) {
+fn queries_by_key_are_proven_once_the_collection_is_provable() {
+    for shell in payments_in_both_ways() {
         assert_fails(&shell, "prove payments p-1 --newest -o a.answer", 1, "provable=true");
         shell.run_ok("blockdb configure payments provable=true");
-        assert_eq!(revision_labels(&prove_and_check(&shell, "p-1 --newest")), ["p-1/2"]);
-        assert_eq!(prove_and_check(&shell, "p-3 --newest")["count"], 0);
-        let history = prove_and_check(&shell, "p-1 --history");
-        assert_eq!(revision_labels(&history), ["p-1/1", "p-1/2"]);
         let prefix = r#"--filter '{"$key":{"$prefix":"p-"}}'"#;
-        assert_eq!(revision_labels(&prove_and_check(&shell, prefix)), ["p-1/2", "p-2/1"]);
+        let queries = ["p-1 --newest", "p-1 --history", prefix];
+        let found = queries.map(|query| revision_labels(&prove_and_check(&shell, query)).join(" "));
+        assert_eq!(found, ["p-1/2", "p-1/1 p-1/2", "p-1/2 p-2/1"]);
+        assert_eq!(prove_and_check(&shell, "p-3 --newest")["count"], 0);
+    }
+}
 
-        // An index that exists becomes provable.
+#[test]
+fn an_index_that_exists_becomes_provable() {
+    for shell in payments_in_both_ways() {
+        shell.run_ok("blockdb configure payments provable=true");
         shell.run_ok("blockdb index create payments by_customer customer");
-        assert_fails(
-            &shell,
-            &format!("prove payments {CUSTOMER_17_FILTER} -o a.answer"),
-            1,
-            "no provable index",
-        );
-        shell.run_ok("blockdb index create payments by_customer customer --provable --sum amount");
-        assert_eq!(
-            revision_labels(&prove_and_check(&shell, CUSTOMER_17_FILTER)),
-            ["p-2/1", "p-1/2"]
-        );
+        let prove_filter = format!("prove payments {CUSTOMER_17_FILTER} -o a.answer");
+        assert_fails(&shell, &prove_filter, 1, "no provable index");
+        shell.run_ok(CREATE_PROVABLE_INDEX);
+        let report = prove_and_check(&shell, CUSTOMER_17_FILTER);
+        assert_eq!(revision_labels(&report), ["p-2/1", "p-1/2"]);
+    }
+}
+
+#[test]
+fn the_count_and_the_sum_of_a_query_are_proven() {
+    for shell in payments_in_both_ways() {
+        shell.run_ok(CREATE_PROVABLE_INDEX);
         for option in ["--totals", "--sum amount"] {
             let totals = prove_and_check(&shell, &format!("{CUSTOMER_17_FILTER} {option}"));
             assert_eq!((&totals["count"], &totals["sum"]), (&json!(2), &json!("12.6")));
         }
-        let first_seq = &history["records"][0]["seq"];
-        assert_eq!(
-            revision_labels(&prove_and_check(
-                &shell,
-                &format!("{CUSTOMER_17_FILTER} --as-of-seq {first_seq}")
-            )),
-            ["p-1/1"]
-        );
+    }
+}
 
+#[test]
+fn the_result_at_an_earlier_position_is_proven_and_agrees_with_the_database() {
+    for shell in payments_in_both_ways() {
+        shell.run_ok(CREATE_PROVABLE_INDEX);
+        let first_seq = prove_and_check(&shell, "p-1 --history")["records"][0]["seq"].take();
+        let query = format!("{CUSTOMER_17_FILTER} --as-of-seq {first_seq}");
+        assert_eq!(revision_labels(&prove_and_check(&shell, &query)), ["p-1/1"]);
+        shell.run_ok("blockdb verify --expect a.answer");
+    }
+}
+
+#[test]
+fn the_description_of_a_collection_names_its_maps() {
+    for shell in payments_in_both_ways() {
+        shell.run_ok(CREATE_PROVABLE_INDEX);
+        prove(&shell, CUSTOMER_17_FILTER);
         let maps = shell.run_json("describe payments", 0).remove(0)["maps"].take();
         assert_eq!(
             [&maps[0]["fields"], &maps[1]["fields"]],
@@ -101,16 +123,18 @@ fn each_kind_of_question_is_answered_by_a_folder_and_by_a_server() {
         assert!(maps[1]["sum"] == "amount" && maps[1]["bytes"].as_u64() > Some(0), "{maps}");
         assert!(shell.run_ok("blockdb describe payments").contains("$key"));
         assert!(shell.run_ok("blockdb index list payments").contains("with the sum of amount"));
-        shell.run_ok("blockdb verify --expect a.answer");
+    }
+}
 
+#[test]
+fn a_collection_that_is_no_longer_provable_loses_its_maps() {
+    for shell in payments_in_both_ways() {
+        shell.run_ok(CREATE_PROVABLE_INDEX);
+        prove(&shell, CUSTOMER_17_FILTER);
         shell.run_ok("blockdb configure payments provable=false");
         assert!(shell.run_json("describe payments", 0)[0]["maps"].is_null());
-        assert_fails(
-            &shell,
-            &format!("prove payments {CUSTOMER_17_FILTER} -o a.answer"),
-            1,
-            "provable=true",
-        );
+        let prove_filter = format!("prove payments {CUSTOMER_17_FILTER} -o a.answer");
+        assert_fails(&shell, &prove_filter, 1, "provable=true");
     }
 }
 

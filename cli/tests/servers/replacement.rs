@@ -151,12 +151,15 @@ fn a_trial_signs_publishes_and_backs_up_nothing_even_with_the_settings_of_its_or
     shell.run_ok("blockdb --db trial restore shop/backup --recovery safe");
     let server = protected.serve("--db trial --config shop/blockdb.toml");
     protected.run_ok_as("app", "insert orders '{}'");
-    for (token, command) in [("app", "checkpoint orders"), ("operator", "backup --now")] {
-        assert_ne!(
-            shell.run(&protected.client_command(protected.port, token, command)).status,
-            0,
-            "{command}"
-        );
+    for (token, command, code, cause) in [
+        ("app", "checkpoint orders", "invalid_argument", "the signing key is kept outside"),
+        ("operator", "backup --now", "precondition_failed", "this database is a restored copy"),
+    ] {
+        let command = format!("--output json {command}");
+        let output = shell.run(&protected.client_command(protected.port, token, &command));
+        let error: serde_json::Value = serde_json::from_str(&output.stderr).unwrap();
+        assert_eq!(error["code"], code, "{output:?}");
+        assert!(error["detail"].as_str().unwrap().starts_with(cause), "{output:?}");
     }
     assert!(server.terminate().success());
     assert!(shell.files("shop") == before);

@@ -18,6 +18,7 @@ use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, checkpoint_object_name};
 use blockdb_test_support::server::ServerProcess;
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::{ports, wait};
 
 use crate::moto::{Moto, ProxyFault, start_proxy};
@@ -101,15 +102,6 @@ fn check_restored(folder: &Path, min_records: u64) {
         count += 1;
     }
     assert!(count as u64 >= min_records, "{count} of {min_records} reported records");
-}
-
-/// Ends the writer, also if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Inserts numbered records and signs the log, until `should_stop`. `written_count` is the number of acknowledged records so far.
@@ -210,7 +202,7 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
 
     let mut reported_records = back_up().unwrap();
     let server = std::thread::scope(|scope| {
-        let _stop_guard = StopOnDrop(&should_stop);
+        let _stop_guard = SetFlagOnDrop(&should_stop);
         scope.spawn(|| insert_until_stopped(&db, &written_count, &should_stop));
         for kill_index in 0..kill_count {
             let (notify_tx, notified) = channel();

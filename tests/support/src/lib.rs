@@ -3,6 +3,7 @@
 //! | module | a test uses it to |
 //! |---|---|
 //! | [`wait`] | wait for a condition, instead of sleeping |
+//! | [`threads`] | end its threads, also if it fails |
 //! | [`ports`] | get a port that no other test can take |
 //! | [`clusters`] | run the only cluster of processes on the machine |
 //! | [`server`], [`process`] | start the command `blockdb`, read its log and send signals to it |
@@ -21,4 +22,5 @@ pub mod ports;
 pub mod postgres;
 pub mod process;
 pub mod server;
+pub mod threads;
 pub mod wait;

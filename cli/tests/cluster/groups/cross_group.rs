@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Db, Document, RequestId, TransactionOptions, Value, doc};
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::wait;
 
 use super::MultiGroupCluster;
-use crate::conformance::SetFlagOnDrop;
 
 const BANKS: [&str; 3] = ["bank.a", "bank.b", "bank.c"];
 

@@ -8,10 +8,10 @@ use blockdb::{Db, doc};
 use blockdb_server::node::cluster::{
     GroupsResponse, NodeAdminRequest, fetch_leader_status, send_node_request,
 };
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::wait;
 
 use super::{MultiGroupCluster, set_replace_after_secs};
-use crate::conformance::SetFlagOnDrop;
 use crate::shell::cluster::ElectionTimeout;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

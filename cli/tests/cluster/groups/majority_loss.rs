@@ -6,11 +6,11 @@ use blockdb::{Code, Db, doc};
 use blockdb_server::node::cluster::{
     GroupsResponse, NodeAdminRequest, RecoverGroupRequest, recover_group, send_node_request,
 };
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
 
 use super::{MultiGroupCluster, set_replace_after_secs};
-use crate::conformance::SetFlagOnDrop;
 use crate::shell::cluster::ElectionTimeout;
 
 /// Five nodes. The nodes 1 to 3 have the groups 1 and 2, with the collections `b` and `c`.

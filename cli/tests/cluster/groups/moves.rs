@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, Collection, ConnectOptions, Record, RequestId, Watch, doc};
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_test_support::wait;
 
 use super::MultiGroupCluster;
-use crate::conformance::SetFlagOnDrop;
 
 /// Inserts records until the end, at least one, and returns them. No call may fail.
 fn insert_until_stopped(events: &Collection, writer: u64, should_stop: &AtomicBool) -> Vec<Record> {

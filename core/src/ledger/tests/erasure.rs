@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
+use blockdb_test_support::threads::SetFlagOnDrop;
+
 use super::*;
 use crate::cases::sample_of_cases;
 use crate::disk::simulated::CrashMode;
@@ -200,6 +202,7 @@ fn blocks_are_added_while_documents_are_removed() {
     let mut erased = positions_to_erase(&ledger);
     let is_done = AtomicBool::new(false);
     thread::scope(|threads| {
+        let _stop_threads = SetFlagOnDrop(&is_done);
         threads.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
                 append_block(&ledger, 7, marked_record);
@@ -224,7 +227,6 @@ fn blocks_are_added_while_documents_are_removed() {
         }
         ledger.erase(&erased, &|| ()).expect("a sound ledger");
         ledger.unhide_records(&erased);
-        is_done.store(true, Ordering::Relaxed);
     });
     let hashes = leaf_hashes(&ledger);
     assert_erased(&fixture, &ledger, &erased, &hashes);

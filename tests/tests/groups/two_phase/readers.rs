@@ -9,21 +9,13 @@ use blockdb::internals::host::simulated::{SeededRng, SimRandom};
 use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
 use blockdb::internals::transaction::locks::{LockMode, LockStats, lock_id_for_key};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
+use blockdb_test_support::threads::SetFlagOnDrop;
 use blockdb_tests::simulation::oracle;
 
 use super::node::{TransferLeg, account_key};
 use super::{ACCOUNTS_PER_SHARD, INITIAL_BALANCE};
 
 const SHARDS: u32 = 3;
-
-/// Signals the readers that the writers have ended, even after a panic.
-struct SetFlagOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetFlagOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Release);
-    }
-}
 
 /// Three real databases with background threads.
 struct ThreadedShards {
