@@ -157,3 +157,19 @@ test('a second load shares the open folder, and the handles of the first one sti
   }
   assert.deepEqual(run(program, await folder(t)), ['1', '2', '3'])
 })
+
+test('the package asks for no huge pages, and leaves them to the process', onLinux, async t => {
+  async function program({ path }) {
+    const read = name => require('node:fs').readFileSync(`/proc/self/${name}`, 'utf8')
+    const mappingsWithHugePages = () => read('smaps').match(/VmFlags:.* hg/g)?.length ?? 0
+    const setting = () => read('status').match(/THP_enabled:.*/)?.[0]
+    const before = { mappings: mappingsWithHugePages(), setting: setting() }
+    const db = await require('blockdb').open(path, { durability: 'none' })
+    // These need further arenas of the allocator.
+    const documents = Array.from({ length: 100 }, () => ({ text: 'x'.repeat(1_000_000) }))
+    await db.collection().insertMany(documents)
+    console.log(mappingsWithHugePages() - before.mappings, setting() === before.setting)
+    await db.close()
+  }
+  assert.deepEqual(run(program, await folder(t)), ['0', 'true'])
+})

@@ -165,6 +165,30 @@ def test_the_settings_of_the_process_stay_and_programs_inherit_no_descriptors(fo
     run(program, folder / "db")
 
 
+@on_linux
+def test_the_package_asks_for_no_huge_pages_and_little_address_space(folder: Path) -> None:
+    program = """
+        import re
+        from pathlib import Path
+
+        def mappings_with_huge_pages():
+            return len(re.findall(r"VmFlags:.* hg", Path("/proc/self/smaps").read_text()))
+
+        def address_space_mib():
+            return int(re.findall(r"VmSize:\\s+(\\d+)", Path("/proc/self/status").read_text())[0]) >> 10
+
+        mappings_before, mib_before = mappings_with_huge_pages(), address_space_mib()
+        import blockdb
+        print(address_space_mib() - mib_before - (os.path.getsize(blockdb._native.__file__) >> 20))
+        with blockdb.open(path, durability="none") as db:
+            # These need further arenas of the allocator.
+            db["default"].insert_many({"text": "x" * 1_000_000} for _ in range(100))
+            print(mappings_with_huge_pages() - mappings_before)
+    """
+    added_mib, added_mappings = map(int, run(program, folder / "db"))
+    assert (added_mib < 256, added_mappings) == (True, 0), added_mib
+
+
 def test_a_second_import_gives_the_same_classes(folder: Path) -> None:
     program = """
         import importlib
@@ -316,6 +340,51 @@ def test_children_open_folders_although_threads_of_their_parent_were_opening_one
                 os._exit(0)
             assert os.waitpid(child, 0) == (child, 0)
         is_done.set()
+        for thread in threads:
+            thread.join()
+    """
+    run(program, folder)
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
+def test_children_work_although_threads_of_their_parent_were_waiting_for_each_other(
+    folder: Path,
+) -> None:
+    program = """
+        import signal
+        import blockdb
+        from waiting import TIMEOUT
+
+        def start_competing_threads(db, should_repeat):
+            events = db.create_collection("events")
+            events.insert_many({"n": n} for n in range(3000))
+
+            def work():
+                while True:
+                    events.insert({})
+                    events.seal()
+                    assert events.verify().is_clean
+                    if not should_repeat():
+                        return
+
+            threads = [threading.Thread(target=work) for _ in range(6)]
+            for thread in threads:
+                thread.start()
+            return threads
+
+        is_done = threading.Event()
+        threads = start_competing_threads(blockdb.open(":memory:"), lambda: not is_done.is_set())
+        try:
+            for _ in range(10):
+                child = os.fork()
+                if child == 0:
+                    signal.alarm(TIMEOUT)
+                    for thread in start_competing_threads(blockdb.open(":memory:"), lambda: False):
+                        thread.join()
+                    os._exit(0)
+                assert os.waitpid(child, 0) == (child, 0)
+        finally:
+            is_done.set()
         for thread in threads:
             thread.join()
     """

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use blockdb::api::engine::Records;
 use blockdb::document::Object;
+use blockdb::hosting::system::Mutex;
 use blockdb::{Document, Error, Events, FindQuery, KeyRange, LogBound, Stopper, Watch};
-use parking_lot::Mutex;
 
 use crate::error::Result;
 use crate::record::NativeRecord;

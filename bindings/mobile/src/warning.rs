@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
+use blockdb::hosting::system::Mutex;
 use blockdb::{Collection, QueryWarnings, Records, Warning};
-use parking_lot::Mutex;
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
 const REPORTED_FIELDS_MAX: usize = 1000;

@@ -36,7 +36,7 @@ use crate::response_port::Port;
 
 /// Calls make many small allocations that other threads free, which is slow with the allocator of the C library.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: blockdb_allocator::GuestAllocator = blockdb_allocator::GuestAllocator;
 
 /// A response as passed to JavaScript, or the length of one that was written into the request's buffer.
 type SyncResponse = Either3<u32, Buffer, Handle>;

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::api::calls::Call;
+use blockdb::hosting::system::Mutex;
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, BufferSlice, Either3, FnArgs, Function};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
-use parking_lot::Mutex;
 
 use crate::Handle;
 use crate::response::NativeResponse;

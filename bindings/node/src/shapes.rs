@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use minicbor::Decoder;
-use parking_lot::RwLock;
+
+use blockdb::hosting::system::RwLock;
 
 /// Maximum number of shapes. If field names are data, every document may have a different shape.
 const SHAPES_MAX: usize = 1024;

@@ -45,7 +45,7 @@ use pyo3::pymodule;
 /// Calls make many small allocations that are freed by threads of the engine. With the allocator of the C library,
 /// these take a fifth of the time of an insert.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: blockdb_allocator::GuestAllocator = blockdb_allocator::GuestAllocator;
 
 /// The native part of the package `blockdb`.
 #[pymodule(name = "_native", gil_used = false)]

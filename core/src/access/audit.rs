@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::audit_deduplication::{AuditDeduplicator, RepeatSummary};
@@ -12,6 +11,7 @@ use crate::collection::CollectionOptions;
 use crate::database::Database;
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::{call_timeout, non_blocking};
 use crate::shard::state::CollectionView;
 use crate::transaction::{KeyPrecondition, WriteCaller, WriteItem, write_one};

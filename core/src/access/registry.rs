@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +17,7 @@ use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
+use crate::host::locks::Mutex;
 use crate::ledger::LedgerBodySlot;
 use crate::shard::Shard;
 use crate::shard::read::KeyRange;

@@ -1,13 +1,12 @@
 //! Tenants: a prefix of collection names, with limits. Principals of a tenant have rights only in collections with its
 //! prefix.
 
-use parking_lot::Mutex;
-
 use super::audit::AUDIT_COLLECTION_NAME;
 use super::pattern::CollectionPattern;
 use crate::database::Database;
 pub use crate::database::other_groups::TenantUsage;
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::non_blocking;
 
 /// How long a usage count is reused. During this time a tenant can exceed its limits.

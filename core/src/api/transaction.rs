@@ -3,7 +3,6 @@
 
 mod write_order;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::api::db::Db;
@@ -16,6 +15,7 @@ use crate::api::request::RequestId;
 use crate::api::retries::{ATTEMPTS_MIN, RetryState, is_retryable_abort};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::suspension;
 use crate::query::Aggregate;
 use crate::shard::read::KeyRange;

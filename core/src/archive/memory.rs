@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{ArchiveSettings, ObjectStore, ObjectStoreFactory, is_archive_object};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::{Condvar, Mutex, MutexGuard};
 
 /// All object stores. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -91,7 +91,9 @@ impl MemoryStore {
         let unavailable_error = || Error::new(Code::Unavailable, "no connection");
         let mut state = self.stores.state();
         state.blocked_request_count += 1;
-        self.stores.hang_changed.wait_while(&mut state, |state| state.is_hanging);
+        while state.is_hanging {
+            self.stores.hang_changed.wait(&mut state);
+        }
         state.blocked_request_count -= 1;
         state.request_count += 1;
         if state.first_failing_request.is_some_and(|from| state.request_count > from) {

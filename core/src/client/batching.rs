@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use blockdb_proto::v1::insert_each_result::Result as Inserted;
 use blockdb_proto::{Message, v1};
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -36,6 +35,7 @@ use crate::client::transport::{
 };
 use crate::error::Result;
 use crate::host::batch_delay;
+use crate::host::locks::Mutex;
 use crate::limits::RESPONSE_BYTES_MAX;
 use crate::transaction::locks::EnclosingTransactions;
 

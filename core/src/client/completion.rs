@@ -6,12 +6,11 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use crate::client::enclosing_transactions::propagate_enclosing_transactions;
 use crate::client::transport::driver::SpawnedCall;
 use crate::client::transport::{BoxedFuture, ClientTransport, run_boxed};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::suspension::{self, BlockingLimit, ResumableCall};
 
 /// How long a caller runs the runtime if its thread may block.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb_proto::v1;
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -16,6 +15,7 @@ use crate::client::status::error_from_grpc_status;
 use crate::client::transport::{GrpcClient, RetryPolicy, truncated_response_error};
 use crate::client::{enclosing_transactions, wire};
 use crate::error::{Error, Result};
+use crate::host::locks::Mutex;
 use crate::transaction::OnError;
 
 /// Limits of one message: the maximum number of items, and the size in bytes at which it is sent.

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 
 use http_body::{Body, Frame, SizeHint};
-use parking_lot::Mutex;
 
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 
 /// Requests on one connection at the same time. Servers should allow at least 100 (RFC 9113, section 6.5.2). The rest
 /// is a margin, because a server can notice the end of a request later than the client.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 use crate::error::{Error, Result};
+use crate::host::locks::Mutex;
 use crate::text::duration::{self, MILLISECONDS, SECONDS};
 
 /// The header with the [`Reads`] of a request. Any node may serve a read that has it.

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb_proto::v1;
-use parking_lot::Mutex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::api::request::RequestId;
 use crate::client::transport::is_transient;
 use crate::client::wire;
 use crate::error::Result;
+use crate::host::locks::Mutex;
 use crate::host::{Random, suspension};
 
 /// How long the server stores the last response of a slot, in seconds. Calls are repeated for a shorter time.

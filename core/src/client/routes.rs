@@ -9,8 +9,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
-
+use crate::host::locks::Mutex;
 use crate::limits::COLLECTION_NAME_BYTES_MAX;
 
 /// Maximum number of remembered collections. They need about 3 MiB if all names have the maximum length.

@@ -16,7 +16,6 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb_proto::v1::block_db_client::BlockDbClient;
-use parking_lot::Mutex;
 use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -33,6 +32,7 @@ use crate::client::security::{ClientSecurity, Credentials};
 use crate::client::status::error_from_grpc_status;
 use crate::error::{Code, Error, Result};
 use crate::host::backoff::Backoff;
+use crate::host::locks::Mutex;
 use crate::limits::MESSAGE_BYTES_MAX;
 
 use driver::RuntimeDriver;

@@ -3,9 +3,8 @@
 
 use std::collections::HashMap;
 
-use parking_lot::Mutex;
-
 use crate::document::Document;
+use crate::host::locks::Mutex;
 use crate::ledger::LedgerBodySlot;
 use crate::shard::Shard;
 

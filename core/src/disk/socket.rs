@@ -6,10 +6,10 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::{lchown, symlink};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
-use parking_lot::Mutex;
+use arc_swap::ArcSwapOption;
 use rustix::fs::Mode;
 use rustix::io::{Errno, FdFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketType};
@@ -19,12 +19,9 @@ pub const SOCKET_FILE_NAME: &str = "SOCKET";
 /// Connections that wait until they are accepted. Further ones are refused.
 const BACKLOG: i32 = 128;
 
-/// How long a thread waits for [`SOCKETS`]. Others hold it for less than a microsecond.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
-
 /// The descriptors of the sockets between owners and local clients, with their inodes. Entries of closed sockets stay
-/// until their descriptor is used for another one.
-static SOCKETS: Mutex<BTreeMap<RawFd, u64>> = Mutex::new(BTreeMap::new());
+/// until their descriptor is used for another one. A fork could leave a mutex locked for ever.
+static SOCKETS: ArcSwapOption<BTreeMap<RawFd, u64>> = ArcSwapOption::const_empty();
 
 /// Creates the socket in the folder `dir`, whose lock this process must hold. Replaces one that a killed process has
 /// left. `dir` must be absolute. The users who can write to the lock file can connect, or only its own user if the
@@ -88,10 +85,11 @@ pub fn remove_socket_file(dir: &Path) -> io::Result<()> {
 #[allow(clippy::unnecessary_cast, reason = "the type of an inode depends on the system")]
 pub fn register_socket(socket: impl AsFd) -> io::Result<()> {
     let inode = rustix::fs::fstat(&socket)?.st_ino as u64;
-    // A fork can leave the mutex locked for ever. A socket that is missing here only delays a takeover.
-    if let Some(mut sockets) = SOCKETS.try_lock_for(LOCK_TIMEOUT) {
+    SOCKETS.rcu(|current| {
+        let mut sockets = current.as_deref().cloned().unwrap_or_default();
         sockets.insert(socket.as_fd().as_raw_fd(), inode);
-    }
+        Some(Arc::new(sockets))
+    });
     Ok(())
 }
 
@@ -99,8 +97,7 @@ pub fn register_socket(socket: impl AsFd) -> io::Result<()> {
 /// each descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of
 /// the parent.
 pub fn take_inherited_sockets() -> BTreeMap<RawFd, u64> {
-    // A thread of the parent may have held the mutex during the fork.
-    SOCKETS.try_lock().map(|mut sockets| std::mem::take(&mut *sockets)).unwrap_or_default()
+    SOCKETS.swap(None).map(Arc::unwrap_or_clone).unwrap_or_default()
 }
 
 fn new_socket() -> io::Result<OwnedFd> {

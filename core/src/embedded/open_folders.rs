@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
-use parking_lot::Mutex;
 
 use crate::database::in_memory::is_in_memory;
 use crate::database::{Database, Options};
 use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::sync;
 
 /// The handles of one folder, and the options of the first one.

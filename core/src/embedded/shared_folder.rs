@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 #[cfg(not(unix))]
 use tokio::net::TcpStream as AsyncConnection;
 #[cfg(unix)]
@@ -39,6 +38,7 @@ use crate::disk::VfsLock;
 use crate::embedded::{EmbeddedEngine, open_folders};
 use crate::error::{Code, Error, IoResultExt, Reason, Result};
 use crate::host::Random;
+use crate::host::locks::Mutex;
 
 /// How long a local client repeats a call while no process responds. Meanwhile, another one becomes the owner.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,6 +9,7 @@ pub(crate) mod bugs;
 pub mod call_timeout;
 pub mod cancel;
 pub mod key_generator;
+pub mod locks;
 pub mod non_blocking;
 pub mod parallel;
 pub mod real;

@@ -17,12 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use parking_lot::Mutex;
-
 use super::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
 use super::threads::RealThreads;
 use super::{BackgroundMode, Host, ThreadSpawner, archive_bypass, non_blocking};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 
 pub use pipeline::Pipeline;
 

@@ -131,10 +131,10 @@ pub mod system {
     pub use crate::disk::{FileAccess, Vfs, VfsLock};
     pub use crate::host::backoff::Backoff;
     pub use crate::host::key_generator::KeyGenerator;
+    pub use crate::host::locks::{Mutex, RwLock};
     pub use crate::host::parallel::{Pipeline, Workers};
     pub use crate::host::real::{RealClock, set_temporary_folder};
     pub use crate::host::signing_command::SigningCommand;
-    pub use crate::host::sync::Mutex;
     pub use crate::host::threads::spawn_error;
     pub use crate::host::{BackgroundMode, Clock, Host, Random, ThreadSpawner};
 }

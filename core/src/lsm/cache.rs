@@ -31,8 +31,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-// As with the locks of `quick_cache`, no other lock of the engine is taken while this one is held.
-use parking_lot::Mutex;
 
 use self::columns::ColumnPool;
 use self::ghosts::GhostCache;
@@ -41,6 +39,8 @@ pub use self::key::{CacheKey, CacheKeyHasher, CacheKind, ENTRY_OVERHEAD_BYTES};
 pub use self::recent_keys::RecentKeys;
 use self::sharded_pool::ShardedPool;
 use self::shares::{BytesPerPool, PoolShares};
+// As with the locks of `quick_cache`, no other lock of the engine is taken while this one is held.
+use crate::host::locks::Mutex;
 use crate::host::striped_counter::StripedCounter;
 
 /// Lent memory changes in steps of this size, because each change locks all parts of the cache, and

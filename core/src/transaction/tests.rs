@@ -2,7 +2,6 @@
 //! *gate*, which is the lock of the collection, while they wait.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use blockdb_test_support::wait;
 
@@ -52,9 +51,10 @@ impl Fixture {
         });
     }
 
-    /// Whether the collection's gate can be acquired exclusively.
-    fn is_collection_lock_free(&self) -> bool {
-        self.view.collection.collection_lock.can_lock_within(Duration::from_secs(60))
+    fn wait_for_free_collection_lock(&self) {
+        wait::until("no thread holds the lock of the collection", || {
+            self.view.collection.collection_lock.is_free()
+        });
     }
 }
 
@@ -66,7 +66,7 @@ fn an_insert_waits_for_a_lock_without_holding_the_collection_lock() {
     std::thread::scope(|scope| {
         let insert = scope.spawn(|| fixture.events.insert(("k", doc! {})));
         fixture.wait_for_waiter_count(1);
-        assert!(fixture.is_collection_lock_free());
+        fixture.wait_for_free_collection_lock();
         assert!(fixture.events.get("k").expect("readable").is_none());
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
@@ -84,7 +84,7 @@ fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
     std::thread::scope(|scope| {
         let insert = scope.spawn(|| fixture.events.insert(("z", doc! {})));
         fixture.wait_for_waiter_count(1);
-        assert!(fixture.is_collection_lock_free());
+        fixture.wait_for_free_collection_lock();
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
     });
@@ -183,7 +183,7 @@ fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
     std::thread::scope(|scope| {
         let third = scope.spawn(|| fixture.events.insert(("third", doc! { "n": 2 })));
         fixture.wait_for_waiter_count(1);
-        assert!(fixture.is_collection_lock_free());
+        fixture.wait_for_free_collection_lock();
         drop(owner);
         third.join().expect("no panic").expect("unique");
     });

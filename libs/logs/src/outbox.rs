@@ -1,7 +1,4 @@
 //! The bounded buffer of one process, and the thread that writes it to the database.
-//!
-//! The mutex and the condition variables are those of the standard library. parking_lot keeps waiting threads in a
-//! table of the process, which is invalid after a fork, and the writing thread waits most of the time.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use parking_lot::Mutex;
-
 use super::offloading::offload_resumable;
 use crate::api::calls::{CallFuture, current_cancellation_flag, run_blocking};
 use crate::error::Result;
+use crate::host::locks::Mutex;
 use crate::{Change, Event, Record, VerifiedLeaf};
 
 /// Maximum number of items in a page.

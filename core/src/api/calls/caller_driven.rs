@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use super::CallExecutor;
+use crate::host::locks::Mutex;
 use crate::host::suspension::{CallGuard, ResumableCall};
 
 thread_local! {

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
@@ -14,6 +13,7 @@ use crate::client::reads::{GROUP_HEADER, GROUP_LEADER_HEADER, LEADER_ADDRESS_HEA
 use crate::client::routes::CallDestination;
 use crate::client::status::{error_from_grpc_status, is_unsent};
 use crate::error::{Error, Reason, Result};
+use crate::host::locks::Mutex;
 
 impl ClientTransport {
     /// Makes a call that has to end at `deadline`, and waits for its response as [`ClientTransport::run_operation`]

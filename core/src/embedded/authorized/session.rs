@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::required_permission;
 use crate::access::{AUDIT_COLLECTION_NAME, AccessGuard};
 use crate::api::catalogue::{self, OperationTarget};
@@ -19,6 +17,7 @@ use crate::api::transaction::CommitInfo;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::query::Aggregate;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionState;

@@ -1,9 +1,5 @@
-//! A condition variable that is safe in a program that forks.
-//!
-//! parking_lot keeps all waiting threads in one table of the process, with pointers to their thread-local memory. A
-//! forked child inherits this table without the threads, and the system reuses their memory. The child then crashes
-//! when one of its own threads waits. Idle workers wait all the time, so each condition variable here has its own
-//! queue.
+//! The condition variable. That of the standard library would lock the mutex again without joining its line, and can wake
+//! threads in any order. So each condition variable here has its own queue.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use parking_lot::MutexGuard;
+use super::MutexGuard;
 
 /// A condition variable. Waiting threads are woken in their order, and only by a notification or their timeout.
 #[derive(Debug, Default)]
@@ -108,9 +104,8 @@ impl Condvar {
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
+    use crate::host::locks::Mutex;
 
     #[test]
     fn a_thread_whose_time_is_over_does_not_take_the_notification_of_another() {

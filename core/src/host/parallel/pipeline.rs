@@ -5,9 +5,8 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
-
 use super::{HELPER_NAME, Workers};
+use crate::host::locks::{Condvar, Mutex, MutexGuard};
 use crate::host::non_blocking;
 use crate::host::supervision::{self, HelperPermit};
 

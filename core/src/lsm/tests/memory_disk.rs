@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
-
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
+use crate::host::locks::{Mutex, RwLock};
 
 /// All files by path, and the recorded calls.
 #[derive(Debug, Default)]

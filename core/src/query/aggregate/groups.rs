@@ -26,14 +26,13 @@ mod writer;
 
 use std::borrow::Cow;
 
-use parking_lot::RwLock;
-
 use self::partitions::GroupPartitions;
 use self::top_groups::{ResultRow, TopGroups};
 use super::period::PeriodStart;
 use super::{Aggregation, result_path};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
+use crate::host::locks::RwLock;
 use crate::host::parallel::Workers;
 use crate::query::skipped_values::{WarningProbe, short_json};
 use crate::query::source::RecordSource;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb_proto::cluster::peer_client::PeerClient;
-use parking_lot::Mutex;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity as TlsIdentity};
 
 use crate::error::{Error, Result};
+use crate::host::locks::Mutex;
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// Time limit for establishing a connection.

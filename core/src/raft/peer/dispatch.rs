@@ -6,10 +6,10 @@ use std::sync::Arc;
 use blockdb_proto::cluster as wire;
 use blockdb_proto::cluster::peer_server::Peer;
 use futures_util::TryStreamExt;
-use parking_lot::RwLock;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::service::{PeerResponseStream, PeerRpcResult, PeerService, no_replica_status};
+use crate::host::locks::RwLock;
 
 /// The services of all replicas on a node. Clones share them.
 #[derive(Clone, Default)]

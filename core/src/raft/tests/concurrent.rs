@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread;
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::disk::simulated::{CrashMode, DiskFault, DiskOpKind};
+use crate::host::locks::Mutex;
 use crate::raft::log::sync_queue::BlockingTask;
 
 /// The result of an append, after it was reported.

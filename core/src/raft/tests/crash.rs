@@ -4,12 +4,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use parking_lot::Mutex;
-
 use super::model::{RaftLogModel, RaftLogOp};
 use super::*;
 use crate::cases::should_run_case;
 use crate::disk::simulated::CrashMode;
+use crate::host::locks::Mutex;
 use crate::host::simulated::SeededRng;
 
 /// What a caller knows about the log at any moment.

@@ -12,8 +12,8 @@ use openraft::raft::{
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
-use parking_lot::Mutex;
 
+use crate::host::locks::Mutex;
 use crate::raft::{MemberAddresses, NodeId, TypeConfig, Vote};
 
 /// The running nodes by number, and the numbers of disconnected nodes.

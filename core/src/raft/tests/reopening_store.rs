@@ -10,10 +10,10 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, Stream};
 use openraft::storage::{IOFlushed, LeaderBoundedStreamResult, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
-use parking_lot::Mutex;
 
 use super::{TypeConfig, open_log, poll_ready_now};
 use crate::cases::should_run_case;
+use crate::host::locks::Mutex;
 use crate::raft::{
     LeaderId, LogId, LogStore, RaftLog, RaftLogEntry, RaftLogOptions, RaftLogReadHandle, Vote,
 };

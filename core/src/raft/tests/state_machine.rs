@@ -8,8 +8,8 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use parking_lot::Mutex;
 
+use crate::host::locks::Mutex;
 use crate::raft::{LogId, RaftPayload, TypeConfig};
 
 type SnapshotMeta = SnapshotMetaOf<TypeConfig>;

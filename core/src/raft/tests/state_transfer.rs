@@ -4,8 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::collection::CollectionId;
 use crate::database::Options;
@@ -13,6 +11,7 @@ use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::FileAccess;
 use crate::disk::simulated::CrashMode;
 use crate::host::Host;
+use crate::host::locks::Mutex;
 use crate::host::simulated::SimClock;
 use crate::raft::log::encoding::membership_to_bytes;
 use crate::raft::membership::{bootstrap, quorum_loss};

@@ -1,8 +1,7 @@
 //! Tests which thread syncs new entries.
 
-use parking_lot::Mutex;
-
 use super::*;
+use crate::host::locks::Mutex;
 use crate::raft::consensus::{RaftRuntime, sync_scheduler};
 
 /// Records the chosen threads. All work runs at once.

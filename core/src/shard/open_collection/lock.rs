@@ -48,9 +48,9 @@ impl CollectionLock {
         (self.exclusive_count.load(Ordering::Relaxed) == previous_count).then_some((guard, result))
     }
 
-    /// Whether the lock can be taken exclusively within `timeout`.
+    /// Whether no thread holds the lock.
     #[cfg(all(test, not(schedule_exploration)))]
-    pub fn can_lock_within(&self, timeout: std::time::Duration) -> bool {
-        self.lock.try_write_for(timeout).is_some()
+    pub fn is_free(&self) -> bool {
+        self.lock.is_free()
     }
 }

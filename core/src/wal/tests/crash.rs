@@ -4,11 +4,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::cases::{sample_of_cases, should_run_case};
 use crate::disk::simulated::{CrashMode, DiskFault, SimDisk};
+use crate::host::locks::Mutex;
 
 fn replay_disk(
     disk: &SimDisk,

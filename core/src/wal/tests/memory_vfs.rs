@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-use parking_lot::Mutex;
-
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
+use crate::host::locks::Mutex;
 
 /// Faults and counters, shared by all files.
 #[derive(Debug, Default)]

@@ -9,7 +9,6 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::Frame;
-use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -25,6 +24,7 @@ use super::{
     CALL_STREAM_HEADER, MessageReader, OFFER_HEADER_VALUE, OPEN_HEADER_VALUE, REQUEST_BYTES_MAX,
     STREAM_LIFETIME, StreamItem,
 };
+use crate::host::locks::Mutex;
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// A stream is opened after this many ordinary calls with the same headers. If calls are rare, it ends unused, and has cost

@@ -6,10 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
+use crate::host::locks::Mutex;
 
 // The byte offsets in this file are those of `docs/internals/format/encryption.md`. A *slot* is a page with
 // the length of a file and its last chunk.

@@ -2,12 +2,11 @@
 
 use std::path::Path;
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::cases::{reduced_case_count, should_run_case};
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::disk::{FileAccess, Vfs};
+use crate::host::locks::Mutex;
 use crate::host::simulated::{SeededRng, SimRandom};
 
 const PATH: &str = "f";

@@ -1,9 +1,8 @@
 //! A batch of keys or values, sorted into their partitions. So a worker locks each partition once for the whole
 //! batch, and its lookups stay within one small table for a while.
 
-use parking_lot::Mutex;
-
 use crate::error::Result;
+use crate::host::locks::Mutex;
 use crate::query::aggregate::partition_range::{PARTITION_COUNT, PartitionRange};
 use crate::query::byte_set::ByteStringList;
 

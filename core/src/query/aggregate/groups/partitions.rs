@@ -6,12 +6,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-
 use super::accumulators::Accumulators;
 use super::partitioned_batch::PartitionedBatch;
 use super::table::GroupTable;
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::query::aggregate::partition_range::{PARTITION_COUNT, PartitionRange, partition_of};
 use crate::query::aggregate::{AggregateFunction, Aggregation, Measure};
 use crate::query::byte_set::ByteStringSet;

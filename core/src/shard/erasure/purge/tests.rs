@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use crate::disk::compression::Compression;
 use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::document::Document;
 use crate::host::Host;
+use crate::host::locks::Mutex;
 use crate::host::simulated::SimClock;
 use crate::{Code, CollectionOptions, Db, IndexOptions, Options, Tuning, doc};
 

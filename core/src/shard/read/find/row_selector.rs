@@ -5,13 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-
 use super::column_plan::{UsableColumns, common_end_seq, filter_excludes_stripe, value_range};
 use super::sort::SortCutoff;
 use super::superseded_revisions::SupersededSet;
 use crate::error::Result;
 use crate::host::bugs::seeded_bug;
+use crate::host::locks::Mutex;
 use crate::query::column::{RowIndex, RowSelection, Stripe};
 use crate::query::{Filter, Sort, Target};
 use crate::shard::state::CollectionView;

@@ -4,11 +4,10 @@
 use std::collections::HashSet;
 use std::hint::black_box;
 
-use parking_lot::Mutex;
-
 use super::*;
 use crate::collection::CollectionId;
 use crate::doc;
+use crate::host::locks::Mutex;
 
 fn measure(label: &str, ops_per_round: usize, mut work: impl FnMut()) {
     const ROUNDS: usize = 2000;
