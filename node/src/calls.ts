@@ -9,6 +9,7 @@ import { inspect, types } from 'node:util'
 import { attempt } from './attempts.js'
 import { AbortError, BlockDBError, invalid } from './errors.js'
 import { checkFinished, checkQueriesRead } from './functions.js'
+import { hasGenerator, readAhead } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -434,9 +435,10 @@ async function transact<T, R>(
   for (let next; ;) {
     try {
       tx.refuseCommit()
-      const value = await within(tx, body)
+      let value: T = await within(tx, body)
       await checkFinished(value)
       checkQueriesRead(value, tx.handle)
+      if (hasGenerator(value)) value = await within(tx, own => readAhead(value, own.handle))
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +

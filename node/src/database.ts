@@ -309,7 +309,7 @@ export class Database<M extends Mode = 'async'> {
    * first attempt, but at least six times. Otherwise an error rolls the transaction back and is thrown.
    *
    * Use only `tx` inside the function: calls through `db` are rejected with `invalid_argument` if they
-   * would wait for the transaction's locks.
+   * would wait for the transaction's locks. If the function returns a generator, up to 10,000 items are read before the commit.
    *
    * ```js
    * await db.transaction(async tx => {

@@ -3,6 +3,7 @@
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
 import { checkFinishedSync, checkQueriesRead } from './functions.js'
+import { hasGenerator, readAheadSync } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -227,9 +228,10 @@ function transact<T, R>(
   for (let next; ;) {
     try {
       tx.refuseCommit()
-      const value = within(tx, body)
+      let value = within(tx, body)
       checkFinishedSync(value)
       checkQueriesRead(value, tx.handle)
+      if (hasGenerator(value)) value = within(tx, own => readAheadSync(value, own.handle))
       return commit(tx, value)
     } catch (error) {
       next = tx.nextAttempt(error)

@@ -2,7 +2,8 @@
 // a bundler or a transpiler does not change their result.
 //
 // The state of a transaction shows calls that are running, but not code that will make a call later. Such a call would
-// fail after the commit had stored the earlier writes. So a result that represents unfinished code is refused.
+// fail after the commit had stored the earlier writes. So an unfinished promise is refused, and `lazy.ts` reads a
+// generator before the commit.
 
 import { types } from 'node:util'
 import { invalid } from './errors.js'
@@ -25,7 +26,7 @@ export function checkQueriesRead(result: unknown, transaction: Handle): void {
   )
 }
 
-/** Refuses a result that is a generator, or an array with a generator or a pending promise. */
+/** Refuses a result that is an array with a pending promise. */
 export async function checkFinished(result: unknown): Promise<void> {
   const values = Array.isArray(result) ? result : [result]
   const promises = values.filter(types.isPromise)
@@ -34,41 +35,26 @@ export async function checkFinished(result: unknown): Promise<void> {
   for (const promise of promises) void promise.then(countSettled, countSettled)
   // The handlers of settled promises run before this function continues.
   await undefined
-  if (pendingCount > 0 || values.some(isGenerator)) throw unfinished()
-}
-
-/** Like `checkFinished`, for `blockdb/sync`. It refuses all promises, because only waiting shows the state of one. */
-export function checkFinishedSync(result: unknown): void {
-  const values = Array.isArray(result) ? result : [result]
-  refusePromises(values)
-  if (values.some(isGenerator)) throw unfinished()
-}
-
-function unfinished(): Error {
-  return invalid(
-    'the function returned a promise or a generator that may use the transaction after the commit, ' +
+  if (pendingCount === 0) return
+  throw invalid(
+    'the function returned a promise that may use the transaction after the commit, ' +
       'so nothing was committed; finish it first, or put it into an object if it does not use it',
   )
 }
 
-function refusePromises(values: unknown[]): void {
-  if (!values.some(value => hasMethod(value, 'then'))) return
+/** Like `checkFinished`, for `blockdb/sync`. It refuses all promises, because only waiting shows the state of one. */
+export function checkFinishedSync(result: unknown): void {
+  refusePromises(Array.isArray(result) ? result : [result])
+}
+
+function refusePromises(values: any[]): void {
+  if (!values.some(value => typeof value?.then === 'function')) return
   // Their further calls fail because of the rollback. The caller gets the reason instead.
   void Promise.allSettled(values.filter(types.isPromise))
   throw invalid(
     'blockdb/sync cannot wait for an async function or a promise, which may use the transaction ' +
       "after the commit, so nothing was committed; remove async and await, or import from 'blockdb'",
   )
-}
-
-/** Whether reading the value runs the caller's code. A transpiled generator is an ordinary object with these methods. */
-function isGenerator(value: any): boolean {
-  if (!hasMethod(value, 'next')) return false
-  return hasMethod(value, 'throw') || value[Symbol.toStringTag] === 'Iterator Helper'
-}
-
-function hasMethod(value: any, name: string): boolean {
-  return typeof value?.[name] === 'function'
 }
 
 /**

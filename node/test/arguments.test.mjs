@@ -97,7 +97,6 @@ test('a function that is not finished commits nothing', async t => {
   }
   assert.throws(() => direct.transaction(pay), /cannot wait for an async function/)
   assert.throws(() => entries.update('k', async () => ({}), { default: {} }), /async function/)
-  assert.throws(() => direct.transaction(function* () {}), /generator/)
   const others = await db.createCollection('entries')
   await assert.rejects(
     db.transaction(tx => void pay(tx).catch(() => {})),

@@ -84,13 +84,8 @@ def test_a_function_that_has_not_run_commits_nothing(db: blockdb.Database) -> No
     async def later(tx: blockdb.Transaction) -> None:
         tx["default"].insert({})
 
-    def lazy(tx: blockdb.Transaction) -> object:
-        tx["default"].insert({"debit": 5})
-        return (tx["default"].insert({"credit": n}) for n in (2, 3))
-
-    for function in (later, lazy):
-        with pytest.raises(blockdb.InvalidArgument, match="use the transaction after the commit"):
-            db.transaction(function)
+    with pytest.raises(blockdb.InvalidArgument, match="use the transaction after the commit"):
+        _ = db.transaction(later)
     assert not db.collections() or db["default"].count() == 0
 
 

@@ -9,7 +9,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -302,28 +302,6 @@ def test_an_inner_with_statement_does_not_commit_a_part(
         unfinished = keys(tx)
         assert next(unfinished) == "ada"
     assert accounts.count() == 3
-
-
-@pytest.mark.parametrize(
-    "later",
-    [
-        lambda accounts: map(accounts.insert, [{}]),
-        lambda accounts: zip("a", map(accounts.insert, [{}]), strict=True),
-        lambda accounts: {"keys": [(accounts.insert({}) for _ in "a")]},
-        lambda accounts: accounts.find(),
-        lambda accounts: accounts.scan(),
-    ],
-)
-def test_a_lazy_result_is_refused(
-    db: blockdb.Database, accounts: blockdb.Collection, later: Callable[[object], object]
-) -> None:
-    def pay(tx: blockdb.Transaction) -> object:
-        tx[accounts].put("bob", {})
-        return later(tx[accounts])
-
-    with pytest.raises(blockdb.InvalidArgument, match="use the transaction after the commit"):
-        db.transaction(pay)
-    assert accounts.count() == 1
 
 
 def test_the_outermost_statement_commits_while_an_inner_one_is_open() -> None:

@@ -1,4 +1,4 @@
-"""Refuses a result of a transaction's function that has work left to do.
+"""Refuses a result of a transaction's function that has work left which cannot be read ahead.
 
 Such work could use the transaction after its commit, so only a part of the writes would be
 committed. The type and the state of the result decide, whatever its code would do.
@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import inspect
-import io
-from collections.abc import AsyncIterator, Awaitable, Iterator
+from collections.abc import Awaitable
 from typing import Any
 
 from blockdb.errors import InvalidArgument
@@ -25,9 +24,9 @@ class TransactionQuery:
     __slots__ = ()
 
 
-def refuse_unfinished(result: object) -> None:
-    """Raises an error if the result is or contains an iterator, or something to wait for."""
-    unfinished = [each for each in _values(result) if _is_unfinished(each)]
+def refuse_unfinished(values: list[object]) -> None:
+    """Raises an error if a value is a query of a transaction, or something to wait for."""
+    unfinished = [each for each in values if _is_unfinished(each)]
     if not unfinished:
         return
     for each in filter(inspect.iscoroutine, unfinished):
@@ -43,24 +42,24 @@ def refuse_unfinished(result: object) -> None:
     )
 
 
-def _values(result: object) -> Iterator[object]:
+def values_in(result: object) -> list[object]:
     """Returns the result, or the values in its lists, tuples, sets and dicts."""
+    values: list[object] = []
     waiting: list[Any] = [result]
     seen: set[int] = set()
     for each in waiting:
         # `isinstance` would run the code of a proxy.
         kind = type(each)
         if not issubclass(kind, (dict, *_CONTAINERS)):
-            yield each
+            values.append(each)
         elif id(each) not in seen:
             seen.add(id(each))
             waiting += each.values() if issubclass(kind, dict) else each
+    return values
 
 
 def _is_unfinished(value: Any) -> bool:
     kind = type(value)
     if issubclass(kind, _FUTURES):
         return not value.done()
-    # A file is an iterator too, but has no code of the program to run.
-    is_lazy = issubclass(kind, (Awaitable, Iterator, AsyncIterator, TransactionQuery))
-    return is_lazy and not issubclass(kind, io.IOBase)
+    return issubclass(kind, (Awaitable, TransactionQuery))

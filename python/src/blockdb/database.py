@@ -265,7 +265,10 @@ class Database(Transfers):
         If a conflict, a deadlock or a restart of the server aborts the transaction, the function
         runs again, whichever exception it has raised. This continues until `timeout_ms` has passed
         since the first attempt, but at least six times. The function must not have side effects
-        outside the transaction. An iterator or an unfinished awaitable is refused as its result.
+        outside the transaction.
+
+        If the function returns a generator or the result of `map` or the like, up to 10,000 items
+        are read before the commit. An unfinished awaitable or a query of `tx` is refused.
 
         >>> db.transaction(lambda tx: tx["events"].count())
         2

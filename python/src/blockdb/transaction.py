@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, ov
 
 from blockdb import _green, _native, results
 from blockdb._calls import then
+from blockdb._lazy import LazyResults
 from blockdb._native import Record
 from blockdb._types import D, Key
-from blockdb._unfinished import refuse_unfinished
 from blockdb._update import RunningUpdates, Update
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.filters import Filter
@@ -221,12 +221,12 @@ class Transaction:
 
 def transact(begin: Callable[[], Transaction], function: Callable[[Transaction], _T]) -> _T:
     """Runs a function in a transaction, and again if the transaction was aborted."""
+    lazy_results = LazyResults(can_wait=False)
     tx = begin()
     while True:
         try:
             with tx:
-                result = function(tx)
-                refuse_unfinished(result)
+                result = lazy_results.read(function(tx))
             return result
         except Exception as error:
             following = tx.retry(error)

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
+from blockdb._lazy import LazyResults
 from blockdb._native import Record
 from blockdb._types import D, Key
-from blockdb._unfinished import refuse_unfinished
 from blockdb._update import Update
 from blockdb.aio.records import Query, Records, TransactionFind, TransactionScan
 from blockdb.errors import InvalidArgument
@@ -299,13 +299,14 @@ async def transact(
     function: Callable[[Transaction], Awaitable[_T]],
 ) -> _T:
     """Runs an async function in a transaction, and again if the transaction was aborted."""
+    lazy_results = LazyResults(can_wait=True)
     tx = await begin()
     while True:
         try:
             async with tx:
                 result = await function(tx)
                 await tx._refuse_running_writes()
-                refuse_unfinished(result)
+                result = await lazy_results.read_async(result)
             return result
         except Exception as error:
             following = await tx.retry(error)
