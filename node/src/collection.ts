@@ -690,7 +690,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#perform('create_index', options, () => {
       checkOptions(options, 'unique', 'sparse', 'background', 'ifNotExists')
       const names = namesOf('fields', fields) ?? []
-      checkIndexFields(this.#model, names)
+      checkIndexFields(this.#model, names, options.unique === true)
       return {
         name: textOf('name', name),
         fields: names,

@@ -57,12 +57,13 @@ function indexesOf(indexes: NonNullable<Declaration['indexes']>): Encoded[] {
 }
 
 /**
- * Refuses a field of an index that the model does not store. Such an index would have no values, so a unique one would
- * accept duplicates.
+ * Warns of a field of an index that the model does not store. The name may be misspelt, or another model may store the
+ * field. Refuses it for a unique index, which would accept duplicates if the name is misspelt.
  */
 export function checkIndexFields(
   model: Model<object, unknown> | undefined,
   fields: string[],
+  isUnique: boolean,
 ): void {
   const stored = storedFields(model)
   if (stored === undefined) return
@@ -70,10 +71,11 @@ export function checkIndexFields(
     const path = field.replace(/^-/, '').replace(/^\$\w+\((.*)\)$/, '$1')
     // `$` begins a value of the record itself.
     if (path.startsWith('$') || isStored(path.replace(/\\(.)/g, '$1'), stored)) continue
-    throw invalid(
-      `the index names the field ${JSON.stringify(path)}, which the model lacks; ` +
-        'use the name under which the field is stored, or add it to the model',
-    )
+    const message =
+      `the index names the field ${JSON.stringify(path)}, which the model lacks; use the name under ` +
+      'which the field is stored, add it to the model, or create the index without a model'
+    if (isUnique) throw invalid(message)
+    process.emitWarning(message, 'IndexWarning')
   }
 }
 

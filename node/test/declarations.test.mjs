@@ -36,12 +36,23 @@ test('an index or a setting must name a field that the model stores', async t =>
   for (const field of ['request_id', 'payer.town', '-$number(lines.cost)', 'requestId,-extra']) {
     const isUnknown = { code: 'invalid_argument', message: /which the model lacks/ }
     assert.throws(() => db.createCollection('p', Payment, { indexes: { i: field } }), isUnknown)
-    assert.throws(() => payments.createIndex('i', field), isUnknown)
+    assert.throws(() => payments.createIndex('i', field, { unique: true }), isUnknown)
   }
   assert.throws(() => db.createCollection('p', Payment, { keyField: 'request_id' }), /"requestId"/)
   const misspelt = { indexes: { i: { fields: 'requestId', uniqe: true } } }
   assert.throws(() => db.createCollection('p', Payment, misspelt), /no option "uniqe"/)
   assert.equal(db.collections().length, 1)
+})
+
+test('an index on a field that only another model stores works, with a warning', async t => {
+  const db = sync.open(':memory:')
+  t.after(() => db.close())
+  const emitWarning = t.mock.method(process, 'emitWarning', () => {})
+  const users = db.createCollection('users')
+  users.insert({ name: 'ada', city: 'London' })
+  db.collection('users', z.object({ name: z.string() })).createIndex('by_city', 'city')
+  assert.equal(users.explain({ city: 'London' }).index, 'by_city')
+  assert.match(emitWarning.mock.calls[0].arguments[0], /"city", which the model lacks/)
 })
 
 test('a model with open, alternative or recursive fields accepts their names', async t => {
