@@ -118,6 +118,9 @@ export interface OperationResults {
   results: (Written | Record | null)[]
 }
 
+/** `T`, without being a source of its inference. The built-in `NoInfer` needs TypeScript 5.4. */
+type NotInferred<T> = [T][T extends unknown ? 0 : never]
+
 /** An open database, returned by `open` or `connect`. */
 export class Database<M extends Mode = 'async'> {
   readonly #line: Line<M>
@@ -167,11 +170,13 @@ export class Database<M extends Mode = 'async'> {
   createCollection<D extends object = Document, I = D, S extends string = string>(
     name: string,
     model: Model<D, I>,
-    options?: Declaration<NoInfer<D>, S> & { keyField?: KeyField<NoInfer<D>, S> | null } & Waiting,
+    options?: Declaration<NotInferred<D>, S> & {
+      keyField?: KeyField<NotInferred<D>, S> | null
+    } & Waiting,
   ): Answer<M, Collection<D, M, I>>
   createCollection<D extends object = Document>(
     name: string,
-    options?: Declaration<NoInfer<D>, never> & Waiting,
+    options?: Declaration<NotInferred<D>, never> & Waiting,
   ): Answer<M, Collection<D, M>>
   createCollection(
     name: string,
