@@ -28,6 +28,7 @@ import {
 import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
 import { Reader } from './reader.js'
+import { checkFeed, checkRequest } from './reading.js'
 import type { BulkResult } from './records.js'
 import { takeSlowly } from './stream.js'
 import type { Transaction } from './transaction.js'
@@ -125,17 +126,14 @@ async function finishStarted(handle: Handle): Promise<void> {
 }
 
 /** Returns the response or its promise. Decode a response that is not a promise before the next request. */
-function carryOut({
-  handle,
-  operation,
-  collection,
-  with: args,
-  options,
-}: Request): Reader | Handle | Promise<Buffer | Handle> {
+function carryOut(asked: Request): Reader | Handle | Promise<Buffer | Handle> {
+  const { handle, operation, collection, options } = asked
   if (operation === 'close' && pending.get(handle)) {
     return finishStarted(handle).then(() => send(handle, written(operation)))
   }
-  const request = written(operation, collection, args?.())
+  const args = asked.with?.()
+  checkRequest(asked, args)
+  const request = written(operation, collection, args)
   const isShort = (operation === 'get' || operation === 'find') && !options?.signal
   const answer = isShort ? attempt(handle, request) : null
   return answer ?? send(handle, request, options, WRITES.includes(operation))
@@ -304,6 +302,11 @@ export class Feed<T> implements AsyncIterableIterator<T> {
    * open.
    */
   next(): Promise<IteratorResult<T, undefined>> {
+    try {
+      checkFeed()
+    } catch (refusal) {
+      return Promise.reject(refusal)
+    }
     const next = this.#turn.then(() => this.#take())
     this.#turn = next.catch(() => {})
     return next
@@ -438,7 +441,7 @@ async function transact<T, R>(
       let value: T = await within(tx, body)
       await checkFinished(value)
       checkQueriesRead(value, tx.handle)
-      if (hasGenerator(value)) value = await within(tx, own => readAhead(value, own.handle))
+      if (hasGenerator(value)) value = await within(tx, own => readAhead(value, own))
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +

@@ -6,7 +6,8 @@
 
 import { invalid } from './errors.js'
 import { checkFinished, checkFinishedSync, checkQueriesRead } from './functions.js'
-import type { Handle } from './native.js'
+import { Reading } from './reading.js'
+import type { Transaction } from './transaction.js'
 
 /** The number of items that are read from each generator before the commit. A generator can be endless. */
 const ITEMS_MAX = 10_000
@@ -30,24 +31,36 @@ export function hasGenerator(result: unknown): boolean {
 }
 
 /** Returns the result with its generators read. */
-export async function readAhead<T>(result: T, transaction: Handle): Promise<T> {
-  for (const source of unreadGenerators(result)) {
-    const buffered = isAsync(source) ? await bufferAsync(source) : buffer(source)
-    await checkFinished(buffered.items)
-    checkQueriesRead(buffered.items, transaction)
-    replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered, source))
+export async function readAhead<T>(result: T, transaction: Transaction<'async'>): Promise<T> {
+  const reading = new Reading(transaction)
+  try {
+    for (const source of unreadGenerators(result)) {
+      const buffered = await reading.run(() =>
+        isAsync(source) ? bufferAsync(source) : buffer(source),
+      )
+      await checkFinished(buffered.items)
+      checkQueriesRead(buffered.items, transaction.handle)
+      replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered, source))
+    }
+  } finally {
+    reading.end()
   }
   return replaced(result)
 }
 
 /** Like `readAhead`, for `blockdb/sync`. It cannot wait, so an async generator stays unchanged. */
-export function readAheadSync<T>(result: T, transaction: Handle): T {
-  for (const source of unreadGenerators(result)) {
-    if (isAsync(source)) continue
-    const buffered = buffer(source)
-    checkFinishedSync(buffered.items)
-    checkQueriesRead(buffered.items, transaction)
-    replacements.set(source, replay(buffered, source))
+export function readAheadSync<T>(result: T, transaction: Transaction<'sync'>): T {
+  const reading = new Reading(transaction)
+  try {
+    for (const source of unreadGenerators(result)) {
+      if (isAsync(source)) continue
+      const buffered = reading.run(() => buffer(source))
+      checkFinishedSync(buffered.items)
+      checkQueriesRead(buffered.items, transaction.handle)
+      replacements.set(source, replay(buffered, source))
+    }
+  } finally {
+    reading.end()
   }
   return replaced(result)
 }

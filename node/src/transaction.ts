@@ -65,6 +65,8 @@ export class Transaction<M extends Mode = 'async'> {
   readonly #database: Handle
   /** The records that `update` has read and not yet written. */
   readonly #updating = new Set<string>()
+  /** The names of the collections that the transaction has written. */
+  readonly #written = new Set<string>()
   #mayCommit = true
 
   /** @internal */
@@ -104,6 +106,7 @@ export class Transaction<M extends Mode = 'async'> {
       this.#handle,
       this.#database,
       this.#updating,
+      this.#written,
       textOf('name', name),
       modelOf(model) ?? own,
     )
@@ -112,6 +115,13 @@ export class Transaction<M extends Mode = 'async'> {
   /** @internal */
   get handle(): Handle {
     return this.#handle
+  }
+
+  /** @internal Whether the transaction has written `collection` of `database`, or any collection if there is no name. */
+  hasWritten(database: Handle, collection: string | undefined): boolean {
+    const isWritten =
+      collection === undefined ? this.#written.size > 0 : this.#written.has(collection)
+    return isWritten && database.isSameDatabase(this.#database)
   }
 
   /** Commits all writes atomically. `db.transaction` does this after its function, so the function must not. */
@@ -192,6 +202,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
   readonly #updating: Set<string>
+  readonly #written: Set<string>
   readonly name: string
 
   /** @internal */
@@ -200,11 +211,13 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     handle: Handle,
     database: Handle,
     updating: Set<string>,
+    written: Set<string>,
     name: string,
     model?: Model<D, I>,
   ) {
     this.#database = database
     this.#updating = updating
+    this.#written = written
     this.#model = model
     this.#read = modelled(model)
     this.#line = line
@@ -213,7 +226,22 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   #request(operation: string, args: () => Argument[], options?: Options) {
-    return { handle: this.#handle, operation, collection: this.name, with: args, options }
+    return {
+      handle: this.#handle,
+      operation,
+      collection: this.name,
+      with: args,
+      options,
+      database: this.#database,
+    }
+  }
+
+  /** Writes one record. Returns its key. */
+  #write(request: Request): Answer<M, string> {
+    return this.#line.ask(request, answer => {
+      this.#written.add(this.name)
+      return answer.value() as string
+    })
   }
 
   #found<T>(request: (limit?: number) => Request, read: (answer: Reader) => T): Found<M, T> {
@@ -236,7 +264,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       },
       options,
     )
-    return this.#line.ask(request, answer => answer.value() as string)
+    return this.#write(request)
   }
 
   /** Appends the next revision. Returns the key. `expect` also counts uncommitted writes of the transaction. */
@@ -261,7 +289,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       },
       options,
     )
-    return this.#line.ask(request, answer => answer.value() as string)
+    return this.#write(request)
   }
 
   /**
@@ -328,7 +356,9 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   #hasSchema(options: Waiting): Answer<M, boolean> {
     const args = () => ({ collection: this.name })
     const request = performing(this.#database, 'collection.describe', args, options)
-    return this.#line.ask(request, answer => Boolean(readAnswer(answer, 'schema')))
+    return this.#line.ask({ ...request, isUnchecked: true }, answer =>
+      Boolean(readAnswer(answer, 'schema')),
+    )
   }
 
   /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */

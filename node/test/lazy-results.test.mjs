@@ -1,7 +1,7 @@
 // Lazy results of a transaction's function: the same values as outside, and no silent partial commit.
 
 import assert from 'node:assert/strict'
-import { EventEmitter, on } from 'node:events'
+import { EventEmitter, on, once } from 'node:events'
 import test from 'node:test'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
@@ -15,6 +15,32 @@ function* syncSteps(count, step) {
 
 async function* asyncSteps(count, step) {
   return yield* syncSteps(count, step)
+}
+
+/** Like `steps`, but ignores the errors of its steps. */
+function* syncCatching(count, step) {
+  try {
+    yield* syncSteps(count, step)
+  } catch {}
+}
+
+async function* asyncCatching(count, step) {
+  try {
+    yield* asyncSteps(count, step)
+  } catch {}
+}
+
+/** Each gets the database and the collection that the transaction writes. */
+const BLIND_CALLS = {
+  get: (_, notes) => notes.get('a'),
+  insert: (_, notes) => notes.insert({}),
+  count: db => db.collection('notes').count(),
+  query: (_, notes) => notes.find().all(),
+  'by name': (_, notes) => notes.stats(),
+  'other transaction': (db, notes) => db.transaction(tx => tx.collection(notes).get('b')),
+  database: db => db.collections(),
+  'database query': db => db.changes().all(),
+  'database by name': db => db.stats(),
 }
 
 /** Returns the next items. After the last item, the list has the generator's return value. */
@@ -31,12 +57,12 @@ async function take(generator, count = Infinity) {
 async function openNotes(t, module) {
   const db = await module.open(':memory:')
   t.after(() => db.close())
-  return { db, notes: await db.createCollection('notes') }
+  return { db, notes: await db.createCollection('notes', { revisions: true }) }
 }
 
-for (const { name, module, steps } of [
-  { name: 'blockdb', module: blockdb, steps: asyncSteps },
-  { name: 'blockdb/sync', module: sync, steps: syncSteps },
+for (const { name, module, steps, catching } of [
+  { name: 'blockdb', module: blockdb, steps: asyncSteps, catching: asyncCatching },
+  { name: 'blockdb/sync', module: sync, steps: syncSteps, catching: syncCatching },
 ]) {
   test(`a generator has its values, and its writes are committed (${name})`, async t => {
     const { db, notes } = await openNotes(t, module)
@@ -121,4 +147,63 @@ for (const { name, module, steps } of [
     await short.next()
     await assert.rejects(async () => short.next(1), /cannot receive a value/)
   })
+
+  test(`a call that would miss the writes rolls back (${name})`, async t => {
+    const { db, notes } = await openNotes(t, module)
+    const refusal = { code: 'invalid_argument', message: /outside its transaction.*use tx/ }
+    for (const [kind, call] of Object.entries(BLIND_CALLS)) {
+      for (const generate of [steps, catching]) {
+        const write = tx =>
+          generate(2, n => (n === 0 ? tx.collection(notes).put('a', {}) : call(db, notes)))
+        await assert.rejects(async () => db.transaction(write), refusal, kind)
+      }
+    }
+    assert.equal(await notes.count(), 0)
+  })
+
+  test(`a feed is refused and stays open (${name})`, async t => {
+    const { db, notes } = await openNotes(t, module)
+    const feed = notes.watch()
+    await feed.started
+    for (const generate of [steps, catching]) {
+      const follow = () => generate(1, () => feed.next())
+      await assert.rejects(async () => db.transaction(follow), /reads a feed/)
+    }
+    await notes.insert({}, { key: 'a' })
+    assert.equal((await feed.next()).value.record.key, 'a')
+  })
+
+  test(`calls that miss no writes work (${name})`, async t => {
+    const { db, notes } = await openNotes(t, module)
+    const elsewhere = await openNotes(t, module)
+    const others = await db.createCollection('others', { revisions: true })
+    const calls = [
+      () => notes.count(),
+      () => db.collections(),
+      tx => tx.collection(notes).insert({}),
+      tx => tx.collection(notes).scan().all(),
+      () => others.update('a', () => ({}), { default: {} }),
+      () => others.stats(),
+      () => others.verify(),
+      () => elsewhere.notes.count(),
+    ]
+    await db.transaction(tx => steps(calls.length, n => calls[n](tx)))
+    assert.deepEqual([await notes.count(), await others.count()], [1, 1])
+  })
 }
+
+test('other code and later calls are not refused', async t => {
+  const { db, notes } = await openNotes(t, blockdb)
+  const events = new EventEmitter()
+  const countAfter = event => once(events, event).then(() => notes.count())
+  const during = countAfter('reading')
+  let later
+  const result = await db.transaction(async function* (tx) {
+    await tx.collection(notes).insert({})
+    later = countAfter('committed')
+    events.emit('reading')
+    yield during
+  })
+  events.emit('committed')
+  assert.deepEqual([(await result.next()).value, await later], [0, 1])
+})

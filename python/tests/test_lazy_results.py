@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import csv
 import io
 import itertools
 import sqlite3
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from typing import Any, NamedTuple
 
 import pytest
@@ -202,5 +204,135 @@ def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
             with pytest.raises(blockdb.InvalidArgument, match="a coroutine"):
                 await db.transaction(forget_await)
             assert await notes.count() == 2
+
+    asyncio.run(run())
+
+
+# Each gets the database and the collection that the transaction writes.
+BLIND_CALLS: dict[str, Callable[[Any, Any], Any]] = {
+    "get": lambda _, notes: notes.get("a"),
+    "insert": lambda _, notes: notes.insert({}),
+    "count": lambda db, _: db["notes"].count(),
+    "query": lambda _, notes: notes.find().all(),
+    "by name": lambda _, notes: notes.stats(),
+    "other transaction": lambda _, notes: notes.update("b", dict, {}),
+    "database": lambda db, _: db.collections(),
+    "database query": lambda db, _: db.changes().all(),
+    "database by name": lambda db, _: db.stats(),
+}
+
+
+@pytest.mark.parametrize("does_catch", [False, True])
+@pytest.mark.parametrize("call", BLIND_CALLS)
+def test_a_call_that_would_miss_the_writes_rolls_back(call: str, does_catch: bool) -> None:
+    caught = [blockdb.InvalidArgument] if does_catch else []
+    refusal = r"outside its transaction.*use tx"
+
+    def read(tx: blockdb.Transaction) -> Iterator[object]:
+        yield tx["notes"].insert({}, "a")
+        with suppress(*caught):
+            yield BLIND_CALLS[call](db, notes)
+
+    with blockdb.open(":memory:") as db:
+        notes = db.create_collection("notes", revisions=True)
+        with pytest.raises(blockdb.InvalidArgument, match=refusal):
+            db.transaction(read)
+        assert notes.count() == 0
+
+    async def run() -> None:
+        async def read() -> AsyncGenerator[object, None]:
+            with suppress(*caught):
+                yield await asyncio.gather(BLIND_CALLS[call](db, notes))
+
+        async def write(tx: aio.Transaction) -> object:
+            await tx["notes"].put("a", {})
+            return read()
+
+        async with aio.open(":memory:") as db:
+            notes = await db.create_collection("notes", revisions=True)
+            with pytest.raises(blockdb.InvalidArgument, match=refusal):
+                await db.transaction(write)
+            assert await notes.count() == 0
+
+    asyncio.run(run())
+
+
+def test_a_query_from_before_the_reading_is_refused_too(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    with pytest.raises(blockdb.InvalidArgument, match="outside its transaction"):
+        db.transaction(lambda tx: (tx[notes].insert({}), map(str, notes.scan())))
+
+
+def test_a_feed_is_refused_and_stays_open(db: blockdb.Database, notes: blockdb.Collection) -> None:
+    with notes.watch() as feed:
+        with pytest.raises(blockdb.InvalidArgument, match="reads a feed"):
+            db.transaction(lambda _: (record for record in feed))
+        notes.insert({}, "a")
+        assert next(feed).key == "a"
+
+    async def run() -> None:
+        async def follow(_: aio.Transaction) -> object:
+            return (record async for record in watch)
+
+        async with aio.open(":memory:") as db:
+            notes = await db.create_collection("notes")
+            async with notes.watch() as watch:
+                with pytest.raises(blockdb.InvalidArgument, match="reads a feed"):
+                    await db.transaction(follow)
+                await notes.insert({}, "a")
+                assert (await anext(watch)).key == "a"
+
+    asyncio.run(run())
+
+
+def test_calls_that_miss_no_writes_work(db: blockdb.Database, notes: blockdb.Collection) -> None:
+    others = db.create_collection("others", revisions=True)
+
+    def read(tx: blockdb.Transaction) -> Iterator[object]:
+        yield notes.count(), len(db.collections())
+        tx[notes].insert({}, "a")
+        yield len(tx[notes].scan().all()), others.update("a", dict, {}).key, others.stats() is None
+        yield elsewhere.create_collection("notes").count()
+        yield threads.submit(contextvars.Context().run, notes.count).result()
+
+    with blockdb.open(":memory:") as elsewhere, ThreadPoolExecutor() as threads:
+        assert list(db.transaction(read)) == [(0, 2), (1, "a", False), 0, 0]
+
+
+def test_a_result_stays_lazy_after_a_commit_by_the_function(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    def write(tx: blockdb.Transaction) -> Iterator[str]:
+        tx[notes].insert({}, "a")
+        tx.commit()
+        return (notes[key].key for key in "a")
+
+    assert list(db.transaction(write)) == ["a"]
+
+
+def test_other_tasks_and_later_calls_are_not_refused() -> None:
+    async def run() -> None:
+        is_reading, is_committed = asyncio.Event(), asyncio.Event()
+
+        async def count_after(event: asyncio.Event) -> int:
+            await event.wait()
+            return await notes.count()
+
+        async def read() -> AsyncGenerator[int, None]:
+            tasks.append(asyncio.create_task(count_after(is_committed)))
+            is_reading.set()
+            yield await tasks[0]
+
+        async def write(tx: aio.Transaction) -> AsyncGenerator[int, None]:
+            await tx["notes"].insert({})
+            return read()
+
+        async with aio.open(":memory:") as db:
+            notes = await db.create_collection("notes")
+            tasks = [asyncio.create_task(count_after(is_reading))]
+            assert [count async for count in await db.transaction(write)] == [0]
+            is_committed.set()
+            assert await tasks[1] == 1
 
     asyncio.run(run())

@@ -17,6 +17,8 @@ from collections.abc import AsyncGenerator, Generator
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any, TypeVar, cast
 
+from blockdb._native import Transaction
+from blockdb._reading import reading
 from blockdb._unfinished import refuse_unfinished, values_in
 from blockdb.errors import InvalidArgument
 
@@ -109,23 +111,31 @@ class LazyResults:
         self._replaced: dict[int, tuple[object, object]] = {}
         self._unfilled: deque[_Buffer] = deque()
 
-    def read(self, result: _T) -> _T:
+    def read(self, result: _T, transaction: Transaction) -> _T:
         """Returns the result with its iterators read. Refuses a result with other work left."""
         result = self._prepare(result)
-        while self._unfilled:
-            self._unfilled.popleft().fill()
+        if self._must_fill(transaction):
+            with reading(transaction):
+                while self._unfilled:
+                    self._unfilled.popleft().fill()
         return result
 
-    async def read_async(self, result: _T) -> _T:
+    async def read_async(self, result: _T, transaction: Transaction) -> _T:
         """Like `read`, and also reads asynchronous generators."""
         result = self._prepare(result)
-        while self._unfilled:
-            buffer = self._unfilled.popleft()
-            if buffer.is_async:
-                await buffer.fill_async()
-            else:
-                buffer.fill()
+        if self._must_fill(transaction):
+            with reading(transaction):
+                while self._unfilled:
+                    buffer = self._unfilled.popleft()
+                    if buffer.is_async:
+                        await buffer.fill_async()
+                    else:
+                        buffer.fill()
         return result
+
+    def _must_fill(self, transaction: Transaction) -> bool:
+        # If the function has ended the transaction itself, no commit follows.
+        return bool(self._unfilled) and transaction.state == "active"
 
     def _prepare(self, result: _T) -> _T:
         self._unfilled.clear()

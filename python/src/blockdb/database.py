@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
+_INDEPENDENT = ("create_collection", "encryption", "verifier_key")
+"""Operations whose result does not depend on any record, so that `_reading` allows them."""
+
 
 class BackupWarning(UserWarning):
     """A backup only refers to archived records, so it cannot be restored without the archive."""
@@ -50,6 +53,8 @@ class Database(Transfers):
 
     def _perform(self, operation: str, /, **arguments: Any) -> str:
         """Executes an operation of the engine on this database. Returns the answer as JSON."""
+        if operation not in _INDEPENDENT:
+            self._native.check_call(arguments.get("collection"))
         return self._native.perform(f"database.{operation}", arguments, None)
 
     @overload

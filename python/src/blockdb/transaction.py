@@ -226,7 +226,7 @@ def transact(begin: Callable[[], Transaction], function: Callable[[Transaction],
     while True:
         try:
             with tx:
-                result = lazy_results.read(function(tx))
+                result = lazy_results.read(function(tx), tx._native)
             return result
         except Exception as error:
             following = tx.retry(error)

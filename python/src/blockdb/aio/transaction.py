@@ -306,7 +306,7 @@ async def transact(
             async with tx:
                 result = await function(tx)
                 await tx._refuse_running_writes()
-                result = await lazy_results.read_async(result)
+                result = await lazy_results.read_async(result, tx._twin._native)
             return result
         except Exception as error:
             following = await tx.retry(error)
