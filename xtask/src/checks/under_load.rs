@@ -22,17 +22,25 @@ const PARTS: [CiPart; 10] = [
     CiPart::Otlp,
 ];
 
-const DEFAULT_ROUND_COUNT: usize = 10;
 const BUSY_LOOP_COUNT: usize = 2;
 
-/// Runs [`DEFAULT_ROUND_COUNT`] rounds, and ends at the first that fails. With a `duration`, no further round begins after this time instead.
-pub fn run(duration: Option<Duration>) -> anyhow::Result<()> {
+/// When a run ends, unless a round fails.
+#[derive(Clone, Copy)]
+pub enum RunLength {
+    /// After this number of rounds.
+    Rounds(usize),
+    /// No further round begins after this time.
+    Time(Duration),
+}
+
+/// Runs rounds of all parts, and ends at the first that fails.
+pub fn run(length: RunLength) -> anyhow::Result<()> {
     let started = Instant::now();
     print_summary(&run_sequentially(&[CiPart::Build], CiPart::run), Vec::new(), started)?;
     let started = Instant::now();
-    let is_last_round = |rounds: usize| match duration {
-        Some(duration) => started.elapsed() >= duration,
-        None => rounds == DEFAULT_ROUND_COUNT,
+    let is_last_round = |round: usize| match length {
+        RunLength::Rounds(count) => round == count,
+        RunLength::Time(duration) => started.elapsed() >= duration,
     };
     let _load = BusyLoops::start();
     for round in 1.. {
