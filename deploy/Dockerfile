@@ -16,9 +16,10 @@ RUN test -e /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install --yes --no-install-recommends ca-certificates; }
 # The image contains the command, the libraries that it needs, and no shell.
 RUN set -e; \
-    mkdir -p /image/usr/bin /image/etc/ssl/certs /image/certs /image/data /image/tmp; \
+    mkdir -p /image/usr/bin /image/usr/share/doc/blockdb /image/etc/ssl/certs /image/certs /image/data /image/tmp; \
     cp "${COMMAND:-target/packages/blockdb}" /image/usr/bin/blockdb; \
     chmod 755 /image/usr/bin/blockdb; \
+    cp LICENSE THIRD-PARTY-NOTICES /image/usr/share/doc/blockdb/; \
     ldd /image/usr/bin/blockdb > /libraries; \
     cp --dereference --parents $(grep --only-matching '/[^ ]*' /libraries) /image; \
     cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/; \

@@ -1,5 +1,8 @@
 # Tests BlockDB on machines of each platform, and builds the packages there. A tag such as v0.2.0 attaches them to the
 # release of this name. To build them without a release, start the workflow by hand.
+#
+# Only Linux x64 must succeed. The other platforms are experimental: one that fails uploads no packages, and the release
+# notes say that it is left out.
 name: packages
 
 on:
@@ -15,65 +18,38 @@ defaults:
     shell: bash
 
 jobs:
-  platform:
+  version:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - name: Compare the tag with the version
+        if: github.ref_type == 'tag'
+        run: sh .github/check-tag.sh "$GITHUB_REF_NAME"
+
+  linux-x64:
+    needs: version
+    uses: ./.github/workflows/platform.yml
+    with: { platform: linux-x64, machine: ubuntu-24.04 }
+
+  experimental:
+    needs: version
     strategy:
       fail-fast: false
       matrix:
-        task: [test, package]
-        platform: [linux-x64, linux-arm64, windows-x64, macos-x64, macos-arm64]
         include:
-          - { platform: linux-x64, machine: ubuntu-24.04 }
           - { platform: linux-arm64, machine: ubuntu-24.04-arm }
           - { platform: windows-x64, machine: windows-2025 }
           - { platform: macos-x64, machine: macos-15-intel }
           - { platform: macos-arm64, machine: macos-15 }
-    name: ${{ matrix.task }} ${{ matrix.platform }}
-    runs-on: ${{ matrix.machine }}
-    timeout-minutes: 300
-    steps:
-      - uses: actions/checkout@v6
-        with: { persist-credentials: false }
-      - uses: actions/setup-python@v6
-        with: { python-version: "3.12" }
-      - uses: actions/setup-node@v6
-        with: { node-version: "24" }
-      - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
-
-      - name: Test the engine, the server and the command
-        if: matrix.task == 'test'
-        run: >-
-          cargo test --locked --no-fail-fast
-          -p blockdb -p blockdb-verifier -p blockdb-sha256 -p blockdb-storage -p blockdb-server -p blockdb-cli
-
-      # Each of these installs its package, and runs a program with it.
-      - name: Build and try the packages
-        if: matrix.task == 'package'
-        env:
-          PLATFORM: ${{ matrix.platform }}
-        run: |
-          for language in command python node sql; do
-            cargo xtask package "$language" --platform "$PLATFORM"
-          done
-          mkdir packages
-          cp target/dist/command/blockdb-* target/dist/python/*.whl target/dist/node/blockdb-*-*.tgz packages/
-          cp target/dist/sql/blockdb-sql-* target/dist/sql/*.whl packages/
-      - name: Try the packages with glibc 2.17
-        if: matrix.task == 'package' && runner.os == 'Linux'
-        run: |
-          docker run --rm --volume "$PWD/packages:/packages:ro" "quay.io/pypa/manylinux2014_$(uname -m)" sh -euxc '
-            python=/opt/python/cp312-cp312/bin/python
-            $python -m pip install --no-index --find-links /packages "blockdb[sql]"
-            $python -c "import blockdb; blockdb.open(\"/tmp/data\").close()"
-            $python -m blockdb --db /tmp/data sql "select 1"
-            $python -m blockdb demo'
-      - uses: actions/upload-artifact@v7
-        if: matrix.task == 'package'
-        with:
-          name: ${{ matrix.platform }}
-          path: packages/
-          if-no-files-found: error
+    uses: ./.github/workflows/platform.yml
+    with:
+      platform: ${{ matrix.platform }}
+      machine: ${{ matrix.machine }}
 
   android:
+    needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
@@ -97,9 +73,10 @@ jobs:
           arch: x86_64
           script: gradle --project-dir bindings/mobile/kotlin/android/device connectedDebugAndroidTest
       - uses: actions/upload-artifact@v7
-        with: { name: phone-android, path: target/sdk/blockdb.aar, if-no-files-found: error }
+        with: { name: packages-android, path: target/sdk/blockdb.aar, if-no-files-found: error }
 
   ios:
+    needs: version
     runs-on: macos-15
     timeout-minutes: 180
     steps:
@@ -111,7 +88,7 @@ jobs:
       - run: sh bindings/mobile/swift/xcframework.sh
       - name: Pack the package
         run: >-
-          tar -czf blockdb-swift.tar.gz -C bindings/mobile/swift
+          tar -czf blockdb-swift.tar.gz LICENSE THIRD-PARTY-NOTICES -C bindings/mobile/swift
           Package.swift Sources Tests Example App blockdbFFI.xcframework
       - name: Play the scenarios in a simulator
         working-directory: bindings/mobile/swift
@@ -120,10 +97,12 @@ jobs:
           xcodebuild test -scheme BlockDB-Package -destination 'platform=iOS Simulator,name=iPhone 16'
           -only-testing:BlockDBTests/ConformanceTests -only-testing:BlockDBTests/AppTests
       - uses: actions/upload-artifact@v7
-        with: { name: phone-ios, path: blockdb-swift.tar.gz, if-no-files-found: error }
+        with: { name: packages-ios, path: blockdb-swift.tar.gz, if-no-files-found: error }
 
   release:
-    needs: [platform, android, ios]
+    needs: [linux-x64, experimental, android, ios]
+    # Without a function such as `cancelled`, any failed job before this one would skip it.
+    if: ${{ !cancelled() && needs.linux-x64.result == 'success' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
@@ -135,16 +114,16 @@ jobs:
         with: { node-version: "24" }
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       - uses: actions/download-artifact@v8
-        with: { path: packages, merge-multiple: true }
-      # This also adds the checker, blockdb-checker-VERSION.html.
+        with: { pattern: packages-*, path: packages, merge-multiple: true }
       - run: cargo xtask release packages
+      - run: cat packages/RELEASE-NOTES.md >> "$GITHUB_STEP_SUMMARY"
       - uses: actions/upload-artifact@v7
-        with: { name: release, path: packages/, if-no-files-found: error }
+        with: { name: release, path: packages/, if-no-files-found: error, overwrite: true }
 
   # Only this job can write to the repository, and it runs no code of the project.
   publish:
     needs: release
-    if: startsWith(github.ref, 'refs/tags/v')
+    if: ${{ !cancelled() && needs.release.result == 'success' && github.ref_type == 'tag' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -158,5 +137,6 @@ jobs:
           GH_REPO: ${{ github.repository }}
           TAG: ${{ github.ref_name }}
         run: |
-          gh release view "$TAG" > /dev/null || gh release create "$TAG" --verify-tag --title "$TAG" --notes "See CHANGELOG.md"
+          gh release view "$TAG" > /dev/null || gh release create "$TAG" --verify-tag --draft --title "$TAG" --notes ""
           gh release upload "$TAG" packages/* --clobber
+          gh release edit "$TAG" --notes-file packages/RELEASE-NOTES.md --draft=false

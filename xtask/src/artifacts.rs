@@ -1,11 +1,11 @@
 //! Build results used by steps other than cargo: the command `blockdb`, and the native libraries of the Node and
 //! Kotlin packages.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use crate::step::TaskStep;
-use crate::workspace;
+use crate::workspace::{self, path_arg};
 
 /// Whether [`build_cli_and_libraries`] has succeeded.
 static IS_BUILT: Mutex<bool> = Mutex::new(false);
@@ -56,4 +56,11 @@ pub fn library_path(profile: &str, package: &str) -> PathBuf {
     let suffix = std::env::consts::DLL_SUFFIX;
     let name = format!("{prefix}{}{suffix}", package.replace('-', "_"));
     workspace::target_dir().join(profile).join(name)
+}
+
+/// Copies a program or a library without the symbols that only debuggers need.
+pub fn copy_stripped(built: &Path, destination: &Path) -> anyhow::Result<()> {
+    let options = if cfg!(target_os = "linux") { "-s" } else { "-x" };
+    let strip = TaskStep::new("strip", [options, "-o"]).override_program("strip");
+    strip.args([path_arg(destination), path_arg(built)]).run_without_status_lines()
 }

@@ -1,8 +1,8 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages|notices`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `test --rest` names the other programs that it needs. Tracked files
-//! are only changed by `test console`, `bench --page`, `golden --write`, `vectors --write`, `pages` and `reports`.
+//! are only changed by `test console`, `bench --page`, `golden --write`, `vectors --write`, `pages`, `reports` and `notices`.
 
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
@@ -31,7 +31,7 @@ use std::process::ExitCode;
 use crate::checks::{CiPart, compiler, plan, quick_tests, schema, soak, sql, suites, upgrade};
 use crate::languages::{bundlers, console, node, python, swift, verifier};
 use crate::release::target::ReleaseTarget;
-use crate::release::{archives, sql_package};
+use crate::release::{archives, notices, sql_package};
 use crate::step::TaskStep;
 
 /// Development tasks of BlockDB
@@ -62,10 +62,10 @@ enum Task {
         /// Run all other checks and tests of CI instead
         #[arg(long, group = "instead")]
         rest: bool,
-        /// Run the checks that CI leaves out instead: Kotlin, and the types of `sql/` and for Windows and ARM
+        /// Run the checks that CI leaves out instead: SQL, Kotlin, Windows, upgrades, seeded defects, earlier programs and benchmarks
         #[arg(long, group = "instead")]
-        compatibility: bool,
-        /// Run only these parts of `--rest` and `--compatibility`
+        nightly: bool,
+        /// Run only these parts of `--rest` and `--nightly`
         #[arg(long, value_enum, value_delimiter = ',', group = "instead")]
         only: Vec<CiPart>,
         /// Test the Swift package instead. Needs Linux, root, debootstrap, and 3 GB for a separate Debian
@@ -121,10 +121,11 @@ enum Task {
         #[arg(long, value_name = "FILE")]
         program: Option<PathBuf>,
     },
-    /// Complete a release: adds the npm package `blockdb`, Python's source distribution, the checker, checksums and the list of crates
+    /// Make a release of packages: try them, and add the npm package `blockdb`, the checker, notes, checksums and the list of crates
     Release {
-        /// The folder with the packages of all platforms, which `package --platform` has built
-        folder: PathBuf,
+        /// The folder with the packages of all platforms, which `package --platform` has built. Without it, the command and the
+        /// packages for Python and Node are built for this machine, and the release is written to dist/release below the build folder
+        folder: Option<PathBuf>,
     },
     /// Build the release packages and try them on Debian 11, under wine and under qemu; check the types for macOS
     Platforms {
@@ -142,6 +143,8 @@ enum Task {
     Reports,
     /// Compile the verifier for browsers, and build the pages in libs/evidence/pages with it
     Pages,
+    /// Collect the licences of the dependencies in the files THIRD-PARTY-NOTICES
+    Notices,
 }
 
 /// A package whose tests have a runner of their own.
@@ -195,7 +198,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Test { package: Some(Package::Console), args, .. } => console::run_tests(args),
         // These are the checks of CI that come after the quick tests.
         Task::Test { rest: true, .. } => checks::run(&plan::REST_PLAN),
-        Task::Test { compatibility: true, .. } => checks::run(&plan::COMPATIBILITY_PLAN),
+        Task::Test { nightly: true, .. } => checks::run(&plan::NIGHTLY_PLAN),
         Task::Test { only, .. } if only.is_empty() => quick_tests::run(),
         Task::Test { only, .. } => checks::run_only(&only),
         Task::Lint => checks::run_only(&[CiPart::Lint]),
@@ -209,9 +212,8 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Package { language, platform, program } => {
             build_packages(language, platform, program)
         }
-        Task::Release { folder } => {
-            release::add_platform_independent_files(&std::path::absolute(folder)?)
-        }
+        Task::Release { folder: Some(folder) } => release::complete(&std::path::absolute(folder)?),
+        Task::Release { folder: None } => release::build_and_complete(),
         Task::Platforms { only } => platforms::run(&only),
         Task::Vectors { write } => {
             // The ignored test of this suite writes the files.
@@ -220,6 +222,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         }
         Task::Reports => reports::write_generated_files(),
         Task::Pages => verifier::write_pages(),
+        Task::Notices => notices::write_files(),
     }
 }
 

@@ -77,6 +77,15 @@ impl TaskStep {
         self
     }
 
+    /// On Unix, gives the program only the processor time that others leave. Call it after [`TaskStep::override_program`].
+    pub fn with_lowest_priority(mut self) -> Self {
+        if cfg!(unix) {
+            let program = std::mem::replace(&mut self.program, "nice".into());
+            self.args.splice(..0, ["-n", "19", &program.to_string_lossy()].map(str::to_owned));
+        }
+        self
+    }
+
     pub fn with_name(mut self, name: &str) -> Self {
         self.name = name.to_owned();
         self

@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
 
@@ -23,10 +24,7 @@ pub fn pinned_versions_file() -> PathBuf {
 /// Returns the path of the tool `name`, and installs it if it is missing.
 pub fn ensure_tool(name: &str) -> anyhow::Result<PathBuf> {
     let version = pinned_version(name).with_context(|| format!("xtask/tools.txt has no {name}"))?;
-    let install_root = workspace::target_dir().join("tools").join(name);
-    let built_program =
-        install_root.join("bin").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
-    if let Some(found) = [PathBuf::from(name), built_program.clone()]
+    if let Some(found) = [PathBuf::from(name), built_tool_path(name)]
         .into_iter()
         .find(|path| has_version(path, version))
     {
@@ -40,20 +38,34 @@ pub fn ensure_tool(name: &str) -> anyhow::Result<PathBuf> {
     if let Some(installed) = installed.ok().filter(|path| has_version(path, version)) {
         return Ok(installed);
     }
-    build_tool_from_source(name, version, &install_root)?;
-    Ok(built_program)
+    ensure_built_tool(name, version, &[])
 }
 
-/// Builds a tool from its crate. An unoptimised build takes a fraction of the time, and the tool is fast enough.
-fn build_tool_from_source(name: &str, version: &str, root: &Path) -> anyhow::Result<()> {
-    // The first argument is the label of the step.
+/// Returns the path of a tool, and builds it from its crate if it is missing. `options` are for `cargo install`. An
+/// unoptimised build takes a fraction of the time, and the tool is fast enough.
+pub fn ensure_built_tool(name: &str, version: &str, options: &[&str]) -> anyhow::Result<PathBuf> {
+    let program = built_tool_path(name);
+    if has_version(&program, version) {
+        return Ok(program);
+    }
+    let root = install_root(name);
     TaskStep::new(&format!("install {name}"), ["install", "--debug", "--locked", name])
         .args(["--version".to_owned(), version.to_owned()])
-        .args(["--root".to_owned(), workspace::path_arg(root)])
+        .args(options.iter().map(|option| (*option).to_owned()))
+        .args(["--root".to_owned(), workspace::path_arg(&root)])
         .args(["--target-dir".to_owned(), workspace::path_arg(&root.join("build"))])
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .counted_as_compile_time()
-        .run()
+        .run()?;
+    Ok(program)
+}
+
+fn install_root(name: &str) -> PathBuf {
+    workspace::target_dir().join("tools").join(name)
+}
+
+fn built_tool_path(name: &str) -> PathBuf {
+    install_root(name).join("bin").join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
 }
 
 /// The pinned version of a tool.
@@ -76,6 +88,12 @@ pub fn is_installed(program: &str) -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
+/// The compiler's name of this machine's platform.
+pub fn host_triple() -> anyhow::Result<String> {
+    let print = TaskStep::new("platform", ["--print", "host-tuple"]).override_program("rustc");
+    Ok(print.output()?.trim().to_owned())
+}
+
 /// Whether the toolchain has the standard library of a target.
 pub fn has_std(target: &str) -> anyhow::Result<bool> {
     let output =
@@ -86,6 +104,9 @@ pub fn has_std(target: &str) -> anyhow::Result<bool> {
 
 /// Installs the standard library of a target, unless the toolchain has it.
 pub fn install_std(target: &str) -> anyhow::Result<()> {
+    // Two runs of rustup at the same time can damage the toolchain.
+    static RUSTUP: Mutex<()> = Mutex::new(());
+    let _guard = RUSTUP.lock().unwrap_or_else(PoisonError::into_inner);
     if has_std(target)? {
         return Ok(());
     }

@@ -43,6 +43,15 @@ pub fn compare_engines(args: Vec<String>) -> anyhow::Result<()> {
         .run_without_status_lines()
 }
 
+/// Builds all programs without optimisation, and runs none.
+pub fn build_with_all_engines() -> anyhow::Result<()> {
+    TaskStep::new("benchmarks", ["build", "--locked", "--all-features", "--all-targets"])
+        .arg(format!("--manifest-path={BENCHMARKS_MANIFEST}"))
+        .env("CARGO_PROFILE_DEV_DEBUG", "false")
+        .counted_as_compile_time()
+        .run()
+}
+
 /// The feature of the benchmarks for these arguments. RocksDB takes 20 minutes to build, so it is left out unless the
 /// engines include it.
 fn required_feature(args: &[String]) -> &'static str {

@@ -1,4 +1,4 @@
-//! The checks of `cargo xtask test --rest`, `--compatibility` and `lint`. [`quick_tests`] has the tests that come before them.
+//! The checks of `cargo xtask test --rest`, `--nightly` and `lint`. [`quick_tests`] has the tests that come before them.
 //!
 //! [`parts`] lists the checks, and [`plan`] says which command runs which of them. A run first compiles everything, and
 //! installs packages meanwhile. Then two workers take the other parts from one queue, longest first, so that the processors
@@ -63,6 +63,18 @@ pub fn run(plan: &CiPlan) -> anyhow::Result<()> {
 }
 
 fn run_parts(plan: &CiPlan) -> anyhow::Result<Vec<PartResult>> {
+    std::thread::scope(|scope| {
+        let background = scope.spawn(|| {
+            let parts = plan.background_parts.iter().copied();
+            parts.map(run_with_captured_output).collect::<anyhow::Result<Vec<_>>>()
+        });
+        let mut results = run_foreground_parts(plan)?;
+        results.extend(background.join().map_err(|_| anyhow::anyhow!("a part has panicked"))??);
+        Ok(results)
+    })
+}
+
+fn run_foreground_parts(plan: &CiPlan) -> anyhow::Result<Vec<PartResult>> {
     let mut results = run_sequentially(plan.initial_parts, |part| match part {
         CiPart::Build => build_and_install(plan),
         part => part.run(),
@@ -109,24 +121,27 @@ fn run_sequentially(
     results
 }
 
-/// Runs parts two at a time. The output of each is printed at its end.
+/// Runs parts two at a time.
 fn run_in_parallel(parts: &[CiPart]) -> anyhow::Result<Vec<PartResult>> {
+    parallel_map(parts, |part| run_with_captured_output(*part))
+}
+
+/// Runs a part next to others. Its output is printed at its end.
+fn run_with_captured_output(part: CiPart) -> anyhow::Result<PartResult> {
     let folder = workspace::target_dir().join("output");
     std::fs::create_dir_all(&folder)?;
-    parallel_map(parts, |part| {
-        let file = folder.join(part.name()).with_extension("txt");
-        let note = format!("(its output follows at its end; until then see {})", file.display());
-        terminal::print_step_start(&part.name(), &note);
-        let result = terminal::with_captured_output(&file, || measure_part(*part, CiPart::run))?;
-        let output = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
-        for test in skipped::parse_pytest_skips(&output) {
-            skipped::record_skipped_check(&format!("in {}", part.name()), test);
-        }
-        if result.outcome == PartOutcome::Failed {
-            failures::record_part(&part.name(), &output);
-        }
-        Ok(result)
-    })
+    let file = folder.join(part.name()).with_extension("txt");
+    let note = format!("(its output follows at its end; until then see {})", file.display());
+    terminal::print_step_start(&part.name(), &note);
+    let result = terminal::with_captured_output(&file, || measure_part(part, CiPart::run))?;
+    let output = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
+    for test in skipped::parse_pytest_skips(&output) {
+        skipped::record_skipped_check(&format!("in {}", part.name()), test);
+    }
+    if result.outcome == PartOutcome::Failed {
+        failures::record_part(&part.name(), &output);
+    }
+    Ok(result)
 }
 
 /// Runs the part `build`. Downloads wait for the network, so the packages of later parts are installed at the same time.

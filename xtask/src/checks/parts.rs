@@ -2,10 +2,13 @@
 
 use clap::ValueEnum;
 
-use super::{clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks};
+use super::{
+    bugs, clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks, upgrade,
+};
 use crate::languages::{console, kotlin, node, python, verifier};
+use crate::release::rehearsal;
 use crate::step::TaskStep;
-use crate::{tools, workspace};
+use crate::{bench, tools, workspace};
 
 /// A check that `cargo xtask test --only` can run alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -26,6 +29,8 @@ pub enum CiPart {
     Demo,
     /// Check the types of `blockdb-sql`
     Sql,
+    /// Check the types of the library for Android, with the engine as phones use it
+    Phones,
     /// Check the types of the command, the server and the engine for Windows and ARM
     Cross,
     /// The Rust tests that `cargo xtask test` leaves out
@@ -66,6 +71,16 @@ pub enum CiPart {
     Storage,
     /// The server setup for other machines from the manual, used from another network namespace
     Network,
+    /// The steps of `cargo xtask release`, with packages of the unoptimised build
+    Release,
+    /// Build and test `blockdb-sql`, also with real clients
+    SqlTests,
+    /// Upgrade clusters of the earlier releases to this build
+    Upgrades,
+    /// The suites must find each seeded defect of core/bugs.txt
+    Defects,
+    /// Build all benchmarks, also those of RocksDB and fjall
+    Benchmarks,
 }
 
 /// The parts of `--only lint` and `cargo xtask lint`.
@@ -74,7 +89,8 @@ const LINT_PARTS: [CiPart; 3] = [CiPart::Fmt, CiPart::Deny, CiPart::Clippy];
 impl CiPart {
     /// The name on the command line.
     pub fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        let value = self.to_possible_value().expect("no part is hidden from the command line");
+        value.get_name().to_owned()
     }
 
     /// The parts that this name selects.
@@ -107,7 +123,9 @@ impl CiPart {
             CiPart::Clients => clients::ensure_python_venv().map(drop),
             CiPart::Foreign => foreign::install_and_plan_steps().map(drop),
             CiPart::Kotlin => kotlin::download_packages(),
-            CiPart::Cross => type_checks::install_cross_target_std(),
+            CiPart::Release => {
+                node::install_tools().and_then(|()| python::ensure_packing_venv()).map(drop)
+            }
             _ => Ok(()),
         }
     }
@@ -149,6 +167,7 @@ impl CiPart {
                 .counted_as_compile_time()
                 .run(),
             CiPart::Sql => type_checks::check_sql(),
+            CiPart::Phones => type_checks::check_phones(),
             CiPart::Cross => type_checks::check_windows_and_arm(),
             CiPart::Tests => nextest::run_remaining_tests(),
             CiPart::Processes => nextest::run_process_tests(),
@@ -173,6 +192,11 @@ impl CiPart {
             CiPart::Kotlin => kotlin::run(),
             CiPart::Storage => storage::run(),
             CiPart::Network => network::run(),
+            CiPart::Release => rehearsal::run(),
+            CiPart::SqlTests => sql::run(),
+            CiPart::Upgrades => upgrade::run_from_releases(),
+            CiPart::Defects => bugs::run(&[], None, None),
+            CiPart::Benchmarks => bench::build_with_all_engines(),
         }
     }
 }

@@ -7,11 +7,14 @@ use super::summary::skipped::MANUAL_CHECKS;
 pub struct CiPlan {
     /// The option of `cargo xtask test` that runs it.
     cli_flag: &'static str,
+    /// These run one at a time next to all others, with the lowest priority. So they use the processors while the others
+    /// compile a single crate or wait for timers.
+    pub background_parts: &'static [CiPart],
     /// These run one at a time. They begin with the cheapest, so that a formatting error is reported before minutes of compilation.
     pub initial_parts: &'static [CiPart],
     /// Then two of these run at a time. They are sorted by duration, so that both workers end at about the same time.
     pub parallel_parts: &'static [CiPart],
-    /// These run last, one at a time. They use what the parallel parts have built.
+    /// These run last, one at a time. They use what the parallel parts have built, or need the whole machine.
     pub final_parts: &'static [CiPart],
 }
 
@@ -19,6 +22,7 @@ pub struct CiPlan {
 /// or root. `CiPart::Foreign` checks proofs with independent implementations.
 pub const REST_PLAN: CiPlan = CiPlan {
     cli_flag: "--rest",
+    background_parts: &[CiPart::Sql, CiPart::Phones],
     initial_parts: &[CiPart::Fmt, CiPart::Build],
     parallel_parts: &[
         CiPart::Tests,
@@ -26,6 +30,7 @@ pub const REST_PLAN: CiPlan = CiPlan {
         CiPart::Console,
         CiPart::Node,
         CiPart::Machine,
+        CiPart::Release,
         CiPart::Clients,
         CiPart::Storage,
         CiPart::Verifier,
@@ -39,22 +44,22 @@ pub const REST_PLAN: CiPlan = CiPlan {
     final_parts: &[CiPart::Network],
 };
 
-/// The checks of other platforms and of the program for SQL. They depend on little but the public API, and
-/// each needs a long build of its own. CI leaves them out to end in time. `CiPart::Cross` type-checks the
-/// code for Windows and ARM.
-pub const COMPATIBILITY_PLAN: CiPlan = CiPlan {
-    cli_flag: "--compatibility",
+/// The checks that each need a long build of their own. CI leaves them out to end in time, and
+/// `.github/workflows/nightly.yml` runs them.
+pub const NIGHTLY_PLAN: CiPlan = CiPlan {
+    cli_flag: "--nightly",
+    background_parts: &[CiPart::Cross],
     initial_parts: &[CiPart::Build],
-    parallel_parts: &[CiPart::Sql, CiPart::Kotlin, CiPart::Cross],
-    final_parts: &[],
+    parallel_parts: &[CiPart::SqlTests, CiPart::Kotlin],
+    final_parts: &[CiPart::Upgrades, CiPart::Defects, CiPart::Benchmarks],
 };
 
-const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &COMPATIBILITY_PLAN];
+const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &NIGHTLY_PLAN];
 
 impl CiPlan {
     /// All parts, in the order in which they begin.
     pub fn parts(&self) -> Vec<CiPart> {
-        [self.initial_parts, self.parallel_parts, self.final_parts].concat()
+        [self.background_parts, self.initial_parts, self.parallel_parts, self.final_parts].concat()
     }
 
     /// The checks that this plan leaves to other commands, each with the command that runs it.
@@ -99,10 +104,12 @@ mod tests {
     #[test]
     fn ci_names_each_check_that_it_leaves_out() {
         let not_run = REST_PLAN.omitted_checks();
-        for part in COMPATIBILITY_PLAN.parallel_parts {
-            let row = (part.name(), "not run; run `cargo xtask test --compatibility`".to_owned());
+        let mut nightly_parts = NIGHTLY_PLAN.parts();
+        nightly_parts.retain(|part| *part != CiPart::Build);
+        for part in &nightly_parts {
+            let row = (part.name(), "not run; run `cargo xtask test --nightly`".to_owned());
             assert!(not_run.contains(&row), "{part:?}");
         }
-        assert_eq!(not_run.len(), COMPATIBILITY_PLAN.parallel_parts.len() + MANUAL_CHECKS.len());
+        assert_eq!(not_run.len(), nightly_parts.len() + MANUAL_CHECKS.len());
     }
 }

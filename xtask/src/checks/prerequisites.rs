@@ -1,4 +1,4 @@
-//! The prerequisites of `cargo xtask test --rest` and `--compatibility`. Both commands list all missing ones
+//! The prerequisites of `cargo xtask test --rest` and `--nightly`. Both commands list all missing ones
 //! before they compile anything. Each runs a list of checks, which are called parts.
 //!
 //! A Rust test with a [`Prerequisite`] has an attribute such as `#[ignore = "needs PostgreSQL"]`, and fails if it runs
@@ -153,7 +153,12 @@ pub fn check(parts: &[CiPart]) -> anyhow::Result<()> {
         "The run installs pinned tools and packages below {} and in the folders node_modules.",
         workspace::target_dir().display()
     ));
-    for (part, target) in [(CiPart::Wasm, "WebAssembly"), (CiPart::Cross, "Windows on ARM")] {
+    let targets = [
+        (CiPart::Wasm, "WebAssembly"),
+        (CiPart::Phones, "Android"),
+        (CiPart::Cross, "Windows on ARM"),
+    ];
+    for (part, target) in targets {
         if parts.contains(&part) {
             terminal::print_text(&format!(
                 "It adds the standard library for {target} with rustup."

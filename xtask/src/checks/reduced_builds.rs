@@ -1,5 +1,5 @@
 //! Checks that the command (the program `blockdb`) compiles without the server, as for `cargo xtask demo`,
-//! while the compiler wrapper compiles it with the server. The library for phones is checked in the same way.
+//! while the compiler wrapper compiles it with the server.
 //!
 //! Cargo enables the features of the server in all crates of a build. A build without them would compile some 300
 //! dependencies again. So this module runs the compiler once more on these crates. It removes the
@@ -18,7 +18,7 @@ struct ReducedCrate {
     removed_dependencies: &'static [&'static str],
 }
 
-const REDUCED_CRATES: [ReducedCrate; 4] = [
+const REDUCED_CRATES: [ReducedCrate; 3] = [
     ReducedCrate {
         name: "blockdb",
         is_program: false,
@@ -51,18 +51,6 @@ const REDUCED_CRATES: [ReducedCrate; 4] = [
             "blockdb_server",
             "blockdb_storage",
             "blockdb_unusual",
-        ],
-    },
-    // Packages for phones have only the feature `client`. The CI part `sql` checks the engine with only that.
-    ReducedCrate {
-        name: "blockdb_mobile",
-        is_program: false,
-        removed_features: &["bindgen", "default", "periods", "published", "shared", "witnesses"],
-        removed_dependencies: &[
-            "blockdb_audit",
-            "blockdb_evidence",
-            "blockdb_server",
-            "blockdb_storage",
         ],
     },
     ReducedCrate {
@@ -165,7 +153,6 @@ mod tests {
     use super::*;
 
     const ENGINE_MANIFEST: &str = include_str!("../../../core/Cargo.toml");
-    const MOBILE_MANIFEST: &str = include_str!("../../../bindings/mobile/Cargo.toml");
     const TRANSFER_MANIFEST: &str = include_str!("../../../libs/transfer/Cargo.toml");
     const CLI_MANIFEST: &str = include_str!("../../../cli/Cargo.toml");
 
@@ -205,12 +192,9 @@ mod tests {
 
     #[test]
     fn the_list_names_all_optional_dependencies() {
-        for (variant, manifest) in REDUCED_CRATES.iter().zip([
-            ENGINE_MANIFEST,
-            CLI_MANIFEST,
-            MOBILE_MANIFEST,
-            TRANSFER_MANIFEST,
-        ]) {
+        for (variant, manifest) in
+            REDUCED_CRATES.iter().zip([ENGINE_MANIFEST, CLI_MANIFEST, TRANSFER_MANIFEST])
+        {
             let optional = manifest.lines().filter(|line| line.contains("optional = true"));
             let names =
                 optional.map(|line| line.split(['.', ' ']).next().unwrap().replace('-', "_"));

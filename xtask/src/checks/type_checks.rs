@@ -1,6 +1,7 @@
-//! Checks the types of the code that the build of the workspace leaves out: `sql/`, and the code for Windows and ARM.
+//! Checks the types of the code that the build of the workspace leaves out: `sql/`, the library for phones, and the code for
+//! Windows and ARM.
 //!
-//! Both checks need other dependencies than the workspace, so each has its own build folder.
+//! These checks need other dependencies than the workspace, so they have their own build folder.
 
 use super::sql;
 use super::summary::skipped::CheckSkipped;
@@ -8,41 +9,52 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{tools, workspace};
 
-/// Windows on ARM64. No code is specific to a pair of system and processor, so this one target covers both.
-const TARGET_TRIPLE: &str = "aarch64-pc-windows-msvc";
+/// No code is specific to a pair of system and processor, so this one target covers both Windows and ARM.
+const WINDOWS_ON_ARM: &str = "aarch64-pc-windows-msvc";
+const ANDROID: &str = "aarch64-linux-android";
 
 /// The `links` values of the dependencies with C code. Cargo omits the build script of a dependency if its configuration has a
-/// result for this value. So the check needs no C compiler for the target.
+/// result for this value. So a check compiles no C code, and needs no C compiler for its target.
 const C_LIBRARIES: [&str; 3] = ["mimalloc", "ring_core_0_17_14_", "zstd"];
 
-/// Checks the program `blockdb-sql`.
+/// Checks the program `blockdb-sql` and its tests.
 pub fn check_sql() -> anyhow::Result<()> {
-    cargo_check_step("sql").args(["--manifest-path", sql::MANIFEST].map(str::to_owned)).run()
+    let host = tools::host_triple()?;
+    // Downloads block other runs of cargo, so they must not have the lowest priority.
+    let fetch = ["fetch", "--locked", "--quiet", "--manifest-path", sql::MANIFEST];
+    TaskStep::new("sql dependencies", fetch).arg("--target").arg(&host).run()?;
+    let check = check_step("sql", &host);
+    check.args(["--manifest-path", sql::MANIFEST, "--all-targets"].map(str::to_owned)).run()
 }
 
-/// Installs the standard library for [`TARGET_TRIPLE`], unless it is installed.
-pub fn install_cross_target_std() -> anyhow::Result<()> {
-    tools::install_std(TARGET_TRIPLE)
+/// Checks the library for Android with the features of its package. Its engine has only the feature `client`.
+pub fn check_phones() -> anyhow::Result<()> {
+    let library = ["-p", "blockdb-mobile", "--no-default-features", "--features", "client"];
+    cross_check_step("phones", ANDROID)?.args(library.map(str::to_owned)).run()
 }
 
-/// Checks the command, the server and the engine for [`TARGET_TRIPLE`].
+/// Checks the command, the server and the engine for [`WINDOWS_ON_ARM`].
 pub fn check_windows_and_arm() -> anyhow::Result<()> {
-    install_cross_target_std().map_err(|error| CheckSkipped(format!("{error:#}")))?;
     // Parquet has no code for a platform, and its dependencies are large.
-    let cli_package_args = ["-p", "blockdb-cli", "--no-default-features", "--features", "server"];
-    let link_overrides =
-        C_LIBRARIES.map(|name| format!("--config=target.{TARGET_TRIPLE}.{name}.rustc-link-lib=[]"));
-    cargo_check_step("cross")
-        .args(cli_package_args.map(str::to_owned))
-        .arg("--target")
-        .arg(TARGET_TRIPLE)
-        .args(link_overrides)
-        .run()
+    let command = ["-p", "blockdb-cli", "--no-default-features", "--features", "server"];
+    cross_check_step("cross", WINDOWS_ON_ARM)?.args(command.map(str::to_owned)).run()
 }
 
-fn cargo_check_step(name: &str) -> TaskStep {
-    let folder = workspace::target_dir().join("types").join(name);
+fn cross_check_step(name: &str, triple: &str) -> anyhow::Result<TaskStep> {
+    if let Err(error) = tools::install_std(triple) {
+        return Err(if super::is_ci() { error } else { CheckSkipped(format!("{error:#}")).into() });
+    }
+    Ok(check_step(name, triple).arg("--target").arg(triple))
+}
+
+fn check_step(name: &str, triple: &str) -> TaskStep {
+    let folder = workspace::target_dir().join("types");
+    let link_overrides =
+        C_LIBRARIES.map(|library| format!("--config=target.{triple}.{library}.rustc-link-lib=[]"));
     TaskStep::new(name, ["check", "--locked", "--quiet", "--target-dir"])
         .arg(path_arg(&folder))
+        .args(link_overrides)
+        .env("CARGO_INCREMENTAL", "0")
+        .with_lowest_priority()
         .counted_as_compile_time()
 }

@@ -8,6 +8,14 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{folders, workspace};
 
+/// The last commits of versions 0.1 and 0.2.
+const RELEASES: [&str; 2] = ["3c9939c7", "3aac20f7"];
+
+/// Upgrades from each earlier release.
+pub fn run_from_releases() -> anyhow::Result<()> {
+    RELEASES.into_iter().try_for_each(run)
+}
+
 /// Upgrades from `revision`, which is anything that git takes for a commit.
 pub fn run(revision: &str) -> anyhow::Result<()> {
     let older_command = build_revision(revision)?;

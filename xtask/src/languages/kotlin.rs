@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 
+use crate::release::notices;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{artifacts, folders, workspace};
@@ -45,6 +46,9 @@ pub fn run() -> anyhow::Result<()> {
     let resources = folder.join("resources").join(jna_platform()?);
     folders::recreate_empty(&resources)?;
     // Debug information is more than half of the file, which JNA unpacks at every start.
+    let licences = folder.join("resources/META-INF/blockdb");
+    folders::recreate_empty(&licences)?;
+    notices::copy_with_licence(notices::MAIN, &licences)?;
     let packaged_library = resources.join(library_name());
     std::fs::copy(&library, &packaged_library)?;
     TaskStep::new("kotlin strip", ["-S"])

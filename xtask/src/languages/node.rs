@@ -3,11 +3,13 @@
 //! lists them as optional dependencies.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, ensure};
 use serde_json::{Map, Value, json};
 
 use crate::packages::npm_program;
+use crate::release::notices;
 use crate::release::target::ReleaseTarget;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
@@ -113,8 +115,7 @@ pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     install_tools()?;
     let mut names = Vec::new();
     for target in platforms {
-        let (system, processor) = target.os_and_arch();
-        let platform = platform_name(system, processor);
+        let platform = target_name(*target);
         copy_library(&target.build_node_library()?, &platform)?;
         copy_cli(&target.build_cli()?, &platform)?;
         names.push(platform);
@@ -227,6 +228,17 @@ fn host_platform() -> String {
     platform_name(std::env::consts::OS, std::env::consts::ARCH) + musl
 }
 
+/// The name of a platform with release packages in Node's terms.
+fn target_name(target: ReleaseTarget) -> String {
+    let (system, processor) = target.os_and_arch();
+    platform_name(system, processor)
+}
+
+/// The name that `npm pack` gives the package of a platform.
+pub fn package_file_name(target: ReleaseTarget) -> String {
+    format!("blockdb-{}-{}.tgz", target_name(target), env!("CARGO_PKG_VERSION"))
+}
+
 /// The name of a platform in Node's terms. The arguments are names of `std::env::consts`.
 fn platform_name(system: &str, processor: &str) -> String {
     let system = match system {
@@ -247,11 +259,18 @@ pub fn tool_path(name: &str) -> PathBuf {
     source_folder().join("node_modules").join(".bin").join(npm_program(name))
 }
 
+/// Compiles the package. Later calls do nothing, so that no part of CI changes the files that another part runs.
 fn compile_typescript() -> anyhow::Result<()> {
-    TaskStep::new("node compile", ["-p"])
-        .override_program(tool_path("tsc"))
-        .arg(path_arg(&source_folder()))
-        .run()
+    static IS_COMPILED: Mutex<bool> = Mutex::new(false);
+    let mut is_compiled = IS_COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
+    if !*is_compiled {
+        TaskStep::new("node compile", ["-p"])
+            .override_program(tool_path("tsc"))
+            .arg(path_arg(&source_folder()))
+            .run()?;
+        *is_compiled = true;
+    }
+    Ok(())
 }
 
 /// Builds the packages in `out` and tests them: those for the platforms in `only_platforms`, by default for all whose native code is
@@ -266,7 +285,6 @@ fn pack(
         std::fs::remove_dir_all(out)?;
     }
     std::fs::create_dir_all(&staged)?;
-    let license = source_manifest()?["license"].clone();
     let mut folders = Vec::new();
     let mut platforms = Vec::new();
     let loader = loader_source()?;
@@ -282,13 +300,11 @@ fn pack(
             "node/src/native.ts does not load @blockdb/{platform}"
         );
         let folder = staged.join(&platform);
-        std::fs::create_dir(&folder)?;
-        std::fs::copy(&library_file, folder.join(&name))?;
+        stage_platform_package(&folder, &platform, &library_file)?;
         let cli_folder = source_folder().join("native").join(&platform).join("bin");
         if should_include_cli && cli_folder.exists() {
             folders::copy(&cli_folder, &folder.join("bin"))?;
         }
-        write_package_json(&folder, &platform_manifest(&platform, &name, &license))?;
         platforms.push(platform);
         folders.push(folder);
     }
@@ -300,6 +316,31 @@ fn pack(
     let packages = sorted_files(out)?;
     smoke_test(&packages, should_include_cli)?;
     Ok(host_packages(&packages))
+}
+
+/// Packs the native library and the command of a platform in the folder `out`.
+pub fn pack_platform(
+    target: ReleaseTarget,
+    library: &Path,
+    command: &Path,
+    out: &Path,
+) -> anyhow::Result<()> {
+    let staged = tempfile::tempdir()?;
+    stage_platform_package(staged.path(), &target_name(target), library)?;
+    let cli_folder = staged.path().join("bin");
+    std::fs::create_dir(&cli_folder)?;
+    std::fs::copy(command, cli_folder.join(target.cli_file_name()))?;
+    npm_pack(out, &[staged.path().to_owned()])
+}
+
+/// Collects the files of the package for `platform` in `folder`, except for the command.
+fn stage_platform_package(folder: &Path, platform: &str, library: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(folder)?;
+    let library_name = format!("blockdb.{platform}.node");
+    std::fs::copy(library, folder.join(&library_name))?;
+    notices::copy_with_licence(notices::MAIN, folder)?;
+    let manifest = platform_manifest(platform, &library_name, &source_manifest()?["license"]);
+    write_package_json(folder, &manifest)
 }
 
 /// Collects the files of the package `blockdb` in `folder`. It depends on the packages of `platforms`.
@@ -502,10 +543,7 @@ mod tests {
 
     #[test]
     fn platforms_have_the_names_that_node_gives_them() {
-        let names = ReleaseTarget::value_variants().iter().map(|target| {
-            let (system, processor) = target.os_and_arch();
-            platform_name(system, processor)
-        });
+        let names = ReleaseTarget::value_variants().iter().copied().map(target_name);
         let expected = ["linux-x64", "linux-arm64", "win32-x64", "darwin-x64", "darwin-arm64"];
         assert_eq!(names.collect::<Vec<_>>(), expected);
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
+use crate::artifacts::copy_stripped;
 use crate::release::target::ReleaseTarget;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
@@ -34,7 +35,7 @@ pub fn ensure_python_venv() -> anyhow::Result<PathBuf> {
 }
 
 /// The interpreter of an environment with only the tools that pack a wheel.
-fn ensure_packing_venv() -> anyhow::Result<PathBuf> {
+pub fn ensure_packing_venv() -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(build_folder())?;
     packages::tools_venv("tools/wheels", &source_folder().join("requirements-packing.txt"))
 }
@@ -46,7 +47,8 @@ fn python_module_step(name: &str, python: &Path, module: &str) -> TaskStep {
 
 /// Copies the sources, the native library and the command to one folder, as an installation has them. Returns this folder.
 fn stage_package(library: &Path, cli_binary: &Path) -> anyhow::Result<PathBuf> {
-    let staged = stage_sources()?;
+    let staged = build_folder().join("staged");
+    stage_sources(&staged)?;
     let package = staged.join("blockdb");
     copy_stripped(library, &package.join(NATIVE_LIBRARY))?;
     copy_stripped(cli_binary, &prepare_packaged_cli_path(&package, cli_binary)?)?;
@@ -54,10 +56,9 @@ fn stage_package(library: &Path, cli_binary: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// The first half of [`stage_package`], which copies only the sources.
-fn stage_sources() -> anyhow::Result<PathBuf> {
-    let staged = build_folder().join("staged");
-    folders::recreate_empty(&staged)?;
-    folders::copy(&source_folder().join("src"), &staged)?;
+fn stage_sources(staged: &Path) -> anyhow::Result<()> {
+    folders::recreate_empty(staged)?;
+    folders::copy(&source_folder().join("src"), staged)?;
     let package = staged.join("blockdb");
     for entry in std::fs::read_dir(&package)? {
         let path = entry?.path();
@@ -72,7 +73,7 @@ fn stage_sources() -> anyhow::Result<PathBuf> {
             _ => {}
         }
     }
-    Ok(staged)
+    Ok(())
 }
 
 /// Packs a folder of [`stage_package`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
@@ -96,13 +97,6 @@ fn prepare_packaged_cli_path(package: &Path, cli_binary: &Path) -> anyhow::Resul
     let folder = package.join("command");
     std::fs::create_dir(&folder)?;
     Ok(folder.join(cli_binary.file_name().context("the command has a name")?))
-}
-
-/// Copies a program or a library without the symbols that only debuggers need.
-fn copy_stripped(built: &Path, destination: &Path) -> anyhow::Result<()> {
-    let options = if cfg!(target_os = "linux") { "-s" } else { "-x" };
-    let strip = TaskStep::new("python strip", [options, "-o"]).override_program("strip");
-    strip.args([path_arg(destination), path_arg(built)]).run_without_status_lines()
 }
 
 /// Builds the wheel for free-threaded Python, which needs its own native library. Returns its folder.
@@ -264,17 +258,8 @@ pub fn package() -> anyhow::Result<()> {
         )?;
         pack_wheel(&python, &staged, &out)?;
     }
-    smoke_test(&python, &out)?;
+    smoke_test(&out)?;
     release::write_release_metadata(&out, &CRATES, &[])
-}
-
-/// Writes the source distribution to the folder `out`.
-pub fn write_source_distribution(out: &Path) -> anyhow::Result<()> {
-    python_module_step("python sdist", &ensure_packing_venv()?, "maturin")
-        .args(owned_args(["sdist", "--out"]))
-        .arg(path_arg(out))
-        .current_dir(&source_folder())
-        .run()
 }
 
 /// Builds a wheel for each platform in `dist/python` below the build folder, and tests the one for this machine.
@@ -283,27 +268,37 @@ pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     let out = package_output_folder();
     folders::recreate_empty(&out)?;
     for platform in platforms {
-        let build = if platform.is_linux() { build_linux_wheel } else { build_wheel_with_maturin };
-        build(&python, *platform, &out)?;
+        if platform.is_linux() {
+            let cli_binary = platform.build_cli()?;
+            let library = platform.build_python_library()?;
+            pack_linux_wheel(platform.wheel_tag(), &library, &cli_binary, &out)?;
+        } else {
+            build_wheel_with_maturin(&python, *platform, &out)?;
+        }
     }
     if platforms.iter().any(|platform| platform.is_host()) {
-        smoke_test(&python, &out)?;
+        smoke_test(&out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
     release::write_release_metadata(&out, &CRATES, &triples)
 }
 
-/// Builds the wheel for Linux from the build of the command. The linker has removed the symbols.
-fn build_linux_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
-    let cli_binary = platform.build_cli()?;
-    let library = platform.build_python_library()?;
-    let staged = stage_sources()?;
+/// Packs the wheel for Linux in the folder `out`. `library` and `cli_binary` must be without symbols.
+pub fn pack_linux_wheel(
+    platform_tag: &str,
+    library: &Path,
+    cli_binary: &Path,
+    out: &Path,
+) -> anyhow::Result<()> {
+    let python = &ensure_packing_venv()?;
+    let staged = build_folder().join("staged-for-linux");
+    stage_sources(&staged)?;
     let package = staged.join("blockdb");
     std::fs::copy(library, package.join(NATIVE_LIBRARY))?;
-    std::fs::copy(&cli_binary, prepare_packaged_cli_path(&package, &cli_binary)?)?;
+    std::fs::copy(cli_binary, prepare_packaged_cli_path(&package, cli_binary)?)?;
     add_metadata(python, &staged, &workspace::root())?;
     // Maturin has described a wheel for this machine.
-    let tag = format!("cp310-abi3-{}", platform.wheel_tag());
+    let tag = format!("cp310-abi3-{platform_tag}");
     let text =
         format!("Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: {tag}\n");
     let file = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info/WHEEL"));
@@ -334,13 +329,16 @@ fn build_wheel_with_maturin(
 }
 
 /// Installs the package from the folder `out` into a fresh environment, and runs a program there.
-fn smoke_test(python: &Path, out: &Path) -> anyhow::Result<()> {
+pub fn smoke_test(out: &Path) -> anyhow::Result<()> {
+    let python = &ensure_packing_venv()?;
     let temp_folder = tempfile::tempdir()?;
     let venv = temp_folder.path().join("venv");
     python_module_step("python fresh environment", python, "venv").arg(path_arg(&venv)).run()?;
     let venv = packages::venv_interpreter(&venv);
     python_module_step("python smoke install", &venv, "pip")
         .args(owned_args(["install", "--quiet", "--disable-pip-version-check", "--no-index"]))
+        // pip would take the npm package in a release for a source distribution.
+        .arg("--only-binary=:all:")
         .args(["--find-links".to_owned(), path_arg(out), "blockdb".to_owned()])
         .current_dir(temp_folder.path())
         .run()?;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::checks::prerequisites::Prerequisite;
 use crate::checks::summary::skipped::CheckSkipped;
 use crate::languages::{node, webassembly};
+use crate::release::notices;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{artifacts, folders, packages, workspace};
@@ -131,7 +132,7 @@ fn pack(out: &Path) -> anyhow::Result<()> {
     folders::recreate_empty(out)?;
     folders::copy(&source_folder().join("dist"), &staged.join("dist"))?;
     std::fs::copy(source_folder().join("README.md"), staged.join("README.md"))?;
-    std::fs::copy(workspace::root().join("LICENSE"), staged.join("LICENSE"))?;
+    notices::copy_with_licence(notices::MAIN, &staged)?;
     let package = std::fs::read_to_string(source_folder().join("package.json"))?;
     let mut package: Value = serde_json::from_str(&package)?;
     package["version"] = env!("CARGO_PKG_VERSION").into();

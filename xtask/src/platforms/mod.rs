@@ -176,7 +176,8 @@ fn build_and_test_command(
     folder: &Path,
 ) -> anyhow::Result<PlatformCli> {
     archives::package(&[target])?;
-    let blockdb = PlatformCli::new(target, emulator, archives::unpack(target, folder)?)?;
+    let command = archives::unpack(target, &archives::output_folder(), folder)?;
+    let blockdb = PlatformCli::new(target, emulator, command)?;
     blockdb.smoke_test(folder)?;
     Ok(blockdb)
 }

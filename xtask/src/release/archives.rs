@@ -1,15 +1,17 @@
-//! `package command`: builds the command `blockdb` for each platform, and packs it with the licence.
+//! `package command`: builds the command `blockdb` for each platform, and packs it with the licence and the notices.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
+use crate::release::notices::{self, Notices};
 use crate::release::target::ReleaseTarget;
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{folders, packages, release, workspace};
 
-const CLI_NAME: &str = "blockdb";
+/// The name of the command in the names of its archives.
+pub const CLI_NAME: &str = "blockdb";
 
 /// A program that packs a folder. The files belong to root, so that root can unpack them into a folder of the system.
 const TAR_SCRIPT: &str = "\
@@ -18,7 +20,7 @@ def of_root(entry):
     entry.uid = entry.gid = 0
     entry.uname = entry.gname = 'root'
     return entry
-with tarfile.open(sys.argv[1], 'w:gz') as archive:
+with tarfile.open(sys.argv[1], 'w:gz', compresslevel=6) as archive:
     archive.add(sys.argv[2], filter=of_root)";
 
 /// Builds the archives in `dist/command` below the build folder, and runs the command for this machine.
@@ -26,23 +28,31 @@ pub fn package(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     let out = output_folder();
     folders::recreate_empty(&out)?;
     for platform in platforms {
-        let command = platform.build_cli()?;
+        pack(CLI_NAME, *platform, &platform.build_cli()?, notices::MAIN, &out)?;
         if platform.is_host() {
-            TaskStep::new("command demo", ["demo"]).override_program(&command).run()?;
+            smoke_test(*platform, &out)?;
         }
-        pack(CLI_NAME, *platform, &command, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
     release::write_release_metadata(&out, &["blockdb-cli"], &triples)
 }
 
-fn output_folder() -> PathBuf {
+/// The folder for release packages.
+pub fn output_folder() -> PathBuf {
     workspace::target_dir().join("dist").join("command")
 }
 
-/// Unpacks the built archive of a platform into `folder`, and returns the path of the command.
-pub fn unpack(platform: ReleaseTarget, folder: &Path) -> anyhow::Result<PathBuf> {
-    let archive = path_arg(&output_folder().join(archive_file_name(CLI_NAME, platform)));
+/// Unpacks the archive of this machine's platform from the folder `archives`, and runs the demonstration of its command.
+pub fn smoke_test(host: ReleaseTarget, archives: &Path) -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let command = unpack(host, archives, folder.path())?;
+    let demo = TaskStep::new("command demo", ["demo"]).override_program(command);
+    demo.current_dir(folder.path()).run()
+}
+
+/// Unpacks the archive of a platform from the folder `archives` into `folder`, and returns the path of the command.
+pub fn unpack(platform: ReleaseTarget, archives: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
+    let archive = path_arg(&archives.join(archive_file_name(CLI_NAME, platform)));
     let destination = path_arg(folder);
     let unpack =
         ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &destination];
@@ -55,6 +65,7 @@ pub fn pack(
     product: &str,
     platform: ReleaseTarget,
     program_path: &Path,
+    notices: Notices,
     out: &Path,
 ) -> anyhow::Result<()> {
     let name = folder_name(product, platform);
@@ -62,7 +73,7 @@ pub fn pack(
     std::fs::create_dir(&staged)?;
     let destination = staged.join(program_path.file_name().context("the command has a name")?);
     std::fs::copy(program_path, &destination).with_context(|| path_arg(program_path))?;
-    std::fs::copy(workspace::root().join("LICENSE"), staged.join("LICENSE"))?;
+    notices::copy_with_licence(notices, &staged)?;
     let archive = archive_file_name(product, platform);
     let step = if archive.ends_with(".zip") {
         packages::python_step("command archive", ["-m", "zipfile", "-c"])?
@@ -79,7 +90,7 @@ fn folder_name(product: &str, platform: ReleaseTarget) -> String {
 }
 
 /// The file name of an archive. Every system can unpack its format without further programs.
-fn archive_file_name(product: &str, platform: ReleaseTarget) -> String {
+pub fn archive_file_name(product: &str, platform: ReleaseTarget) -> String {
     let extension = if platform == ReleaseTarget::WindowsX64 { "zip" } else { "tar.gz" };
     format!("{}.{extension}", folder_name(product, platform))
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 
 use crate::languages::python;
-use crate::release::archives;
 use crate::release::target::ReleaseTarget;
+use crate::release::{archives, notices};
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{folders, packages, release, terminal, workspace};
@@ -18,7 +18,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A program that writes a wheel ("Binary distribution format" of the Python Packaging User Guide).
 const WHEEL_SCRIPT: &str = r#"
 import base64, hashlib, pathlib, sys, zipfile
-program, licence, version, tag, out = sys.argv[1:]
+program, licence, notices, version, tag, out = sys.argv[1:]
 name, program = f'blockdb_sql-{version}', pathlib.Path(program)
 metadata = f'''Metadata-Version: 2.4
 Name: blockdb-sql
@@ -26,11 +26,13 @@ Version: {version}
 Summary: Read-only SQL and a PostgreSQL port for BlockDB
 License-Expression: Apache-2.0
 License-File: LICENSE
+License-File: THIRD-PARTY-NOTICES
 '''
 wheel = f'Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: py3-none-{tag}\n'
 files = {
     f'{name}.data/scripts/blockdb-sql{program.suffix}': program.read_bytes(),
     f'{name}.dist-info/licenses/LICENSE': pathlib.Path(licence).read_bytes(),
+    f'{name}.dist-info/licenses/THIRD-PARTY-NOTICES': pathlib.Path(notices).read_bytes(),
     f'{name}.dist-info/METADATA': metadata.encode(),
     f'{name}.dist-info/WHEEL': wheel.encode(),
 }
@@ -57,7 +59,7 @@ pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::R
     folders::recreate_empty(&out)?;
     for platform in platforms {
         match program {
-            Some(program) => pack(*platform, program, &local_wheel_tag(*platform), &out)?,
+            Some(program) => pack(*platform, program, &platform.local_wheel_tag(), &out)?,
             None => pack(*platform, &platform.build_sql_program()?, platform.wheel_tag(), &out)?,
         }
     }
@@ -68,18 +70,14 @@ pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::R
     release::write_sql_release_metadata(&out, &triples)
 }
 
-/// Another build can need a newer glibc, so its tag promises no version.
-fn local_wheel_tag(platform: ReleaseTarget) -> String {
-    platform.wheel_tag().replace("manylinux_2_17", "linux")
-}
-
 fn pack(platform: ReleaseTarget, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
-    archives::pack(PROGRAM, platform, program, out)?;
+    archives::pack(PROGRAM, platform, program, notices::SQL, out)?;
     let licence = workspace::root().join("LICENSE");
     packages::python_step("sql wheel", ["-c", WHEEL_SCRIPT])?
         .args([
             path_arg(program),
             path_arg(&licence),
+            path_arg(&notices::SQL.path()),
             VERSION.to_owned(),
             tag.to_owned(),
             path_arg(out),
@@ -140,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_archive_and_the_wheel_have_the_program() {
+    fn the_archive_and_the_wheel_have_the_program_and_its_notices() {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join(PROGRAM);
         std::fs::write(&program, "built").unwrap();
@@ -154,8 +152,11 @@ mod tests {
         let list_script = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
             w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
             s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \
-            t = tarfile.open(f'{n}.tar.gz').extractfile(f'{n}/blockdb-sql'); \
-            print(w.read(s), oct(s.external_attr >> 16), t.read())";
+            t = tarfile.open(f'{n}.tar.gz'); \
+            notices = t.extractfile(f'{n}/THIRD-PARTY-NOTICES').read(); \
+            assert notices == w.read(f'blockdb_sql-{v}.dist-info/licenses/THIRD-PARTY-NOTICES'); \
+            assert b'Used by: datafusion@' in notices; \
+            print(w.read(s), oct(s.external_attr >> 16), t.extractfile(f'{n}/blockdb-sql').read())";
         let step = packages::python_step("list", ["-c", list_script, VERSION]).unwrap();
         assert_eq!(
             step.current_dir(folder.path()).output().unwrap().trim(),

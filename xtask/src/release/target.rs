@@ -203,6 +203,11 @@ impl ReleaseTarget {
         }
     }
 
+    /// The tag of a build with this machine's libraries. It can need a newer glibc, so the tag promises no version.
+    pub fn local_wheel_tag(self) -> String {
+        self.wheel_tag().replace("manylinux_2_17", "linux")
+    }
+
     /// Sets the variables that every release build for the platform needs, also that of maturin.
     pub fn with_build_env(self, step: TaskStep) -> anyhow::Result<TaskStep> {
         // The linker removes symbols, because `strip` only knows files of its own system.

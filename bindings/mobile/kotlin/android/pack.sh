@@ -8,6 +8,7 @@ out=$sdk/aar
 rm -rf "$out" "$sdk/blockdb.aar"
 mkdir -p "$out" "$sdk/jni"
 cp -r "$own/AndroidManifest.xml" "$own/proguard.txt" "$sdk/jni" "$out"
+cp "$own/../../../../LICENSE" "$own/../../../../THIRD-PARTY-NOTICES" "$out"
 touch "$out/R.txt"
 # Without the module file, Kotlin finds no type alias and no function outside of classes.
 (cd "$sdk/maven/classes" && jar --create --file "$out/classes.jar" blockdb META-INF/*.kotlin_module)

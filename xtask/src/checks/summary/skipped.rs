@@ -19,17 +19,10 @@ impl fmt::Display for CheckSkipped {
 impl std::error::Error for CheckSkipped {}
 
 /// The checks that no full run includes, and the commands that run them.
-pub const MANUAL_CHECKS: [(&str, &str); 7] = [
+pub const MANUAL_CHECKS: [(&str, &str); 3] = [
     ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
-    ("sql tests", "they are slow to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
-    ("peers", "benchmarks of RocksDB and fjall are slow to build; run `cargo xtask bench`"),
-    ("upgrade", "it needs the build of an earlier commit; run `cargo xtask upgrade REVISION`"),
-    (
-        "under load",
-        "ten rounds of the tests with processes take hours; run `cargo xtask soak processes`",
-    ),
-    ("seeded defects", "they need a second build; run `cargo xtask soak bugs`"),
+    ("under load", "its rounds take an hour or more; run `cargo xtask soak processes`"),
 ];
 
 /// The checks that were left out of parts that ran.

@@ -1,0 +1,33 @@
+# Runs the checks that CI leaves out. `xtask/src/checks/plan.rs` lists them.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    runs-on: ubuntu-24.04
+    # Debian 12 has PostgreSQL 15, with which the tests of SQL compare their results.
+    container: { image: "rust:1.95-bookworm", options: --init }
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v6
+        # The checks of upgrades and of earlier programs read earlier commits.
+        with: { persist-credentials: false, fetch-depth: 0 }
+      - uses: actions/setup-node@v6
+        with: { node-version: "20" }
+      - uses: actions/setup-go@v6
+        with: { go-version: "1.26", cache: false }
+      - name: Install the programs that the checks use
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          apt-get update
+          apt-get install --yes --no-install-recommends \
+            clang default-jdk-headless libclang-dev libfaketime maven nginx postgresql python3-venv
+      - run: cargo xtask test --nightly
