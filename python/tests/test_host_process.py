@@ -171,22 +171,29 @@ def test_the_package_asks_for_no_huge_pages_and_little_address_space(folder: Pat
         import re
         from pathlib import Path
 
-        def mappings_with_huge_pages():
-            return len(re.findall(r"VmFlags:.* hg", Path("/proc/self/smaps").read_text()))
+        def mib_of(pattern, file):
+            sizes = re.findall(pattern, Path("/proc/self", file).read_text(), re.MULTILINE)
+            return sum(map(int, sizes)) >> 10
+
+        def huge_mib():
+            return mib_of(r"^Size: +(\\d+).*\\n(?:(?!VmFlags).*\\n)*VmFlags:.* hg", "smaps")
 
         def address_space_mib():
-            return int(re.findall(r"VmSize:\\s+(\\d+)", Path("/proc/self/status").read_text())[0]) >> 10
+            return mib_of(r"^VmSize:\\s+(\\d+)", "status")
 
-        mappings_before, mib_before = mappings_with_huge_pages(), address_space_mib()
+        huge_before, address_space_before = huge_mib(), address_space_mib()
         import blockdb
-        print(address_space_mib() - mib_before - (os.path.getsize(blockdb._native.__file__) >> 20))
+        library_mib = os.path.getsize(blockdb._native.__file__) >> 20
+        print(address_space_mib() - address_space_before - library_mib)
         with blockdb.open(path, durability="none") as db:
             # These need further arenas of the allocator.
             db["default"].insert_many({"text": "x" * 1_000_000} for _ in range(100))
-            print(mappings_with_huge_pages() - mappings_before)
+            print(huge_mib() - huge_before)
     """
-    added_mib, added_mappings = map(int, run(program, folder / "db"))
-    assert (added_mib < 256, added_mappings) == (True, 0), added_mib
+    address_space_mib, huge_mib = map(int, run(program, folder / "db"))
+    assert address_space_mib < 256
+    # The allocator maps one table of this size before it can be configured.
+    assert huge_mib <= 2
 
 
 def test_a_second_import_gives_the_same_classes(folder: Path) -> None:

@@ -5,6 +5,7 @@
 //!
 //! The settings are made at the first allocation, so they do not depend on how the package is built. By then the loader has
 //! initialised mimalloc. If huge pages were turned off before that, mimalloc would turn them off for the whole process.
+//! Only its table of pages, about 2 MiB, is mapped earlier and may get a huge page.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_long;
