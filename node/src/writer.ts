@@ -287,7 +287,7 @@ export class Writer {
   }
 
   #number(value: number): void {
-    if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
+    if (Number.isSafeInteger(value)) {
       return value < 0 ? this.#head(NEGATIVE, -1 - value) : this.#head(POSITIVE, value)
     }
     if (!Number.isFinite(value))
