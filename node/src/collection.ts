@@ -62,6 +62,7 @@ import {
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
+import { indexFieldsOf } from './paths.js'
 import { periodArguments, type PeriodOptions, type PeriodReport, readPeriod } from './periods.js'
 import { type Named, performing, readAnswer } from './perform.js'
 import {
@@ -681,7 +682,10 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     )
   }
 
-  /** Creates an index on dotted paths and waits until it is ready. A leading `-` sorts in descending order. */
+  /**
+   * Creates an index and waits until it is ready. `fields` are dotted paths, in an array or separated by commas. A leading
+   * `-` sorts in descending order.
+   */
   createIndex<S extends string>(
     name: string,
     fields: IndexFields<D, S>,
@@ -689,7 +693,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   ): Answer<M, IndexInfo> {
     return this.#perform('create_index', options, () => {
       checkOptions(options, 'unique', 'sparse', 'background', 'ifNotExists')
-      const names = namesOf('fields', fields) ?? []
+      const names = indexFieldsOf(fields)
       checkIndexFields(this.#model, names, options.unique === true)
       return {
         name: textOf('name', name),

@@ -1,13 +1,14 @@
 // What `createCollection` declares: settings, schema, indexes, and the fields that a model stores. The engine checks their
 // names against each other (`core/src/collection/declaration.rs`).
 
-import { checkOptions, namesOf, textOf } from './arguments.js'
+import { checkOptions, textOf } from './arguments.js'
 import type { Declaration } from './database.js'
 import { withoutComputedDefaults } from './defaults.js'
 import { invalid } from './errors.js'
 import type { Waiting } from './line.js'
 import { isModel, type Model } from './models.js'
 import { settingsOf } from './options.js'
+import { indexFieldsOf } from './paths.js'
 import type { Named } from './perform.js'
 import { Encoded } from './writer.js'
 import { SCALARS } from './zod.js'
@@ -51,7 +52,7 @@ function indexesOf(indexes: NonNullable<Declaration['indexes']>): Encoded[] {
     const hasOptions = typeof given === 'object' && given !== null && !Array.isArray(given)
     const index = hasOptions ? given : { fields: given }
     checkOptions(index, 'fields', 'unique', 'sparse', 'background')
-    const fields = namesOf('fields', (index as { fields?: unknown }).fields) ?? []
+    const fields = indexFieldsOf((index as { fields?: unknown }).fields)
     return new Encoded({ ...index, name, fields })
   })
 }

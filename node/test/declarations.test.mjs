@@ -33,7 +33,7 @@ test('an index or a setting must name a field that the model stores', async t =>
   )
   payments.createIndex('more', ['-$time(extra.at)', '$actor'])
 
-  for (const field of ['request_id', 'payer.town', '-$number(lines.cost)', 'requestId,-extra']) {
+  for (const field of ['request_id', 'payer.town', '-$number(lines.cost)', 'requestId,-extras']) {
     const isUnknown = { code: 'invalid_argument', message: /which the model lacks/ }
     assert.throws(() => db.createCollection('p', Payment, { indexes: { i: field } }), isUnknown)
     assert.throws(() => payments.createIndex('i', field, { unique: true }), isUnknown)
@@ -130,4 +130,24 @@ test('a model is not a schema', async t => {
   assert.throws(() => db.createCollection('p', { schema: Payment }), /z\.toJSONSchema/)
   assert.throws(() => db.createCollection('p', { model: Payment }), /name, model, options/)
   assert.throws(() => db.createCollection('p').setSchema(Payment), /z\.toJSONSchema/)
+})
+
+test('a string names several fields of an index, separated by commas', async t => {
+  const db = await database(t, blockdb)
+  const indexes = { by_ref: { fields: 'tenant,ref', unique: true, sparse: true } }
+  const payments = await db.createCollection('payments', { indexes })
+  await payments.insert({ tenant: 't', ref: 1 })
+  await payments.insert({ tenant: 't', ref: 2 })
+  await assert.rejects(payments.insert({ tenant: 't', ref: 1 }), { code: 'duplicate_key' })
+
+  const cases = [
+    [' a , -b', ['a', '-b']],
+    ['a\\,b,c', ['a\\,b', 'c']],
+    ['a\\\\,b', ['a\\\\', 'b']],
+    ['a\\ ,b', ['a\\ ', 'b']],
+    [['a,b'], ['a,b']],
+  ]
+  for (const [position, [given, fields]] of cases.entries()) {
+    assert.deepEqual((await payments.createIndex(`index_${position}`, given)).fields, fields)
+  }
 })
