@@ -30,16 +30,24 @@ type OwnPath<D, Depth extends 0[]> = string extends keyof D
 /** A field that is read as an amount or as a time. */
 type Read<P> = P extends string ? `$${'number' | 'time'}(${P})` : never
 
+/** A field of the record itself. */
+type RecordField = '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
+
 /** A field of a document or of the record itself. Documents without a type can have any field. */
 export type Field<D extends object = Document> = string extends keyof D
   ? string
-  : Path<D> | Read<Path<D>> | '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
+  : Path<D> | Read<Path<D>> | RecordField
+
+/** Whether `Depth` has counted as many arrays within each other as are checked. A type for JSON has no last one. */
+type IsDeepest<Depth extends 0[]> = Depth['length'] extends 3 ? true : false
 
 /** The type of the value at a path. */
-type At<D, P> = unknown extends D
+type At<D, P, Depth extends 0[] = []> = unknown extends D
   ? unknown
   : D extends readonly (infer Element)[]
-    ? At<Element, P>
+    ? IsDeepest<Depth> extends true
+      ? unknown
+      : At<Element, P, [...Depth, 0]>
     : P extends keyof D
       ? D[P]
       : P extends `${infer Name extends keyof D & string}.${infer Rest}`
@@ -71,7 +79,7 @@ type Text<V extends string, S> = IsOpen<V> extends true ? string | Date : `${V}`
 type Decimal = { $decimal: string }
 
 /** The values that a field of the type `V` can equal. An array also matches each of its elements. */
-type Operand<V, S> = V extends string
+type Operand<V, S, Depth extends 0[] = []> = V extends string
   ? Text<V, S> | Decimal
   : V extends Date
     ? string | Date
@@ -80,16 +88,24 @@ type Operand<V, S> = V extends string
       : V extends boolean
         ? boolean
         : V extends readonly (infer Element)[]
-          ? readonly unknown[] | (unknown extends Element ? unknown : Operand<Element, S>)
+          ? readonly unknown[] | ElementOperand<Element, S, Depth>
           : V extends object
             ? object
             : null
 
+type ElementOperand<V, S, Depth extends 0[]> = unknown extends V
+  ? unknown
+  : IsDeepest<Depth> extends true
+    ? unknown
+    : Operand<V, S, [...Depth, 0]>
+
 /** The limits of a range. A number also matches decimal text, and a date also matches times in texts and numbers. */
-type Limit<V> = V extends string
+type Limit<V, Depth extends 0[] = []> = V extends string
   ? string | number | bigint | Decimal | Date
   : V extends readonly (infer Element)[]
-    ? Limit<Element>
+    ? IsDeepest<Depth> extends true
+      ? unknown
+      : Limit<Element, [...Depth, 0]>
     : unknown extends V
       ? unknown
       : Operand<V, string>
@@ -176,8 +192,9 @@ export interface ScanOptions extends Moment {
   reverse?: boolean
 }
 
-/** A field to sort by. A leading `-` sorts in descending order. */
-export type Order<D extends object = Document> = Field<D> | `-${Field<D>}`
+/** A field to sort by. A leading `-` sorts in descending order. `RecordField` is for code with a generic `D`. */
+export type Order<D extends object = Document> =
+  Field<D> | `-${Field<D>}` | RecordField | `-${RecordField}`
 
 /** A field of an index. `keyof` is for code with a generic `D`. A name with a backslash is not checked. */
 type IndexField<D extends object, S> =

@@ -138,3 +138,33 @@ export function classes(value: unknown, direct: sync.Database): boolean {
   const count: number = direct.collection().count()
   return count > 0 && (value instanceof sync.Database || value instanceof Collection)
 }
+
+type Json = string | number | boolean | null | Json[] | { [field: string]: Json }
+
+export function fieldsOfJson(typed: Collection<{ user: string; payload: Json }>): void {
+  const trail = db.collection('trail', z.object({ user: z.string(), payload: z.json() }))
+  trail.find({ user: 'u1', payload: { $gt: 5 }, 'payload.order.id': 7 }, { sort: 'payload.at' })
+  trail.createIndex('by_order', 'payload.order.id')
+  typed.find({ user: 'u1', payload: { $in: ['a', 1] }, 'payload.id': 7 }, { fields: 'payload' })
+  // @ts-expect-error
+  trail.find({ user: true })
+  // @ts-expect-error
+  typed.find({ usr: 'u1' })
+}
+
+export function fieldsOfUnions(): void {
+  const Event = z.discriminatedUnion('type', [
+    z.object({ type: z.literal('paid'), payer: z.string() }),
+    z.object({ type: z.literal('note') }),
+  ])
+  db.createCollection('events', Event, { indexes: { by_payer: 'payer' }, keyField: 'payer' })
+  db.createCollection<z.infer<typeof Event>>('events', { indexes: { by_payer: ['-payer'] } })
+  db.collection('events', Event).find({ type: 'paid', payer: 'ada' }, { sort: 'payer' })
+  // @ts-expect-error
+  db.createCollection('events', Event, { indexes: { by_payer: 'payr' } })
+}
+
+export function newest<D extends object>(collection: Collection<D>): void {
+  collection.find(undefined, { sort: '-$seq' })
+  collection.page(undefined, { sort: ['$time', '$key'] })
+}
