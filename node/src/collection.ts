@@ -53,7 +53,17 @@ import {
   type VerifyReport,
 } from './info.js'
 import type { Handle } from './native.js'
-import { documentOf, type Model, modelled, modelOf, parsed, queried, revisionOf } from './models.js'
+import {
+  documentOf,
+  type Model,
+  listed,
+  modelled,
+  modelOf,
+  parsedOrRefused,
+  queried,
+  readCommitted,
+  revisionOf,
+} from './models.js'
 import {
   type EraseOptions,
   type IndexOptions,
@@ -100,7 +110,7 @@ import {
   type Record,
   type Writable,
 } from './records.js'
-import type { Transaction } from './transaction.js'
+import type { Transaction, TransactionCollection } from './transaction.js'
 import { type Argument, Encoded } from './writer.js'
 
 const PAGE_RECORDS_DEFAULT = 100
@@ -113,6 +123,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   readonly #begin: () => Answer<M, Transaction<M>>
   /** Reads a record whose document may have a model. */
   readonly #read: (answer: Reader) => Record<D> | null
+  /** Reads one of several records. */
+  readonly #readListed: (answer: Reader) => Record<D> | null
   readonly name: string
 
   /** @internal `begin` begins a transaction of the database. */
@@ -128,6 +140,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     this.#begin = begin
     this.#model = modelOf(model)
     this.#read = modelled(this.#model)
+    this.#readListed = listed(this.#model)
     this.name = name
   }
 
@@ -171,9 +184,10 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     operation: string,
     args: (limit?: number) => Argument[],
     options: Options,
+    read = this.#reader(options),
   ): Found<M, Record<D>> {
     const request = (limit?: number) => this.#request(operation, () => args(limit), options)
-    return this.#line.found(request, this.#reader(options))
+    return this.#line.found(request, read)
   }
 
   /** Like `#found`, with the warnings of a verified read. */
@@ -192,13 +206,13 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /** Returns the function that reads the records of a query. */
-  #reader(options: Options): Reads<Record<D>> {
-    return queried(this.#read, this.#model, options['fields'])
+  #reader(options: Options, readWhole = this.#readListed): Reads<Record<D>> {
+    return queried(readWhole, this.#model, options['fields'])
   }
 
   #readEvent(answer: Reader): FeedEvent<D> {
     const event = readEvent<D>(answer)
-    if (this.#model) parsed(this.#model, event.record)
+    if (this.#model) parsedOrRefused(this.#model, event.record)
     return event
   }
 
@@ -207,12 +221,15 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Fails with `duplicate_key` if the key exists.
    */
   insert(document: Writable<D, I>, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
+    let written: unknown
     return this.#ask(
       'insert',
-      this.#read as Reads<Record<D>>,
+      answer => readCommitted(answer, this.#model, written),
       () => {
         checkOptions(options, 'key')
-        return [options.key && keyOf(options.key), new Encoded(documentOf(this.#model, document))]
+        const key = options.key && keyOf(options.key)
+        written = documentOf(this.#model, document)
+        return [key, new Encoded(written)]
       },
       options,
     )
@@ -228,16 +245,15 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, Record<D>> {
+    let written: unknown
     return this.#ask(
       'put',
-      this.#read as Reads<Record<D>>,
+      answer => readCommitted(answer, this.#model, written),
       () => {
         checkOptions(options, 'expect')
-        return [
-          keyOf(key),
-          new Encoded(revisionOf(this.#model, document)),
-          optionalWholeOf('expect', options.expect),
-        ]
+        keyOf(key)
+        written = revisionOf(this.#model, document)
+        return [key, new Encoded(written), optionalWholeOf('expect', options.expect)]
       },
       options,
     )
@@ -258,11 +274,14 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     change: (document: D) => Given<M, D | Record<D> | void>,
     options: { default?: D; expect?: number } & Waiting = {},
   ): Answer<M, Record<D>> {
-    const own = (tx: Transaction<M>) => tx.collection<D, unknown>(this.name, this.#model)
+    let own: TransactionCollection<D, M, unknown>
     return this.#line.transact(
       this.#begin,
-      tx => own(tx).update(key, change, options) as Given<M, string>,
-      tx => own(tx).commit(key),
+      tx => {
+        own = tx.collection<D, unknown>(this.name, this.#model)
+        return own.update(key, change, options) as Given<M, string>
+      },
+      () => own.commit(key),
     )
   }
 
@@ -279,7 +298,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     filter: Filter<D, S>,
     options: { sort?: Order<D> | Order<D>[] } & Waiting = {},
   ): Answer<M, Record<D> | null> {
-    return this.find(filter, options).first() as Answer<M, Record<D> | null>
+    return this.#find(filter, options, this.#read).first() as Answer<M, Record<D> | null>
   }
 
   /**
@@ -326,7 +345,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   getMany(keys: string[], options: Waiting = {}): Answer<M, (Record<D> | null)[]> {
     return this.#ask(
       'get_many',
-      readAll(this.#read),
+      readAll(this.#readListed),
       only(options, () => [keysOf(keys)]),
       options,
     )
@@ -336,7 +355,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   history(key: string, options: Waiting = {}): Answer<M, Record<D>[]> {
     return this.#ask(
       'history',
-      readAll(this.#read as Reads<Record<D>>),
+      readAll(this.#readListed as Reads<Record<D>>),
       only(options, () => [keyOf(key)]),
       options,
     )
@@ -387,7 +406,16 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     filter: Filter<D, S> = {},
     options: FindOptions<D> & Waiting = {},
   ): Found<M, Record<any>> {
-    return this.#found('find', limit => findArguments(filter, options, limit), options)
+    return this.#find(filter, options, this.#readListed)
+  }
+
+  #find(
+    filter: object = {},
+    options: FindOptions<D> & Waiting,
+    read: Reads<Record<D> | null>,
+  ): Found<M, Record<D>> {
+    const args = (limit?: number) => findArguments(filter, options, limit)
+    return this.#found('find', args, options, this.#reader(options, read))
   }
 
   /**
@@ -470,7 +498,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     }
     const read = (answer: Reader) => {
       const record = readFeedRecord<D>(answer)
-      if (this.#model) parsed(this.#model, record)
+      if (this.#model) parsedOrRefused(this.#model, record)
       return record
     }
     return this.#line.found(limit => this.#request('changes', () => args(limit), options), read)

@@ -163,7 +163,7 @@ export function queried<D extends object>(
   }
 }
 
-/** Returns the function that reads records with documents of this model. */
+/** Returns the function that reads a single record. It throws if the model refuses the document. */
 export function modelled<D extends object>(
   model: Model<D, unknown> | undefined,
 ): (answer: Reader) => Record<D> | null {
@@ -174,22 +174,94 @@ export function modelled<D extends object>(
   }
 }
 
-/** Passes the document of a record through the model. An error of the model gets the name of the record. */
-export function parsed<D extends object>(model: Model<D, unknown>, record: Record<D>): Record<D> {
+/** Like `modelled`, for one of several records. A refused one must not keep the caller from the others. */
+export function listed<D extends object>(
+  model: Model<D, unknown> | undefined,
+): (answer: Reader) => Record<D> | null {
+  if (model === undefined) return readRecord<D>
+  return answer => {
+    const record = readRecord<D>(answer)
+    return record && parsedOrRefused(model, record)
+  }
+}
+
+/**
+ * Reads the record that a committed write of `written` has stored, and throws no error of the model. A newer schema can
+ * add defaults that a strict model refuses. They are then hidden, like unknown fields.
+ */
+export function readCommitted<D extends object>(
+  answer: Reader,
+  model: Model<D, unknown> | undefined,
+  written: unknown,
+): Record<D> {
+  const record = readRecord<D>(answer) as Record<D>
+  if (model === undefined) return record
   try {
-    const stored = record.document
-    const document = apart(() => model.parse(stored))
-    const hidden = hiddenOf(stored, document)
+    return parsed(model, record)
+  } catch {
+    return parsedOrRefused(model, record, withoutAdded(record.document, written))
+  }
+}
+
+/** Copies a stored value without the fields that `written` lacks. */
+function withoutAdded(stored: unknown, written: any): unknown {
+  if (Array.isArray(stored))
+    return stored.map((item, index) => withoutAdded(item, written?.[index]))
+  if (!hasFields(stored) || !hasFields(written)) return stored
+  const names = Object.keys(stored).filter(name => written[name] !== undefined)
+  return Object.fromEntries(names.map(name => [name, withoutAdded(stored[name], written[name])]))
+}
+
+/** Like `parsed`, but an error of the model is thrown when the caller reads `record.document`. */
+export function parsedOrRefused<D extends object>(
+  model: Model<D, unknown>,
+  record: Record<D>,
+  input: unknown = record.document,
+): Record<D> {
+  try {
+    return parsed(model, record, input)
+  } catch (error) {
+    return throwOnRead(record, 'document', error)
+  }
+}
+
+/** Lets a property throw `error` until the caller assigns a value to it. */
+export function throwOnRead<T extends object>(object: T, name: keyof T, error: unknown): T {
+  return Object.defineProperty(object, name, {
+    get() {
+      throw error
+    },
+    set(value) {
+      Object.defineProperty(object, name, { value, writable: true })
+    },
+  })
+}
+
+/** Passes the document of a record, or its part `input`, through the model. */
+function parsed<D extends object>(
+  model: Model<D, unknown>,
+  record: Record<D>,
+  input: unknown = record.document,
+): Record<D> {
+  try {
+    const document = apart(() => model.parse(input))
+    const hidden = hiddenOf(record.document, document)
     if (hidden !== undefined) RecordMark.setMissing(record, { model, hidden })
     record.document = hasBigint(document) ? printable(document) : document
     return record
   } catch (error) {
-    if (error instanceof Error) {
-      const value = `${error.message}\nin the record "${record.key}" of "${record.collection}"`
-      Reflect.defineProperty(error, 'message', { value, configurable: true, writable: true })
-    }
-    throw error
+    throw explained(error, record.collection, record.key)
   }
+}
+
+/** Adds the name of the record to an error of the model, and how to read the record. */
+export function explained(error: unknown, collection: string, key: string): unknown {
+  if (!(error instanceof Error)) return error
+  const value =
+    `${error.message}\nin the record "${key}" of "${collection}"; ` +
+    'to read its stored fields, use the collection without a model'
+  Reflect.defineProperty(error, 'message', { value, configurable: true, writable: true })
+  return error
 }
 
 /** Checks the argument `model`. */

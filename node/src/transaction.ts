@@ -22,10 +22,12 @@ import { type CommitInfo, readInfo } from './info.js'
 import {
   documentOf,
   hiddenIn,
+  listed,
   type Model,
   modelled,
   modelOf,
   queried,
+  readCommitted,
   revisionOf,
   updatedDocumentOf,
 } from './models.js'
@@ -203,6 +205,8 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   readonly #read: (answer: Reader) => Record<D> | null
   readonly #updating: Set<string>
   readonly #written: Set<string>
+  /** The document of the last `put` or `update`. */
+  #lastDocument: unknown
   readonly name: string
 
   /** @internal */
@@ -285,7 +289,9 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       'put',
       () => {
         checkOptions(options, 'expect')
-        return [keyOf(key), new Encoded(document()), optionalWholeOf('expect', options.expect)]
+        keyOf(key)
+        this.#lastDocument = document()
+        return [key, new Encoded(this.#lastDocument), optionalWholeOf('expect', options.expect)]
       },
       options,
     )
@@ -390,14 +396,14 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   /** @internal Commits the transaction. Returns the record that it has written last under `key`. */
   commit(key: string): Answer<M, Record<D>> {
     const request = this.#request('commit', () => [key])
-    return this.#line.ask(request, this.#read as (answer: Reader) => Record<D>)
+    return this.#line.ask(request, answer => readCommitted(answer, this.#model, this.#lastDocument))
   }
 
   /** Returns records sorted by key. */
   scan(options: ScanOptions & Waiting = {}): Found<M, Record<D>> {
     const request = (limit?: number) =>
       this.#request('scan', () => scanArguments(options, limit), options)
-    return this.#found(request, this.#read as (answer: Reader) => Record<D>)
+    return this.#found(request, listed(this.#model) as (answer: Reader) => Record<D>)
   }
 
   /** Returns the records that match a filter. */
@@ -414,9 +420,17 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     filter: Filter<D, S> = {},
     options: FindOptions<D> & Waiting = {},
   ): Found<M, Record<any>> {
+    return this.#find(filter, options, listed(this.#model))
+  }
+
+  #find(
+    filter: object = {},
+    options: FindOptions<D> & Waiting,
+    read: (answer: Reader) => Record<D> | null,
+  ): Found<M, Record<D>> {
     const request = (limit?: number) =>
       this.#request('find', () => findArguments(filter, options, limit), options)
-    return this.#found(request, queried(this.#read, this.#model, options.fields))
+    return this.#found(request, queried(read, this.#model, options.fields))
   }
 
   /** Returns the first record that matches a filter, or `null`. */
@@ -424,7 +438,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     filter: Filter<D, S>,
     options: { sort?: Order<D> | Order<D>[] } & Waiting = {},
   ): Answer<M, Record<D> | null> {
-    return this.find(filter, options).first() as Answer<M, Record<D> | null>
+    return this.#find(filter, options, this.#read).first() as Answer<M, Record<D> | null>
   }
 
   /** Returns the number of keys, or of records that match a filter. */

@@ -113,7 +113,8 @@ test('a transaction takes the model of a handle, and a read names the record', a
     /number/,
   )
   await db.collection('orders').insert({}, { key: 'o-1' })
-  await assert.rejects(orders.scan().all(), /in the record "o-1" of "orders"/)
+  const [refused] = await orders.scan().all()
+  assert.throws(() => refused.document, /in the record "o-1" of "orders"/)
 })
 
 test('a plain date includes its whole millisecond', async t => {

@@ -76,7 +76,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     assert.equal((await db.changes({ after: new Date(0) }).all()).length, 2)
   })
 
-  test(`a record that the model refuses ends a feed after the earlier ones (${name})`, async t => {
+  test(`a feed continues after a record that the model refuses (${name})`, async t => {
     const db = await database(t, module)
     const stored = await db.createCollection('events')
     await stored.insertMany([
@@ -88,10 +88,12 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     const watch = events.watch({ after: new Date(0), timeoutMs: TIMEOUT_MS })
     for (const items of [watch, events.changes(), events.find({}, { sort: '$key' })]) {
       const keys = []
-      await assert.rejects(async () => {
-        for await (const item of items) keys.push((item.record ?? item).key)
-      }, /in the record "b"/)
-      assert.deepEqual(keys, ['a'])
+      for await (const item of items) {
+        const record = item.record ?? item
+        if (record.key === 'b') assert.throws(() => record.document, /in the record "b"/)
+        if (keys.push(record.key) === 3) break
+      }
+      assert.deepEqual(keys, ['a', 'b', 'c'])
     }
   })
 }

@@ -115,3 +115,22 @@ def test_a_dataclass_gets_back_the_values_that_are_stored_as_text(db: blockdb.Da
     record = db.collection("default", Shift).insert(shift)
     assert record.document == shift
     assert (record["start"], record["hours"]) == ("08:00:00Z", {"2026-01-01": {"8": 1}})
+
+
+@dataclass
+class Resident:
+    name: str
+    city: str
+
+
+def test_only_the_document_of_a_refused_revision_raises(db: blockdb.Database) -> None:
+    stored = db.create_collection("residents", revisions=True)
+    stored.put("a", {"name": "Ada"})
+    stored.put("a", {"name": "Ada", "city": "Ulm"})
+    residents = db.collection("residents", Resident)
+    page = residents.find(all_revisions=True, sort="$seq").page(10).records
+    for refused, valid in (residents.history("a"), residents.changes().all(), page):
+        assert (refused.stored, valid.document) == ({"name": "Ada"}, Resident("Ada", "Ulm"))
+        assert residents.changes(after=refused.cursor).all() == [valid]
+        with pytest.raises(TypeError, match="city"):
+            _ = refused.document

@@ -388,3 +388,21 @@ def test_a_record_keeps_its_stored_fields_for_another_model(db: blockdb.Database
     records: list[Any] = [old["a"], edited, old["b"]]
     stored = [new.insert(each).stored for each in records]
     assert stored == [{"n": 1, "city": "Oslo"}, {"n": 2, "city": "Oslo"}, {"n": 0, "city": "Rom"}]
+
+
+def test_a_committed_write_raises_no_error_of_the_model(db: blockdb.Database) -> None:
+    class Strict(pydantic.BaseModel):
+        model_config = pydantic.ConfigDict(extra="forbid")
+        cents: int
+
+    schema = {"properties": {"currency": {"default": "EUR"}}}
+    db.create_collection("payments", schema=schema, revisions=True)
+    old = db.collection("payments", Strict)
+    records = [
+        old.insert(Strict(cents=5)),
+        old.put("a", Strict(cents=5)),
+        old.get_or_insert("b", Strict(cents=5)),
+        old.update("c", lambda _: None, Strict(cents=5)),
+    ]
+    for record in records:
+        assert (dict(record), record["currency"]) == ({"cents": 5}, "EUR")
