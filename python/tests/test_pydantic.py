@@ -406,3 +406,16 @@ def test_a_committed_write_raises_no_error_of_the_model(db: blockdb.Database) ->
     ]
     for record in records:
         assert (dict(record), record["currency"]) == ({"cents": 5}, "EUR")
+
+
+@pytest.mark.parametrize("text", ["0E-8", "1E+3", "1.50", "-1.2E-9"])
+def test_a_decimal_of_a_model_is_stored_like_that_of_a_dict(
+    db: blockdb.Database, text: str
+) -> None:
+    class Account(pydantic.BaseModel):
+        balance: Decimal
+
+    balance = Decimal(text)
+    record = db.collection("default", Account).insert(Account(balance=balance))
+    assert record.stored == db.collection("default").insert({"balance": balance}).stored
+    assert record.document.balance == balance

@@ -6,6 +6,7 @@ Models, plain documents, keys and filters use the same rules, so a value always 
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections import deque
 from collections.abc import Callable
@@ -17,6 +18,7 @@ from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
+from blockdb._native import as_stored
 from blockdb.errors import InvalidArgument
 
 TEXT_TYPES = (UUID, date, time, IPv4Address, IPv6Address, IPv4Network, IPv6Network, PurePath)
@@ -88,6 +90,10 @@ def _of_pydantic(value: Any) -> Any:
     if hasattr(value, "get_secret_value"):
         # pydantic would write asterisks. The caller refuses the value, with the path of its field.
         return value
+    if isinstance(value, Decimal):
+        # pydantic can write an exponent. Its text stays for a value that a dict cannot have.
+        with contextlib.suppress(InvalidArgument):
+            return as_stored({"value": value})["value"]
     from pydantic_core import to_jsonable_python
 
     return to_jsonable_python(value)
