@@ -30,6 +30,7 @@ import {
   type Mode,
   type Options,
   type Source,
+  type Steps,
   type Waiting,
 } from './line.js'
 import { checkIndexFields, schemaOf } from './declaration.js'
@@ -107,9 +108,11 @@ import {
   type Item,
   readEvent,
   readFeedRecord,
+  readRecord,
   type Record,
   type Writable,
 } from './records.js'
+import { hideInChange } from './shown.js'
 import type { Transaction, TransactionCollection } from './transaction.js'
 import { type Argument, Encoded } from './writer.js'
 
@@ -363,7 +366,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
 
   /**
    * Returns the keys that differ between two moments, in key order, and then erasures. By default the moments are the
-   * beginning and the present. The whole result is in memory, so give `key` or `limit` for a large collection.
+   * beginning and the present. The whole result is in memory, so give `key` or `limit` for a large collection. Fields
+   * that the model hides are left out, as in `diffRevisions`.
    */
   diff(
     options: { after?: Place; until?: Place; key?: string; limit?: number } & Waiting = {},
@@ -372,7 +376,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       checkOptions(options, 'after', 'until', 'key', 'limit')
       return [placeOf(options.after), placeOf(options.until), options.key, limitOf(options.limit)]
     }
-    return this.#ask('diff', readAll(readChange), args, options)
+    const ask = () => this.#ask('diff', readAll(readChange), args, options)
+    return this.#shown(ask, options)
   }
 
   /** Compares two revisions of a key: by default the newest one and the one before it. 0 is the state before the first. */
@@ -384,7 +389,22 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       checkOptions(options, 'from', 'to')
       return [keyOf(key), optionalWholeOf('from', options.from), optionalWholeOf('to', options.to)]
     }
-    return this.#ask('diff_revisions', readChange, args, options)
+    const ask = () => this.#ask('diff_revisions', readChange, args, options)
+    return this.#shown(ask, options)
+  }
+
+  /** Returns the changes of `ask` without the fields that the model hides. */
+  #shown<T extends Change | Change[]>(ask: () => Answer<M, T>, options: Waiting): Answer<M, T> {
+    const model = this.#model
+    if (model === undefined) return ask()
+    const get = (key: string, revision: number) =>
+      this.#ask('get', readRecord, () => [key, revision, undefined], options)
+    const steps = function* (): Steps<T> {
+      const changes: Change | Change[] = yield ask()
+      for (const change of [changes].flat()) yield* hideInChange(change, model, get)
+      return changes as T
+    }
+    return this.#line.sequence(this.#handle, steps())
   }
 
   /** Returns records sorted by key. */

@@ -16,3 +16,14 @@ export function indexFieldsOf(fields: unknown): string[] {
 function endsWithEscape(text: string): boolean {
   return text.replaceAll('\\\\', '').endsWith('\\')
 }
+
+/** Returns the field names in a path that the engine has written, outermost first. */
+export function namesIn(path: string): string[] {
+  const names = ['']
+  if (path === '$empty') return names
+  for (const [token] of path.matchAll(/\\[.$\\, -]|./gs)) {
+    if (token === '.') names.push('')
+    else names[names.length - 1] += token.slice(-1)
+  }
+  return names
+}

@@ -122,6 +122,29 @@ async def _read_later(given: Awaitable[_T], read: Callable[[_T], _U]) -> _U:
     return read(await given)
 
 
+def in_steps(given: _T, begin: Callable[[_T], Generator[Any, Any, _U]]) -> _U:
+    """Like `then`, for a generator that yields further native calls and gets their results."""
+    if isinstance(given, Awaitable):
+        return cast(_U, _step_later(given, begin))
+    steps = begin(given)
+    result = None
+    try:
+        while True:
+            result = steps.send(result)
+    except StopIteration as end:
+        return cast(_U, end.value)
+
+
+async def _step_later(given: Awaitable[_T], begin: Callable[[_T], Generator[Any, Any, _U]]) -> _U:
+    steps = begin(await given)
+    result = None
+    try:
+        while True:
+            result = await steps.send(result)
+    except StopIteration as end:
+        return cast(_U, end.value)
+
+
 _inside: ContextVar[tuple[tuple[asyncio.Task[Any] | None, _native.Transaction], ...]] = ContextVar(
     "blockdb_inside", default=()
 )

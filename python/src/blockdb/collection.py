@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from blockdb import _native, results
 from blockdb._answers import discard, read_field
-from blockdb._calls import then
+from blockdb._calls import in_steps, then
 from blockdb._native import Record, flag, mapping, operands, text, texts, whole
 from blockdb._types import D, Key
 from blockdb._update import Update
@@ -19,6 +19,7 @@ from blockdb.filters import Filter
 from blockdb.groups import Groups, described
 from blockdb.indexes import stored_fields
 from blockdb.models import reader
+from blockdb.models.changes import hide_in_change
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_path, warn_of_aliases
 from blockdb.models.writing import refuse_part
@@ -236,13 +237,14 @@ class Collection(Generic[D]):
         """Returns the keys that differ between two moments, in key order, and then erasures.
 
         The moments are those of `changes`: by default the beginning and the present. The whole
-        result is in memory, so give `key` or `limit` for a large collection.
+        result is in memory, so give `key` or `limit` for a large collection. Fields that the model
+        hides are left out, as in `diff_revisions`.
 
         >>> [(each.key, each.change) for each in events.diff(after=1)]
         [('e-2', 'added')]
         """
         changes = _native.diff(self._native, after, until, key, limit)
-        return then(changes, lambda changes: [change_of(each) for each in changes])
+        return in_steps(changes, self._shown)
 
     def diff_revisions(
         self, key: Key, from_revision: int | None = None, to_revision: int | None = None
@@ -258,7 +260,15 @@ class Collection(Generic[D]):
         [('role', 'guest', 'admin')]
         """
         change = _native.diff_revisions(self._native, key, from_revision, to_revision)
-        return then(change, change_of)
+        shown = in_steps(change, lambda change: self._shown([change]))
+        return then(shown, lambda changes: changes[0])
+
+    def _shown(self, changes: list[dict[str, Any]]) -> Generator[Any, Any, list[results.Change]]:
+        """Converts changes of the engine, without the fields that the model hides."""
+        if self._model is not None:
+            for change in changes:
+                yield from hide_in_change(change, self._model, self._native.get)
+        return [change_of(each) for each in changes]
 
     def update(
         self, key: Key, function: Callable[[D], D | None], default: D | None = None

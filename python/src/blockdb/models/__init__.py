@@ -6,6 +6,7 @@
 |---|---|
 | `conversion` | converts objects and values to what a document stores |
 | `building` | converts a document to an object |
+| `changes` | limits a difference to the fields that a model shows |
 | `naming` | knows the stored names and the types of a model's fields |
 | `pairing` | finds the items of a list in its stored form |
 | `unknown` | keeps the stored fields that a model does not know when its object changes |

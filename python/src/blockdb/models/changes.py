@@ -1,0 +1,106 @@
+"""Limits a difference to the fields that a model shows.
+
+Only a whole document reveals them, because they can depend on the member of a union or on a
+serializer. So the model reads both revisions.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Callable, Generator
+from typing import Any
+
+from blockdb.models.building import Reader
+from blockdb.models.pairing import pair
+from blockdb.models.view import View
+
+_MISSING = object()
+
+_PATH_TOKEN = re.compile(r"\\[.$\\, -]|.", re.DOTALL)
+"""A character of a path, with the backslash that makes it a part of a name."""
+
+
+def hide_in_change(
+    change: dict[str, Any], read: Reader, get: Callable[[str, int], Any]
+) -> Generator[Any, Any, None]:
+    """Removes the hidden fields from a change of the engine. Yields the calls of `get`."""
+    fields = change["fields"]
+    shown: dict[str, Any] = {}
+    for side, revision in (("before", "from_revision"), ("after", "revision")):
+        if not any(side in field for field in fields):
+            continue
+        # The change of a new key has its whole document.
+        is_new = change["from_revision"] is None
+        record = None if is_new else (yield get(change["key"], change[revision]))
+        stored = _document(fields, side) if record is None else record.stored
+        shown[side] = _shown(stored, _view(read, stored))
+    change["fields"] = [each for field in fields if (each := _shown_field(field, shown))]
+
+
+def _view(read: Reader, stored: dict[str, Any]) -> dict[str, Any]:
+    """Returns the fields that `dict(record)` has."""
+    try:
+        document = read(copy.deepcopy(stored))
+    except Exception:
+        # The view of a refused revision has the fields that the model declares.
+        document = None
+    return View(read, document, stored).fields
+
+
+def _shown(stored: Any, viewed: Any) -> Any:
+    """Returns the part of a stored value that the model shows in `viewed`."""
+    if isinstance(stored, dict) and isinstance(viewed, dict):
+        return {name: _shown(stored[name], it) for name, it in viewed.items() if name in stored}
+    if isinstance(viewed, list):
+        paired = pair(dict(enumerate(viewed)), stored) if isinstance(stored, list) else {}
+        origins = {place: stored[position] for place, position in paired.items()}
+        return [_shown(origins.get(place, each), each) for place, each in enumerate(viewed)]
+    # A model can mask a text, or blank a value.
+    is_text = isinstance(stored, str) and isinstance(viewed, str)
+    is_masked = is_text or viewed is None or hasattr(viewed, "get_secret_value")
+    return viewed if is_masked or isinstance(stored, (dict, list)) else stored
+
+
+def _shown_field(field: dict[str, Any], shown: dict[str, Any]) -> dict[str, Any] | None:
+    """Returns the change of a field between two shown documents; `None` if they do not show it."""
+    names = _names(field["field"])
+    values = {side: _value_at(document, names) for side, document in shown.items() if side in field}
+    if all(value == field[side] for side, value in values.items()):
+        return field
+    if values.get("before", _MISSING) == values.get("after", _MISSING):
+        return None
+    return {name: each for name, each in (field | values).items() if each is not _MISSING}
+
+
+def _document(fields: list[dict[str, Any]], side: str) -> dict[str, Any]:
+    """Builds a document from the values of one side."""
+    document: dict[str, Any] = {}
+    for field in fields:
+        if side not in field:
+            continue
+        *outer, last = _names(field["field"])
+        parent = document
+        for name in outer:
+            parent = parent.setdefault(name, {})
+        parent[last] = field[side]
+    return document
+
+
+def _value_at(value: Any, names: list[str]) -> Any:
+    for name in names:
+        value = value.get(name, _MISSING) if isinstance(value, dict) else _MISSING
+    return value
+
+
+def _names(path: str) -> list[str]:
+    """Returns the field names in a path that the engine has written, outermost first."""
+    names = [""]
+    if path == "$empty":
+        return names
+    for token in _PATH_TOKEN.findall(path):
+        if token == ".":
+            names.append("")
+        else:
+            names[-1] += token[-1]
+    return names
