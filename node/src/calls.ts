@@ -9,7 +9,7 @@ import { inspect, types } from 'node:util'
 import { attempt } from './attempts.js'
 import { AbortError, BlockDBError, invalid } from './errors.js'
 import { checkFinished, checkQueriesRead } from './functions.js'
-import { hasGenerator, readAhead } from './lazy.js'
+import { mustReadAhead, readAhead } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -28,7 +28,6 @@ import {
 import type { Model } from './models.js'
 import { type Handle, type Inside, native } from './native.js'
 import { Reader } from './reader.js'
-import { checkFeed, checkRequest } from './reading.js'
 import type { BulkResult } from './records.js'
 import { takeSlowly } from './stream.js'
 import type { Transaction } from './transaction.js'
@@ -126,14 +125,17 @@ async function finishStarted(handle: Handle): Promise<void> {
 }
 
 /** Returns the response or its promise. Decode a response that is not a promise before the next request. */
-function carryOut(asked: Request): Reader | Handle | Promise<Buffer | Handle> {
-  const { handle, operation, collection, options } = asked
+function carryOut({
+  handle,
+  operation,
+  collection,
+  with: args,
+  options,
+}: Request): Reader | Handle | Promise<Buffer | Handle> {
   if (operation === 'close' && pending.get(handle)) {
     return finishStarted(handle).then(() => send(handle, written(operation)))
   }
-  const args = asked.with?.()
-  checkRequest(asked, args)
-  const request = written(operation, collection, args)
+  const request = written(operation, collection, args?.())
   const isShort = (operation === 'get' || operation === 'find') && !options?.signal
   const answer = isShort ? attempt(handle, request) : null
   return answer ?? send(handle, request, options, WRITES.includes(operation))
@@ -302,11 +304,6 @@ export class Feed<T> implements AsyncIterableIterator<T> {
    * open.
    */
   next(): Promise<IteratorResult<T, undefined>> {
-    try {
-      checkFeed()
-    } catch (refusal) {
-      return Promise.reject(refusal)
-    }
     const next = this.#turn.then(() => this.#take())
     this.#turn = next.catch(() => {})
     return next
@@ -441,7 +438,7 @@ async function transact<T, R>(
       let value: T = await within(tx, body)
       await checkFinished(value)
       checkQueriesRead(value, tx.handle)
-      if (hasGenerator(value)) value = await within(tx, own => readAhead(value, own))
+      if (mustReadAhead(value, body)) value = await within(tx, own => readAhead(value, own.handle))
       if (pending.get(tx.handle)) {
         throw invalid(
           'the function returned while calls of its transaction were running, so nothing was ' +

@@ -3,7 +3,7 @@
 import { inspect } from 'node:util'
 import { BlockDBError, invalid } from './errors.js'
 import { checkFinishedSync, checkQueriesRead } from './functions.js'
-import { hasGenerator, readAheadSync } from './lazy.js'
+import { mustReadAhead, readAheadSync } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -20,7 +20,6 @@ import {
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
-import { checkFeed, checkRequest } from './reading.js'
 import type { BulkResult } from './records.js'
 import type { Transaction } from './transaction.js'
 import type { Written } from './writer.js'
@@ -30,14 +29,17 @@ function send(handle: Handle, { bytes, length }: Written): Reader | Handle {
   return returned(handle.call(bytes, length), bytes)
 }
 
-function carryOut(asked: Request): Reader | Handle {
-  const { handle, operation, collection, options } = asked
+function carryOut({
+  handle,
+  operation,
+  collection,
+  with: args,
+  options,
+}: Request): Reader | Handle {
   if (options?.signal !== undefined || options?.timeoutMs !== undefined) {
     throw invalid('calls of blockdb/sync cannot be aborted; remove signal and timeoutMs')
   }
-  const args = asked.with?.()
-  checkRequest(asked, args)
-  return send(handle, written(operation, collection, args))
+  return send(handle, written(operation, collection, args?.()))
 }
 
 /** Records or events that are read on demand, in pages, from one snapshot. */
@@ -148,7 +150,6 @@ export class DirectFeed<T> implements IterableIterator<T> {
 
   /** Waits for events. Returns none after the timeout. */
   #nextPage(): Batch<T> {
-    checkFeed()
     for (let leftMs = this.#timeoutMs ?? Infinity; ; leftMs -= FEED_WAIT_MS_MAX) {
       const request = written('page', null, [Math.min(leftMs, FEED_WAIT_MS_MAX)])
       const batch = readPage(send(this.#handle, request) as Reader, this.#read)
@@ -230,7 +231,7 @@ function transact<T, R>(
       let value = within(tx, body)
       checkFinishedSync(value)
       checkQueriesRead(value, tx.handle)
-      if (hasGenerator(value)) value = within(tx, own => readAheadSync(value, own))
+      if (mustReadAhead(value, body)) value = within(tx, own => readAheadSync(value, own.handle))
       return commit(tx, value)
     } catch (error) {
       next = tx.nextAttempt(error)

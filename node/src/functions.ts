@@ -12,6 +12,9 @@ import type { Handle } from './native.js'
 /** The queries of transactions that nobody has begun to read, each with its transaction. */
 export const unreadQueries = new WeakMap<object, Handle>()
 
+/** The number of writes that each transaction has begun. */
+export const writeCounts = new WeakMap<Handle, number>()
+
 /** Refuses a result that is an unread query of the transaction, or an array or an object with one. */
 export function checkQueriesRead(result: unknown, transaction: Handle): void {
   if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return

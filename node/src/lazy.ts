@@ -1,13 +1,13 @@
-// Reads the generators that the function of a transaction has returned, alone or in an array, before the commit. Their code
-// can use the transaction, and its writes belong in the commit.
+// Reads the generators that the function of a transaction has returned, alone or in an array, if they can use the
+// transaction. Their writes belong in the commit, so they are read before it.
 //
-// Any other iterator stays unchanged, because it can block or have further methods, as a feed or a cursor does. If it uses
-// the transaction after the commit, this call fails.
+// All other iterators stay unchanged. Reading one ahead could block, run its effects too early, or overwrite an item that it
+// reuses.
 
 import { invalid } from './errors.js'
-import { checkFinished, checkFinishedSync, checkQueriesRead } from './functions.js'
-import { Reading } from './reading.js'
-import type { Transaction } from './transaction.js'
+import { canTransactionEscape } from './escape.js'
+import { checkFinished, checkFinishedSync, checkQueriesRead, writeCounts } from './functions.js'
+import type { Handle } from './native.js'
 
 /** The number of items that are read from each generator before the commit. A generator can be endless. */
 const ITEMS_MAX = 10_000
@@ -22,56 +22,65 @@ interface Buffered {
   end?: IteratorReturnResult<unknown>
 }
 
-/** What callers get in place of the generators that were read. A later attempt can return the same generator. */
-const replacements = new WeakMap<object, object>()
-
-/** Whether a result is a generator, or an array with one. */
-export function hasGenerator(result: unknown): boolean {
-  return Array.isArray(result) ? result.some(isGenerator) : isGenerator(result)
+/** Whether the result of `body` has a generator that can use its transaction. */
+export function mustReadAhead(result: unknown, body: Function): boolean {
+  const hasGenerator = Array.isArray(result) ? result.some(isGenerator) : isGenerator(result)
+  return hasGenerator && canTransactionEscape(body)
 }
 
 /** Returns the result with its generators read. */
-export async function readAhead<T>(result: T, transaction: Transaction<'async'>): Promise<T> {
-  const reading = new Reading(transaction)
-  try {
-    for (const source of unreadGenerators(result)) {
-      const buffered = await reading.run(() =>
-        isAsync(source) ? bufferAsync(source) : buffer(source),
-      )
-      await checkFinished(buffered.items)
-      checkQueriesRead(buffered.items, transaction.handle)
-      replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered, source))
-    }
-  } finally {
-    reading.end()
+export async function readAhead<T>(result: T, transaction: Handle): Promise<T> {
+  const replacements = new Map<unknown, unknown>()
+  for (const source of generatorsIn(result)) {
+    const writeCount = writeCounts.get(transaction)
+    const buffered = isAsync(source) ? await bufferAsync(source) : buffer(source)
+    await checkFinished(buffered.items)
+    checkNoWorkLeft(buffered, transaction, writeCount)
+    replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered, source))
   }
-  return replaced(result)
+  return replaced(result, replacements)
 }
 
-/** Like `readAhead`, for `blockdb/sync`. It cannot wait, so an async generator stays unchanged. */
-export function readAheadSync<T>(result: T, transaction: Transaction<'sync'>): T {
-  const reading = new Reading(transaction)
-  try {
-    for (const source of unreadGenerators(result)) {
-      if (isAsync(source)) continue
-      const buffered = reading.run(() => buffer(source))
-      checkFinishedSync(buffered.items)
-      checkQueriesRead(buffered.items, transaction.handle)
-      replacements.set(source, replay(buffered, source))
-    }
-  } finally {
-    reading.end()
+/** Like `readAhead`, for `blockdb/sync`. */
+export function readAheadSync<T>(result: T, transaction: Handle): T {
+  const replacements = new Map<unknown, unknown>()
+  for (const source of generatorsIn(result)) {
+    if (isAsync(source)) throw refusal('is async', "remove async, or import from 'blockdb'")
+    const writeCount = writeCounts.get(transaction)
+    const buffered = buffer(source)
+    checkFinishedSync(buffered.items)
+    checkNoWorkLeft(buffered, transaction, writeCount)
+    replacements.set(source, replay(buffered, source))
   }
-  return replaced(result)
+  return replaced(result, replacements)
 }
 
-function unreadGenerators(result: unknown): Set<any> {
-  const values = Array.isArray(result) ? result : [result]
-  return new Set(values.filter(value => isGenerator(value) && !replacements.has(value)))
+/** Refuses to commit only a part of a generator's writes. */
+function checkNoWorkLeft(
+  { items, end }: Buffered,
+  transaction: Handle,
+  earlierWriteCount: number | undefined,
+): void {
+  if (end === undefined && writeCounts.get(transaction) !== earlierWriteCount) {
+    throw refusal('writes, and has more than 10,000 items', 'return an array')
+  }
+  if (items.flat().some(isGenerator)) throw refusal('yields generators', 'yield arrays')
+  checkQueriesRead(items, transaction)
 }
 
-function replaced(result: any): any {
-  const replace = (value: any) => replacements.get(value) ?? value
+function refusal(reason: string, advice: string): Error {
+  return invalid(
+    `the function returned a generator that ${reason}, so it may use the transaction after the ` +
+      `commit, and nothing was committed; ${advice}`,
+  )
+}
+
+function generatorsIn(result: unknown): Set<any> {
+  return new Set((Array.isArray(result) ? result : [result]).filter(isGenerator))
+}
+
+function replaced(result: any, replacements: Map<unknown, unknown>): any {
+  const replace = (value: unknown) => replacements.get(value) ?? value
   return Array.isArray(result) ? result.map(replace) : replace(result)
 }
 
@@ -89,7 +98,7 @@ function isAsync(generator: object): boolean {
 
 function buffer(source: Iterator<unknown>): Buffered {
   const items = []
-  while (items.length < ITEMS_MAX) {
+  while (items.length <= ITEMS_MAX) {
     const step = source.next()
     if (step.done) return { items, end: step }
     items.push(step.value)
@@ -99,7 +108,7 @@ function buffer(source: Iterator<unknown>): Buffered {
 
 async function bufferAsync(source: AsyncIterator<unknown>): Promise<Buffered> {
   const items = []
-  while (items.length < ITEMS_MAX) {
+  while (items.length <= ITEMS_MAX) {
     const step = await source.next()
     if (step.done) return { items, end: step }
     items.push(step.value)

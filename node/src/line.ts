@@ -47,10 +47,6 @@ export interface Request {
   handle: Handle
   operation: string
   collection?: string | null
-  /** The database, if `handle` is a transaction and the operation is on a collection. */
-  database?: Handle
-  /** Set for a request that cannot miss the writes of a transaction; see `reading.ts`. */
-  isUnchecked?: boolean
   /** Creates the arguments. An exception thrown here becomes the error of the call. */
   with?: () => Argument[]
   options?: Options | undefined

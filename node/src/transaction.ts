@@ -17,7 +17,7 @@ import { checkChange, checkOptions, keyOf, optionalWholeOf, textOf } from './arg
 import type { Collection } from './collection.js'
 import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
-import { settling, unreadQueries } from './functions.js'
+import { settling, unreadQueries, writeCounts } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
 import {
   documentOf,
@@ -74,8 +74,6 @@ export class Transaction<M extends Mode = 'async'> {
   readonly #database: Handle
   /** The records that `update` has read and not yet written. */
   readonly #updating = new Set<string>()
-  /** The names of the collections that the transaction has written. */
-  readonly #written = new Set<string>()
   #mayCommit = true
 
   /** @internal */
@@ -115,7 +113,6 @@ export class Transaction<M extends Mode = 'async'> {
       this.#handle,
       this.#database,
       this.#updating,
-      this.#written,
       textOf('name', name),
       modelOf(model) ?? own,
     )
@@ -124,13 +121,6 @@ export class Transaction<M extends Mode = 'async'> {
   /** @internal */
   get handle(): Handle {
     return this.#handle
-  }
-
-  /** @internal Whether the transaction has written `collection` of `database`, or any collection if there is no name. */
-  hasWritten(database: Handle, collection: string | undefined): boolean {
-    const isWritten =
-      collection === undefined ? this.#written.size > 0 : this.#written.has(collection)
-    return isWritten && database.isSameDatabase(this.#database)
   }
 
   /** Commits all writes atomically. `db.transaction` does this after its function, so the function must not. */
@@ -211,7 +201,6 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
   readonly #updating: Set<string>
-  readonly #written: Set<string>
   /** The document of the last `put` or `update`. */
   #lastDocument: unknown
   readonly name: string
@@ -222,13 +211,11 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     handle: Handle,
     database: Handle,
     updating: Set<string>,
-    written: Set<string>,
     name: string,
     model?: Model<D, I>,
   ) {
     this.#database = database
     this.#updating = updating
-    this.#written = written
     this.#model = model
     this.#read = modelled(model)
     this.#line = line
@@ -237,22 +224,13 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   }
 
   #request(operation: string, args: () => Argument[], options?: Options) {
-    return {
-      handle: this.#handle,
-      operation,
-      collection: this.name,
-      with: args,
-      options,
-      database: this.#database,
-    }
+    return { handle: this.#handle, operation, collection: this.name, with: args, options }
   }
 
-  /** Writes one record. Returns its key. */
+  /** Writes one record, and returns its key. */
   #write(request: Request): Answer<M, string> {
-    return this.#line.ask(request, answer => {
-      this.#written.add(this.name)
-      return answer.value() as string
-    })
+    writeCounts.set(this.#handle, (writeCounts.get(this.#handle) ?? 0) + 1)
+    return this.#line.ask(request, answer => answer.value() as string)
   }
 
   #found<T>(request: (limit?: number) => Request, read: (answer: Reader) => T): Found<M, T> {
@@ -381,9 +359,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   #hasSchema(options: Waiting): Answer<M, boolean> {
     const args = () => ({ collection: this.name })
     const request = performing(this.#database, 'collection.describe', args, options)
-    return this.#line.ask({ ...request, isUnchecked: true }, answer =>
-      Boolean(readAnswer(answer, 'schema')),
-    )
+    return this.#line.ask(request, answer => Boolean(readAnswer(answer, 'schema')))
   }
 
   /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */

@@ -1,7 +1,7 @@
 // Lazy results of a transaction's function: the same values as outside, and no silent partial commit.
 
 import assert from 'node:assert/strict'
-import { EventEmitter, on, once } from 'node:events'
+import { EventEmitter, on } from 'node:events'
 import test from 'node:test'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
@@ -15,32 +15,6 @@ function* syncSteps(count, step) {
 
 async function* asyncSteps(count, step) {
   return yield* syncSteps(count, step)
-}
-
-/** Like `steps`, but ignores the errors of its steps. */
-function* syncCatching(count, step) {
-  try {
-    yield* syncSteps(count, step)
-  } catch {}
-}
-
-async function* asyncCatching(count, step) {
-  try {
-    yield* asyncSteps(count, step)
-  } catch {}
-}
-
-/** Each gets the database and the collection that the transaction writes. */
-const BLIND_CALLS = {
-  get: (_, notes) => notes.get('a'),
-  insert: (_, notes) => notes.insert({}),
-  count: db => db.collection('notes').count(),
-  query: (_, notes) => notes.find().all(),
-  'by name': (_, notes) => notes.stats(),
-  'other transaction': (db, notes) => db.transaction(tx => tx.collection(notes).get('b')),
-  database: db => db.collections(),
-  'database query': db => db.changes().all(),
-  'database by name': db => db.stats(),
 }
 
 /** Returns the next items. After the last item, the list has the generator's return value. */
@@ -57,12 +31,12 @@ async function take(generator, count = Infinity) {
 async function openNotes(t, module) {
   const db = await module.open(':memory:')
   t.after(() => db.close())
-  return { db, notes: await db.createCollection('notes', { revisions: true }) }
+  return { db, notes: await db.createCollection('notes') }
 }
 
-for (const { name, module, steps, catching } of [
-  { name: 'blockdb', module: blockdb, steps: asyncSteps, catching: asyncCatching },
-  { name: 'blockdb/sync', module: sync, steps: syncSteps, catching: syncCatching },
+for (const { name, module, steps } of [
+  { name: 'blockdb', module: blockdb, steps: asyncSteps },
+  { name: 'blockdb/sync', module: sync, steps: syncSteps },
 ]) {
   test(`a generator has its values, and its writes are committed (${name})`, async t => {
     const { db, notes } = await openNotes(t, module)
@@ -76,7 +50,7 @@ for (const { name, module, steps, catching } of [
       const write = tx => n => tx.collection(notes).insert({}, { key: keyOf(n) })
       const functions = [
         () => syncSteps(3, keyOf),
-        () => asyncSteps(3, keyOf),
+        () => steps(3, keyOf),
         tx => steps(3, write(tx)),
       ]
       for (const make of functions) {
@@ -89,13 +63,33 @@ for (const { name, module, steps, catching } of [
 
   test(`the rest stays lazy and cannot use the transaction (${name})`, async t => {
     const { db, notes } = await openNotes(t, module)
-    const usesTransaction = n => n === ITEMS_MAX - 1 || n === ITEMS_MAX + 1
+    const usesTransaction = n => n === 0 || n === 2 * ITEMS_MAX
     const result = await db.transaction(tx =>
       steps(Infinity, n => (usesTransaction(n) ? tx.collection(notes).count() : n)),
     )
-    const values = await take(result, ITEMS_MAX + 1)
-    assert.deepEqual(values.slice(-3), [ITEMS_MAX - 2, 0, ITEMS_MAX])
+    assert.deepEqual(await take(result, 2 * ITEMS_MAX), [...Array(2 * ITEMS_MAX).keys()])
     await assert.rejects(take(result, 1), { name: 'BlockDBError' })
+  })
+
+  test(`a generator that writes is committed as a whole or not at all (${name})`, async t => {
+    const { db, notes } = await openNotes(t, module)
+    const writeEvery1000th = count => tx =>
+      steps(count, n => n % 1000 || tx.collection(notes).insert({}))
+    const tooLong = writeEvery1000th(ITEMS_MAX + 1)
+    await assert.rejects(async () => db.transaction(tooLong), /more than 10,000 items/)
+    const nested = tx => steps(1, () => steps(1, () => tx.collection(notes).insert({})))
+    await assert.rejects(async () => db.transaction(nested), /yields generators/)
+    assert.equal(await notes.count(), 0)
+    await db.transaction(writeEvery1000th(ITEMS_MAX))
+    assert.equal(await notes.count(), 10)
+  })
+
+  test(`a generator that cannot use the transaction is not read (${name})`, async t => {
+    const { db } = await openNotes(t, module)
+    const generator = steps(1, assert.fail)
+    for (const body of [() => generator, _ => generator, _ => [generator]]) {
+      assert.equal([await db.transaction(body)].flat()[0], generator)
+    }
   })
 
   test(`other iterators are returned unchanged (${name})`, async t => {
@@ -111,7 +105,7 @@ for (const { name, module, steps, catching } of [
     const { db, notes } = await openNotes(t, module)
     const twice = tx => steps(2, () => tx.collection(notes).insert({}, { key: 'a' }))
     await assert.rejects(async () => db.transaction(twice), { code: 'duplicate_key' })
-    const pending = () => syncSteps(1, () => new Promise(() => {}))
+    const pending = tx => syncSteps(1, () => new Promise(() => tx))
     await assert.rejects(async () => db.transaction(pending), /may use the transaction/)
     const unread = tx => steps(1, () => tx.collection(notes).scan())
     await assert.rejects(async () => db.transaction(unread), /unread query/)
@@ -120,7 +114,6 @@ for (const { name, module, steps, catching } of [
 
   test(`a conflict while reading runs the function again (${name})`, async t => {
     const { db, notes } = await openNotes(t, module)
-    const shared = steps(2, n => n)
     let attempt = 0
     const write = tx => n => {
       if (attempt === 1 && n === 1) throw new module.BlockDBError('conflict', 'try again')
@@ -128,7 +121,7 @@ for (const { name, module, steps, catching } of [
     }
     const [numbers, keys] = await db.transaction(tx => {
       attempt++
-      return [shared, steps(2, write(tx))]
+      return [steps(2, n => n), steps(2, write(tx))]
     })
     assert.deepEqual(await take(numbers), [0, 1, 'end'])
     assert.deepEqual(await take(keys), ['2-0', '2-1', 'end'])
@@ -138,72 +131,47 @@ for (const { name, module, steps, catching } of [
   test(`a generator that was read can be closed, and receives no value (${name})`, async t => {
     const { db } = await openNotes(t, module)
     const source = steps(Infinity, n => n)
-    const endless = await db.transaction(() => source)
+    const endless = await db.transaction(tx => tx && source)
     await endless.next()
     await endless.return()
     assert.equal((await source.next()).done, true)
 
-    const short = await db.transaction(() => steps(2, n => n))
+    const short = await db.transaction(tx => steps(2, () => tx.id))
     await short.next()
     await assert.rejects(async () => short.next(1), /cannot receive a value/)
   })
-
-  test(`a call that would miss the writes rolls back (${name})`, async t => {
-    const { db, notes } = await openNotes(t, module)
-    const refusal = { code: 'invalid_argument', message: /outside its transaction.*use tx/ }
-    for (const [kind, call] of Object.entries(BLIND_CALLS)) {
-      for (const generate of [steps, catching]) {
-        const write = tx =>
-          generate(2, n => (n === 0 ? tx.collection(notes).put('a', {}) : call(db, notes)))
-        await assert.rejects(async () => db.transaction(write), refusal, kind)
-      }
-    }
-    assert.equal(await notes.count(), 0)
-  })
-
-  test(`a feed is refused and stays open (${name})`, async t => {
-    const { db, notes } = await openNotes(t, module)
-    const feed = notes.watch()
-    await feed.started
-    for (const generate of [steps, catching]) {
-      const follow = () => generate(1, () => feed.next())
-      await assert.rejects(async () => db.transaction(follow), /reads a feed/)
-    }
-    await notes.insert({}, { key: 'a' })
-    assert.equal((await feed.next()).value.record.key, 'a')
-  })
-
-  test(`calls that miss no writes work (${name})`, async t => {
-    const { db, notes } = await openNotes(t, module)
-    const elsewhere = await openNotes(t, module)
-    const others = await db.createCollection('others', { revisions: true })
-    const calls = [
-      () => notes.count(),
-      () => db.collections(),
-      tx => tx.collection(notes).insert({}),
-      tx => tx.collection(notes).scan().all(),
-      () => others.update('a', () => ({}), { default: {} }),
-      () => others.stats(),
-      () => others.verify(),
-      () => elsewhere.notes.count(),
-    ]
-    await db.transaction(tx => steps(calls.length, n => calls[n](tx)))
-    assert.deepEqual([await notes.count(), await others.count()], [1, 1])
-  })
 }
 
-test('other code and later calls are not refused', async t => {
+test('a function that only calls its transaction returns its generator unread', async t => {
   const { db, notes } = await openNotes(t, blockdb)
-  const events = new EventEmitter()
-  const countAfter = event => once(events, event).then(() => notes.count())
-  const during = countAfter('reading')
-  let later
-  const result = await db.transaction(async function* (tx) {
-    await tx.collection(notes).insert({})
-    later = countAfter('committed')
-    events.emit('reading')
-    yield during
+  const generator = asyncSteps(1, assert.fail)
+  const result = await db.transaction(async tx => {
+    const own = tx.collection(notes)
+    await own.insert({}, { key: 'a' })
+    await tx.collection(notes).find().all()
+    return generator
   })
-  events.emit('committed')
-  assert.deepEqual([(await result.next()).value, await later], [0, 1])
+  assert.equal(result, generator)
+})
+
+test('a generator that gets a query, a collection or a bound transaction is read', async t => {
+  const { db, notes } = await openNotes(t, sync)
+  notes.insert({}, { key: 'a' })
+  function* keysOf(records) {
+    for (const record of records) yield record.key
+  }
+  function* keysIn(collection) {
+    yield* keysOf(collection.scan())
+  }
+  const functions = [
+    tx => keysOf(tx.collection(notes).find()),
+    tx => keysIn(tx.collection(notes)),
+    function bound(tx) {
+      return keysIn(tx.collection(notes))
+    }.bind(null),
+    (...all) => keysIn(all[0].collection(notes)),
+  ]
+  for (const body of functions) assert.deepEqual([...db.transaction(body)], ['a'], String(body))
+  const asynchronous = tx => asyncSteps(1, () => tx.collection(notes).insert({}))
+  assert.throws(() => db.transaction(asynchronous), /is async/)
 })

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import csv
+import functools
 import io
 import itertools
+import operator
 import sqlite3
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Any, NamedTuple
 
 import pytest
@@ -30,6 +30,14 @@ class Pair(NamedTuple):
 
 def twice(value: object) -> list[object]:
     return [value, value]
+
+
+def ignore_transaction(result: object, _: blockdb.Transaction) -> object:
+    return result
+
+
+async def asynchronous(step: Step) -> AsyncGenerator[object, None]:
+    yield step(0)
 
 
 def cycle(value: object) -> list[object]:
@@ -87,15 +95,55 @@ def test_the_rest_stays_lazy_and_cannot_use_the_transaction(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
     def endless(tx: blockdb.Transaction) -> Iterator[int]:
-        yield from range(ITEMS_MAX - 1)
-        yield tx[notes].count()
-        yield -1
+        tx[notes].count()
+        yield from range(2 * ITEMS_MAX)
         yield tx[notes].count()
 
     result = db.transaction(endless)
-    assert list(itertools.islice(result, ITEMS_MAX + 1)) == [*range(ITEMS_MAX - 1), 0, -1]
+    assert list(itertools.islice(result, 2 * ITEMS_MAX)) == [*range(2 * ITEMS_MAX)]
     with pytest.raises(blockdb.InvalidArgument, match="committed"):
         next(result)
+
+
+def test_a_generator_that_writes_is_committed_as_a_whole_or_not_at_all(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    def write_every_1000th(count: int) -> Callable[[blockdb.Transaction], object]:
+        return lambda tx: (n % 1000 or tx[notes].insert({}) for n in range(count))
+
+    with pytest.raises(blockdb.InvalidArgument, match="more than 10,000 items"):
+        db.transaction(write_every_1000th(ITEMS_MAX + 1))
+    assert notes.count() == 0
+    db.transaction(write_every_1000th(ITEMS_MAX))
+    assert notes.count() == 10
+
+
+def test_a_started_generator_and_the_loop_over_a_query_are_read_too(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    def write(tx: blockdb.Transaction) -> tuple[Iterator[str], Iterator[str]]:
+        keys = (tx[notes].insert({}, key) for key in "ab")
+        next(keys)
+        return keys, map(operator.attrgetter("key"), tx[notes].scan())
+
+    assert [list(keys) for keys in db.transaction(write)] == [["b"], ["a", "b"]]
+
+
+def test_an_iterator_that_cannot_use_the_transaction_is_not_read(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    for kind, container in itertools.product(ITERATORS, CONTAINERS):
+        wrap, unwrap = CONTAINERS[container]
+        iterator = ITERATORS[kind](lambda _: pytest.fail("the iterator was read"))
+        assert (
+            unwrap(db.transaction(functools.partial(ignore_transaction, wrap(iterator))))
+            is iterator
+        )
+
+    def write(tx: blockdb.Transaction) -> Iterator[object]:
+        return (notes[key].key for key in tx[notes].insert_many([("a", {})]))
+
+    assert list(db.transaction(write)) == ["a"]
 
 
 def test_other_iterators_are_returned_unchanged(
@@ -136,7 +184,7 @@ def test_a_conflict_while_reading_runs_the_function_again(
 def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) -> None:
     ended: list[int] = []
 
-    def numbers(count: int) -> Generator[int, object, str]:
+    def numbers(tx: blockdb.Transaction, count: int) -> Generator[int, object, str]:
         try:
             yield from range(count)
         finally:
@@ -144,13 +192,13 @@ def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) 
         return "end"
 
     with pytest.raises(StopIteration, match="end"):
-        next(db.transaction(lambda _: numbers(0)))
-    long = db.transaction(lambda _: numbers(ITEMS_MAX + 1))
+        next(db.transaction(lambda tx: numbers(tx, 0)))
+    long = db.transaction(lambda tx: numbers(tx, 2 * ITEMS_MAX))
     assert (next(long), ended) == (0, [0])
     long.close()
-    assert ended == [0, ITEMS_MAX + 1]
+    assert ended == [0, 2 * ITEMS_MAX]
 
-    short = db.transaction(lambda _: numbers(2))
+    short = db.transaction(lambda tx: numbers(tx, 2))
     assert short.send(None) == 0
     with pytest.raises(blockdb.InvalidArgument, match="cannot receive a value"):
         short.send(1)
@@ -162,10 +210,13 @@ def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) 
         lambda notes: notes.find(),
         lambda notes: {"records": [notes.scan()]},
         lambda notes: (notes.scan() for _ in "a"),
-        lambda _: map(asyncio.sleep, [0]),
+        lambda notes: (asyncio.sleep(0, notes) for _ in "a"),
+        lambda notes: (map(notes.insert, [{}]) for _ in "a"),
+        lambda notes: {map(notes.insert, [{}])},
+        lambda notes: asynchronous(notes.insert),
     ],
 )
-def test_a_query_or_an_awaitable_is_refused(
+def test_work_that_cannot_be_read_ahead_is_refused(
     db: blockdb.Database, notes: blockdb.Collection, unfinished: Callable[[object], object]
 ) -> None:
     def write(tx: blockdb.Transaction) -> object:
@@ -178,13 +229,13 @@ def test_a_query_or_an_awaitable_is_refused(
 
 
 def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
-    async def numbers() -> AsyncGenerator[int, None]:
+    async def numbers(tx: aio.Transaction) -> AsyncGenerator[int, None]:
         for n in itertools.count():
             yield n
 
     async def write(tx: aio.Transaction) -> tuple[Any, ...]:
         keys = (await tx["notes"].insert({}, key) for key in "ab")
-        return keys, (n for n in [1, 2]), numbers()
+        return keys, (n for n in [1, 2]), numbers(tx)
 
     async def fail(tx: aio.Transaction) -> object:
         return (await tx["notes"].insert({}, key) for key in "ca")
@@ -197,142 +248,12 @@ def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
             notes = await db.create_collection("notes")
             keys, plain, endless = await db.transaction(write)
             assert ([key async for key in keys], list(plain)) == (["a", "b"], [1, 2])
-            assert [await anext(endless) for _ in range(ITEMS_MAX + 2)] == [*range(ITEMS_MAX + 2)]
+            assert [await anext(endless) for _ in range(ITEMS_MAX + 9)] == [*range(ITEMS_MAX + 9)]
             await endless.aclose()
             with pytest.raises(blockdb.DuplicateKey):
                 await db.transaction(fail)
             with pytest.raises(blockdb.InvalidArgument, match="a coroutine"):
                 await db.transaction(forget_await)
             assert await notes.count() == 2
-
-    asyncio.run(run())
-
-
-# Each gets the database and the collection that the transaction writes.
-BLIND_CALLS: dict[str, Callable[[Any, Any], Any]] = {
-    "get": lambda _, notes: notes.get("a"),
-    "insert": lambda _, notes: notes.insert({}),
-    "count": lambda db, _: db["notes"].count(),
-    "query": lambda _, notes: notes.find().all(),
-    "by name": lambda _, notes: notes.stats(),
-    "other transaction": lambda _, notes: notes.update("b", dict, {}),
-    "database": lambda db, _: db.collections(),
-    "database query": lambda db, _: db.changes().all(),
-    "database by name": lambda db, _: db.stats(),
-}
-
-
-@pytest.mark.parametrize("does_catch", [False, True])
-@pytest.mark.parametrize("call", BLIND_CALLS)
-def test_a_call_that_would_miss_the_writes_rolls_back(call: str, does_catch: bool) -> None:
-    caught = [blockdb.InvalidArgument] if does_catch else []
-    refusal = r"outside its transaction.*use tx"
-
-    def read(tx: blockdb.Transaction) -> Iterator[object]:
-        yield tx["notes"].insert({}, "a")
-        with suppress(*caught):
-            yield BLIND_CALLS[call](db, notes)
-
-    with blockdb.open(":memory:") as db:
-        notes = db.create_collection("notes", revisions=True)
-        with pytest.raises(blockdb.InvalidArgument, match=refusal):
-            db.transaction(read)
-        assert notes.count() == 0
-
-    async def run() -> None:
-        async def read() -> AsyncGenerator[object, None]:
-            with suppress(*caught):
-                yield await asyncio.gather(BLIND_CALLS[call](db, notes))
-
-        async def write(tx: aio.Transaction) -> object:
-            await tx["notes"].put("a", {})
-            return read()
-
-        async with aio.open(":memory:") as db:
-            notes = await db.create_collection("notes", revisions=True)
-            with pytest.raises(blockdb.InvalidArgument, match=refusal):
-                await db.transaction(write)
-            assert await notes.count() == 0
-
-    asyncio.run(run())
-
-
-def test_a_query_from_before_the_reading_is_refused_too(
-    db: blockdb.Database, notes: blockdb.Collection
-) -> None:
-    with pytest.raises(blockdb.InvalidArgument, match="outside its transaction"):
-        db.transaction(lambda tx: (tx[notes].insert({}), map(str, notes.scan())))
-
-
-def test_a_feed_is_refused_and_stays_open(db: blockdb.Database, notes: blockdb.Collection) -> None:
-    with notes.watch() as feed:
-        with pytest.raises(blockdb.InvalidArgument, match="reads a feed"):
-            db.transaction(lambda _: (record for record in feed))
-        notes.insert({}, "a")
-        assert next(feed).key == "a"
-
-    async def run() -> None:
-        async def follow(_: aio.Transaction) -> object:
-            return (record async for record in watch)
-
-        async with aio.open(":memory:") as db:
-            notes = await db.create_collection("notes")
-            async with notes.watch() as watch:
-                with pytest.raises(blockdb.InvalidArgument, match="reads a feed"):
-                    await db.transaction(follow)
-                await notes.insert({}, "a")
-                assert (await anext(watch)).key == "a"
-
-    asyncio.run(run())
-
-
-def test_calls_that_miss_no_writes_work(db: blockdb.Database, notes: blockdb.Collection) -> None:
-    others = db.create_collection("others", revisions=True)
-
-    def read(tx: blockdb.Transaction) -> Iterator[object]:
-        yield notes.count(), len(db.collections())
-        tx[notes].insert({}, "a")
-        yield len(tx[notes].scan().all()), others.update("a", dict, {}).key, others.stats() is None
-        yield elsewhere.create_collection("notes").count()
-        yield threads.submit(contextvars.Context().run, notes.count).result()
-
-    with blockdb.open(":memory:") as elsewhere, ThreadPoolExecutor() as threads:
-        assert list(db.transaction(read)) == [(0, 2), (1, "a", False), 0, 0]
-
-
-def test_a_result_stays_lazy_after_a_commit_by_the_function(
-    db: blockdb.Database, notes: blockdb.Collection
-) -> None:
-    def write(tx: blockdb.Transaction) -> Iterator[str]:
-        tx[notes].insert({}, "a")
-        tx.commit()
-        return (notes[key].key for key in "a")
-
-    assert list(db.transaction(write)) == ["a"]
-
-
-def test_other_tasks_and_later_calls_are_not_refused() -> None:
-    async def run() -> None:
-        is_reading, is_committed = asyncio.Event(), asyncio.Event()
-
-        async def count_after(event: asyncio.Event) -> int:
-            await event.wait()
-            return await notes.count()
-
-        async def read() -> AsyncGenerator[int, None]:
-            tasks.append(asyncio.create_task(count_after(is_committed)))
-            is_reading.set()
-            yield await tasks[0]
-
-        async def write(tx: aio.Transaction) -> AsyncGenerator[int, None]:
-            await tx["notes"].insert({})
-            return read()
-
-        async with aio.open(":memory:") as db:
-            notes = await db.create_collection("notes")
-            tasks = [asyncio.create_task(count_after(is_reading))]
-            assert [count async for count in await db.transaction(write)] == [0]
-            is_committed.set()
-            assert await tasks[1] == 1
 
     asyncio.run(run())

@@ -22,7 +22,6 @@ use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
 // `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
 use crate::scan::{Answer, min_limit};
-use crate::transaction::{Scope, check_call};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
 use crate::warning::WithWarnings;
@@ -54,13 +53,6 @@ impl Collection {
         Collection(ProcessLocal::with_reopen(handle, CollectionHandle::reopen_after_fork))
     }
 
-    /// Returns the handle for a call that starts now.
-    fn handle(&self, py: Python<'_>) -> PyResult<&Arc<CollectionHandle>> {
-        let handle = self.0.get().or_raise(py)?;
-        check_call(py, || handle.scope())?;
-        Ok(handle)
-    }
-
     /// Makes a call that may block.
     pub fn call<T: CallOutput>(
         &self,
@@ -68,16 +60,12 @@ impl Collection {
         timeout_ms: Option<u64>,
         mut operation: impl FnMut(&CollectionHandle) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
-        let handle = self.handle(py)?.clone();
+        let handle = self.0.get().or_raise(py)?.clone();
         handle.database.call_mode.call(py, timeout_ms, move || operation(&handle))
     }
 }
 
 impl CollectionHandle {
-    fn scope(&self) -> Scope {
-        Scope::new(&self.database, Some(self.collection.name()))
-    }
-
     /// The same handle for a forked process.
     fn reopen_after_fork(&self) -> blockdb::Result<Arc<CollectionHandle>> {
         let database = self.database.reopen_after_fork()?;
@@ -116,7 +104,7 @@ impl Collection {
         key: KeyArg<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
-        let handle = self.handle(py)?.clone();
+        let handle = self.0.get().or_raise(py)?.clone();
         let item = Keyed { key: key.0, document: handle.model.to_document(document)? };
         let database = handle.database.clone();
         let insert = move || Ok(handle.model.wrap_record(handle.insert(item.clone())?));
@@ -131,7 +119,7 @@ impl Collection {
         expect: Arg<Option<u64>>,
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
-        let handle = self.handle(py)?.clone();
+        let handle = self.0.get().or_raise(py)?.clone();
         let document = handle.model.to_document(document)?;
         let database = handle.database.clone();
         let put = move || {
@@ -148,7 +136,7 @@ impl Collection {
         batch: Arg<Option<usize>>,
         skip: Arg<bool>,
     ) -> CallResult {
-        let handle = self.handle(py)?;
+        let handle = self.0.get().or_raise(py)?;
         let bulk = BulkInsertCall::new(
             handle.collection.clone(),
             handle.model.clone(),
@@ -181,7 +169,7 @@ impl Collection {
                 ))
             });
         }
-        let handle = self.handle(py)?;
+        let handle = self.0.get().or_raise(py)?;
         if handle.database.reads_on_calling_thread() {
             // This is the most frequent call, so it borrows the handle.
             return match py.detach(|| handle.get_given(&key.0, revision.0, as_of)) {
@@ -242,7 +230,7 @@ impl Collection {
         let warning_sink = QueryWarnings::default();
         let warnings = warning_sink.clone();
         let collection = handle.collection.clone();
-        let result = Answer::from_records(mode, handle.scope(), model, move |read_limit| {
+        let result = Answer::from_records(mode, model, move |read_limit| {
             warnings.add(collection.warnings_at(as_of)?);
             match min_limit(limit.0, read_limit) {
                 Some(limit) => scan.clone().limit(limit).iter(),
@@ -280,7 +268,7 @@ impl Collection {
             .find_as(query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0));
         let mode = handle.database.call_mode;
         let model = handle.model.for_fields(&fields.0);
-        let result = Answer::from_records(mode, handle.scope(), &model, move |read_limit| {
+        let result = Answer::from_records(mode, &model, move |read_limit| {
             match min_limit(limit.0, read_limit) {
                 Some(limit) => find.clone().limit(limit).iter(),
                 None => find.iter(),
@@ -381,7 +369,7 @@ impl Collection {
         let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
-        Ok(Answer::from_records(mode, handle.scope(), &model, move |_| {
+        Ok(Answer::from_records(mode, &model, move |_| {
             let records = handle.changes(after, until)?;
             Ok(Box::new(records.take(limit)))
         }))
@@ -467,9 +455,8 @@ impl Collection {
         let handle = self.0.get().or_raise(py)?.clone();
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
-        let scope = handle.scope();
         let scan = move |_| handle.scan_verified(after.0, until.0);
-        Ok(Answer::from_records(mode, scope, &model, scan))
+        Ok(Answer::from_records(mode, &model, scan))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -512,9 +499,8 @@ impl Collection {
         let handle = self.0.get().or_raise(py)?.clone();
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
-        let scope = handle.scope();
         let find = move |_| handle.find_verified(filter.clone(), options);
-        Ok(Answer::from_records(mode, scope, &model, find))
+        Ok(Answer::from_records(mode, &model, find))
     }
 
     fn count_verified(

@@ -22,7 +22,7 @@ use crate::fork::ProcessLocal;
 use crate::record::{DocumentModel, Record};
 use crate::reopen_after_fork::{Reopener, absolute_if_file, absolute_path};
 use crate::scan::Answer;
-use crate::transaction::{Scope, Transaction, check_call};
+use crate::transaction::Transaction;
 use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
 use crate::{transfer, value};
 
@@ -287,24 +287,13 @@ enum PyOperationResult {
 }
 
 impl Database {
-    /// Returns the handle for a call on `collection`, or else on the whole database.
-    fn handle_for(
-        &self,
-        py: Python<'_>,
-        collection: Option<&str>,
-    ) -> PyResult<Arc<DatabaseHandle>> {
-        let database = self.0.get().or_raise(py)?;
-        check_call(py, || Scope::new(database, collection))?;
-        Ok(database.clone())
-    }
-
-    /// Makes a call on the whole database that may block.
+    /// Makes a call that may block.
     fn call<T: CallOutput>(
         &self,
         py: Python<'_>,
         mut operation: impl FnMut(&Db) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
-        let database = self.handle_for(py, None)?;
+        let database = self.0.get().or_raise(py)?.clone();
         database.call_mode.call(py, None, move || operation(&database.db))
     }
 }
@@ -324,11 +313,6 @@ impl Database {
     /// A forked process compares the handles of its parent, because its own may not have connected yet.
     fn is_same(&self, other: &Bound<'_, Database>) -> bool {
         self.0.original_value().db.is_same_database(&other.get().0.original_value().db)
-    }
-
-    /// Checks a call of `perform` on `collection`, or else on the whole database.
-    fn check_call(&self, py: Python<'_>, collection: Option<&str>) -> PyResult<()> {
-        self.handle_for(py, collection).map(drop)
     }
 
     /// Executes an operation by its name, such as `collection.due`. Returns the answer as JSON text.
@@ -353,7 +337,7 @@ impl Database {
         files: Arg<Vec<PathBuf>>,
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
-        let database = self.handle_for(py, Some(&name.0))?;
+        let database = self.0.get().or_raise(py)?.clone();
         transfer::run_transfer(py, database, name.0, options, move |call, db| {
             call.import_files(db, &files.0)
         })
@@ -366,7 +350,7 @@ impl Database {
         files: Arg<Vec<PathBuf>>,
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
-        let database = self.handle_for(py, Some(&name.0))?;
+        let database = self.0.get().or_raise(py)?.clone();
         transfer::run_transfer(py, database, name.0, options, move |call, db| {
             call.preview_import(db, &files.0)
         })
@@ -379,7 +363,7 @@ impl Database {
         path: Arg<PathBuf>,
         options: &Bound<'_, PyAny>,
     ) -> CallResult {
-        let database = self.handle_for(py, Some(&name.0))?;
+        let database = self.0.get().or_raise(py)?.clone();
         transfer::run_transfer(py, database, name.0, options, move |call, db| {
             call.export_file(db, &path.0)
         })
@@ -442,9 +426,7 @@ impl Database {
         let database = self.0.get().or_raise(py)?.clone();
         let mode = database.call_mode;
         // `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
-        Ok(Answer::from_events(mode, Scope::new(&database, None), move || {
-            database.db.changes(&prefix.0, after.0.as_deref())
-        }))
+        Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
     fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> CallResult {
@@ -475,11 +457,10 @@ impl Database {
             from_block: from_block.0,
             ..VerifyOptions::default()
         };
-        let database = self.handle_for(py, options.collection.as_deref())?;
-        database.call_mode.call(py, None, move || {
+        self.call(py, move |db| {
             // After an interrupt, nothing waits for the result, so end the verification.
             let stop = Some(current_cancellation_flag());
-            to_json(&database.db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
+            to_json(&db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
         })
     }
 
@@ -528,6 +509,7 @@ impl Database {
         let database = if self.0.is_inherited() { reopened } else { Some(original.clone()) };
         original.call_mode.call(py, None, move || {
             database.as_ref().map_or(Ok(()), |database| database.db.close())?;
+            blockdb_allocator::release_unused_memory();
             Ok(NoneResult)
         })
     }

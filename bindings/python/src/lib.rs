@@ -89,7 +89,7 @@ mod native {
     use crate::shutdown::await_threads;
     // `use_contexts` lets calls ask `blockdb._green` for the transactions of their context.
     #[pymodule_export]
-    use crate::transaction::{Transaction, count_reading, use_contexts};
+    use crate::transaction::{Transaction, use_contexts};
     #[pymodule_export]
     use crate::transfer::check_output;
 

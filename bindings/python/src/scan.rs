@@ -12,7 +12,6 @@ use crate::arrow::{ArrowStream, ColumnTypes, parse_column_types};
 use crate::error::OrRaise;
 use crate::fork::ProcessLocal;
 use crate::record::{DocumentModel, Record};
-use crate::transaction::{Scope, check_call};
 use crate::wait::{CallMode, CallResult};
 use crate::warning::WithWarnings;
 
@@ -31,7 +30,6 @@ type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Answer {
     begin: ProcessLocal<StartScanFn>,
-    scope: Scope,
     /// The collection whose schema declares the columns of Arrow streams.
     collection: Option<ProcessLocal<Collection>>,
     /// The fields that the documents have; all if there are none.
@@ -62,10 +60,9 @@ impl Answer {
         Answer { limit, ..self }
     }
 
-    fn new(mode: CallMode, scope: Scope, start_scan: StartScanFn) -> Self {
+    fn new(mode: CallMode, start_scan: StartScanFn) -> Self {
         Answer {
             begin: ProcessLocal::new(start_scan),
-            scope,
             collection: None,
             fields: Vec::new(),
             limit: None,
@@ -83,7 +80,6 @@ impl Answer {
     /// `open_records` returns the records. Its argument is an upper limit for their number.
     pub fn from_records(
         mode: CallMode,
-        scope: Scope,
         model: &DocumentModel,
         open_records: impl Fn(Option<u64>) -> Result<Records> + Send + Sync + 'static,
     ) -> Self {
@@ -94,13 +90,12 @@ impl Answer {
             Ok(Box::new(records.map(move |record| record.map(|it| model.wrap_record(it))))
                 as RecordIter)
         };
-        Answer::new(mode, scope, Box::new(start_scan))
+        Answer::new(mode, Box::new(start_scan))
     }
 
     /// Like [`Answer::from_records`], but for feeds of many collections.
     pub fn from_events(
         mode: CallMode,
-        scope: Scope,
         open_events: impl Fn() -> Result<Events> + Send + Sync + 'static,
     ) -> Self {
         let start_scan =
@@ -110,7 +105,7 @@ impl Answer {
                     events.map(|event| event.map(|it| DocumentModel::default().wrap_event(it))),
                 ) as RecordIter)
             };
-        Answer::new(mode, scope, Box::new(start_scan))
+        Answer::new(mode, Box::new(start_scan))
     }
 }
 
@@ -136,7 +131,6 @@ impl Answer {
         };
         Ok(Pages {
             source: ProcessLocal::new(Mutex::new(pager)),
-            scope: self.scope.clone(),
             is_embedded: small_limit
                 .and(self.is_embedded)
                 .filter(|_| self.style == CallMode::Blocking),
@@ -147,7 +141,6 @@ impl Answer {
 
     /// Reads all records, and returns them as an Arrow stream whose columns suit all values.
     fn arrow_table(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
-        check_call(py, || self.scope.clone())?;
         let start_scan = self.begin.get().or_raise(py)?.clone();
         let warnings = self.tally.clone();
         self.style.call(py, None, move || {
@@ -161,7 +154,6 @@ impl Answer {
     /// Returns an Arrow stream that reads the records on demand. The reader of the stream cannot await, so this call
     /// blocks with both styles.
     fn arrow_stream(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
-        check_call(py, || self.scope.clone())?;
         let start_scan = self.begin.get().or_raise(py)?.clone();
         let collection =
             self.collection.as_ref().map(ProcessLocal::get).transpose().or_raise(py)?.cloned();
@@ -183,7 +175,6 @@ impl Answer {
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Pages {
     source: ProcessLocal<Mutex<Pager>>,
-    scope: Scope,
     /// [`Answer::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
     is_embedded: Option<bool>,
     tally: QueryWarnings,
@@ -247,10 +238,6 @@ impl Pages {
         let warnings = self.tally.clone();
         let progress = pager.try_lock().map(|it| (it.records.is_some(), it.is_exhausted)).ok();
         let (has_begun, is_exhausted) = progress.unwrap_or((true, false));
-        // Later pages come from the snapshot of the first one.
-        if !has_begun {
-            check_call(py, || self.scope.clone())?;
-        }
         let read_page = move || -> Result<WithWarnings<Vec<Record>>> {
             Ok(WithWarnings(
                 pager.lock().unwrap_or_else(PoisonError::into_inner).next_page()?,

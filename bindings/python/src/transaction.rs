@@ -1,16 +1,13 @@
 //! The native part of `blockdb.Transaction`.
 
-mod read_ahead;
-
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use blockdb::api::transaction::EnclosingTransactions;
 use blockdb::{Code, KeyRange, Keyed, TransactionState};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-pub use self::read_ahead::{Scope, check_call, count_reading};
 use crate::argument::{Arg, KeyArg};
 use crate::collection::{build_query, parse_aggregate};
 use crate::database::DatabaseHandle;
@@ -31,18 +28,9 @@ struct TransactionHandle {
     transaction: blockdb::Transaction,
     /// Set by the first `mark_ended`, so that the counter is decremented only once.
     has_ended: AtomicBool,
-    /// The names of the collections that the transaction has written.
-    written: Mutex<Vec<String>>,
 }
 
 impl TransactionHandle {
-    fn note_write(&self, collection: &str) {
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        if !written.iter().any(|name| name == collection) {
-            written.push(collection.to_owned());
-        }
-    }
-
     /// Marks the locks as released, so that other writes need not expect to wait for them.
     fn mark_ended(&self) {
         if !self.has_ended.swap(true, Ordering::Relaxed) {
@@ -93,7 +81,6 @@ impl Transaction {
             database,
             transaction: txn,
             has_ended: AtomicBool::new(false),
-            written: Mutex::default(),
         }))
     }
 
@@ -107,11 +94,14 @@ impl Transaction {
         txn.database.call_mode.call(py, None, move || operation(&txn.transaction))
     }
 
-    /// Returns the handle for a call on `collection`.
-    fn handle_for(&self, py: Python<'_>, collection: &str) -> PyResult<Arc<TransactionHandle>> {
-        let txn = self.0.get().or_raise(py)?;
-        check_call(py, || Scope::within(txn, collection))?;
-        Ok(txn.clone())
+    /// Makes a call on one record.
+    fn call_lightweight<T: CallOutput>(
+        &self,
+        py: Python<'_>,
+        mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let txn = self.0.get().or_raise(py)?.clone();
+        txn.database.call_mode.call_lightweight(py, move || operation(&txn.transaction))
     }
 
     /// Makes a call that ends the transaction if it succeeds.
@@ -154,12 +144,7 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let item = Keyed { key: key.0, document: DocumentModel::new(model).to_document(document)? };
-        let txn = self.handle_for(py, &collection.0)?;
-        txn.database.call_mode.call_lightweight(py, move || {
-            let key = txn.transaction.collection(&collection.0).insert(item.clone())?;
-            txn.note_write(&collection.0);
-            Ok(key)
-        })
+        self.call_lightweight(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
     }
 
     fn put(
@@ -172,15 +157,8 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let document = DocumentModel::new(model).to_document(document)?;
-        let txn = self.handle_for(py, &collection.0)?;
-        txn.database.call_mode.call_lightweight(py, move || {
-            let key = txn.transaction.collection(&collection.0).put(
-                &key.0,
-                document.clone(),
-                expect.0,
-            )?;
-            txn.note_write(&collection.0);
-            Ok(key)
+        self.call_lightweight(py, move |txn| {
+            txn.collection(&collection.0).put(&key.0, document.clone(), expect.0)
         })
     }
 
@@ -193,9 +171,8 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let model = DocumentModel::new(model);
-        let txn = self.handle_for(py, &collection.0)?;
-        txn.database.call_mode.call_lightweight(py, move || {
-            let collection = txn.transaction.collection(&collection.0);
+        self.call_lightweight(py, move |txn| {
+            let collection = txn.collection(&collection.0);
             let found = match for_update.0 {
                 true => collection.get_for_update(&key.0),
                 false => collection.get(&key.0),
@@ -221,7 +198,6 @@ impl Transaction {
         // An `Answer` is the result of a query, whose records are read when Python asks for them.
         Ok(Answer::from_records(
             txn.database.call_mode,
-            Scope::within(&txn, &collection.0),
             &DocumentModel::new(model),
             move |read_limit| {
                 let collection = txn.transaction.collection(&collection.0);
@@ -245,18 +221,11 @@ impl Transaction {
         let model = DocumentModel::new(model).for_fields(&fields.0);
         let txn = self.0.get().or_raise(py)?.clone();
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        Ok(Answer::from_records(
-            txn.database.call_mode,
-            Scope::within(&txn, &collection.0),
-            &model,
-            move |read_limit| {
-                // `find_as` takes a complete query, and not only a filter.
-                let find = txn.transaction.collection(&collection.0).find_as(query.clone());
-                min_limit(limit.0, read_limit)
-                    .map_or(find.clone(), |limit| find.limit(limit))
-                    .iter()
-            },
-        ))
+        Ok(Answer::from_records(txn.database.call_mode, &model, move |read_limit| {
+            // `find_as` takes a complete query, and not only a filter.
+            let find = txn.transaction.collection(&collection.0).find_as(query.clone());
+            min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
+        }))
     }
 
     fn count(
@@ -266,10 +235,7 @@ impl Transaction {
         filter: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let query = build_query(filter, &[], &[], None).or_raise(py)?;
-        let txn = self.handle_for(py, &collection.0)?;
-        txn.database.call_mode.call(py, None, move || {
-            txn.transaction.collection(&collection.0).find_as(query.clone()).count()
-        })
+        self.call(py, move |txn| txn.collection(&collection.0).find_as(query.clone()).count())
     }
 
     fn aggregate(
@@ -279,9 +245,8 @@ impl Transaction {
         query: &Bound<'_, PyAny>,
     ) -> CallResult {
         let query = parse_aggregate(query).or_raise(py)?;
-        let txn = self.handle_for(py, &collection.0)?;
-        txn.database.call_mode.call(py, None, move || {
-            let groups = txn.transaction.collection(&collection.0).aggregate(&query)?.into_iter();
+        self.call(py, move |txn| {
+            let groups = txn.collection(&collection.0).aggregate(&query)?.into_iter();
             Ok(groups.map(value::DocumentDict).collect::<Vec<_>>())
         })
     }

@@ -67,3 +67,9 @@ unsafe impl GlobalAlloc for GuestAllocator {
         unsafe { MiMalloc.dealloc(pointer, layout) }
     }
 }
+
+/// Returns unused memory to the system. mimalloc does this only during later allocations, and none may follow after a
+/// database is closed.
+pub fn release_unused_memory() {
+    mimalloc::collect(true);
+}

@@ -1,84 +1,96 @@
-"""Reads the lazy parts of the result of a transaction's function before the commit.
+"""Reads the iterators in the result of a transaction's function, if they can use the transaction.
 
-Their code can use the transaction, and its writes belong in the commit. Only generators and the
-standard iterators that wrap other iterators are read. Any other iterator stays unchanged, because
-it can block or have further methods, as a file, a feed or a cursor does. If it uses the transaction
-after the commit, this call fails.
+Their writes belong in the commit, so they are read before it. All other iterators stay unchanged.
+Reading one ahead could block, run its effects too early, or overwrite an item that it reuses.
 """
 
 from __future__ import annotations
 
-import contextlib
-import inspect
-import itertools
 import operator
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import AsyncGenerator, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from types import AsyncGeneratorType, GeneratorType
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
-from blockdb._native import Transaction
-from blockdb._reading import reading
+from blockdb._references import can_reach
 from blockdb._unfinished import refuse_unfinished, values_in
 from blockdb.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from blockdb.transaction import Transaction
 
 _T = TypeVar("_T")
 
 ITEMS_MAX = 10_000
 """The items that are read from each iterator before the commit. An iterator can be endless."""
 
-# `groupby` is missing because reading its next group empties the previous one.
-_WRAPPERS = (
-    enumerate,
-    filter,
-    map,
-    zip,
-    itertools.accumulate,
-    itertools.chain,
-    itertools.compress,
-    itertools.dropwhile,
-    itertools.filterfalse,
-    itertools.islice,
-    itertools.pairwise,
-    itertools.starmap,
-    itertools.takewhile,
-    itertools.zip_longest,
-)
 _DICTS = (dict, OrderedDict, defaultdict)
+
+
+def read_ahead(result: _T, tx: Transaction) -> _T:
+    """Returns the result with those iterators read that can use `tx`."""
+    buffers = _buffers_for(result, tx)
+    for buffer in buffers:
+        buffer.fill()
+    return _with_replacements(result, buffers)
+
+
+async def read_ahead_async(result: _T, tx: Transaction) -> _T:
+    """Like `read_ahead`, and also reads asynchronous iterators."""
+    buffers = _buffers_for(result, tx)
+    for buffer in buffers:
+        await buffer.fill_async()
+    return _with_replacements(result, buffers)
 
 
 class _Buffer:
     """The first items of an iterator. The caller gets `replacement` in its place."""
 
-    def __init__(self, source: Any) -> None:
+    def __init__(self, source: Any, tx: Transaction) -> None:
         self.source = source
-        self.is_async = type(source) is AsyncGeneratorType
+        self._tx = tx
+        self._is_async = not isinstance(source, Iterator)
         self._items: deque[object] = deque()
-        self._end: StopIteration | None = None
+        self._end: StopIteration | StopAsyncIteration | None = None
 
     def fill(self) -> None:
+        if self._is_async:
+            _refuse(self.source, "needs an event loop", "use blockdb.aio")
+        write_count = self._tx._write_counter.count
         try:
-            while len(self._items) < ITEMS_MAX:
+            while len(self._items) <= ITEMS_MAX:
                 self._items.append(next(self.source))
         except StopIteration as end:
             self._end = end
-        refuse_unfinished(values_in(list(self._items)))
+        self._refuse_work_left(write_count)
 
     async def fill_async(self) -> None:
-        async for item in self.source:
-            self._items.append(item)
-            if len(self._items) == ITEMS_MAX:
-                break
-        refuse_unfinished(values_in(list(self._items)))
+        if not self._is_async:
+            self.fill()
+            return
+        write_count = self._tx._write_counter.count
+        try:
+            while len(self._items) <= ITEMS_MAX:
+                self._items.append(await anext(self.source))
+        except StopAsyncIteration as end:
+            self._end = end
+        self._refuse_work_left(write_count)
+
+    def _refuse_work_left(self, earlier_write_count: int) -> None:
+        """Refuses to commit only a part of the iterator's writes."""
+        if self._end is None and self._tx._write_counter.count > earlier_write_count:
+            _refuse(self.source, f"writes, and has more than {ITEMS_MAX:,} items", "return a list")
+        for inner in _buffers_for(list(self._items), self._tx):
+            _refuse(inner.source, "is an item of another iterator", "yield lists")
 
     def replacement(self) -> object:
-        return self._replay_async() if self.is_async else self._replay()
+        return self._replay_async() if self._is_async else self._replay()
 
     def _replay(self) -> Generator[object, object, object]:
         try:
             while self._items:
                 _refuse_sent((yield self._items.popleft()))
-            if self._end is not None:
+            if isinstance(self._end, StopIteration):
                 return self._end.value
             return (yield from self.source)
         finally:
@@ -86,11 +98,61 @@ class _Buffer:
                 self.source.close()
 
     async def _replay_async(self) -> AsyncGenerator[object, object]:
-        async with contextlib.aclosing(self.source):
+        try:
             while self._items:
                 _refuse_sent((yield self._items.popleft()))
-            async for item in self.source:
-                _refuse_sent((yield item))
+            if self._end is None:
+                async for item in self.source:
+                    _refuse_sent((yield item))
+        finally:
+            if type(self.source) is AsyncGeneratorType:
+                await self.source.aclose()
+
+
+def _buffers_for(result: object, tx: Transaction) -> list[_Buffer]:
+    """Returns a buffer for each iterator that can use `tx`. Refuses other unfinished work."""
+    values = values_in(result)
+    refuse_unfinished(values)
+    # `isinstance` would run the code of a proxy.
+    iterators = {id(it): it for it in values if issubclass(type(it), (Iterator, AsyncIterator))}
+    # If the function has ended the transaction itself, no commit follows.
+    if not iterators or tx._native.state != "active":
+        return []
+    if not can_reach(list(iterators.values()), tx._native):
+        return []
+    return [_Buffer(it, tx) for it in iterators.values() if can_reach([it], tx._native)]
+
+
+def _with_replacements(result: _T, buffers: list[_Buffer]) -> _T:
+    if not buffers:
+        return result
+    replacements = {id(buffer.source): buffer.replacement() for buffer in buffers}
+    replaced = _replace(result, replacements, set())
+    for value in values_in(replaced):
+        if id(value) in replacements:
+            _refuse(value, "cannot be replaced in its container", "use a list, tuple or dict")
+    return cast(_T, replaced)
+
+
+def _replace(value: Any, replacements: dict[int, object], seen: set[int]) -> object:
+    """Replaces the iterators in a value. Lists and dicts are changed in place."""
+    kind = type(value)
+    if kind is tuple or (issubclass(kind, tuple) and hasattr(kind, "_make")):
+        items = [_replace(each, replacements, seen) for each in value]
+        is_same = all(map(operator.is_, items, value))
+        return value if is_same else tuple.__new__(kind, items)
+    if (kind is list or kind in _DICTS) and id(value) not in seen:
+        seen.add(id(value))
+        for position in range(len(value)) if kind is list else list(value):
+            value[position] = _replace(value[position], replacements, seen)
+    return replacements.get(id(value), value)
+
+
+def _refuse(iterator: object, reason: str, advice: str) -> NoReturn:
+    raise InvalidArgument(
+        f"the function of a transaction returned a {type(iterator).__name__} that {reason}, so it "
+        f"could use the transaction after the commit; {advice}"
+    )
 
 
 def _refuse_sent(value: object) -> None:
@@ -99,80 +161,3 @@ def _refuse_sent(value: object) -> None:
             "the generator cannot receive a value, because its transaction has read it before the "
             "commit; create it after the transaction"
         )
-
-
-class LazyResults:
-    """Prepares the results of all attempts of one transaction's function for the commit."""
-
-    def __init__(self, *, can_wait: bool) -> None:
-        self._can_wait = can_wait
-        # A later attempt can return the same iterator, whose first items are then in a buffer. The
-        # keys are ids. Each entry keeps its iterator alive, so that no other object gets the id.
-        self._replaced: dict[int, tuple[object, object]] = {}
-        self._unfilled: deque[_Buffer] = deque()
-
-    def read(self, result: _T, transaction: Transaction) -> _T:
-        """Returns the result with its iterators read. Refuses a result with other work left."""
-        result = self._prepare(result)
-        if self._must_fill(transaction):
-            with reading(transaction):
-                while self._unfilled:
-                    self._unfilled.popleft().fill()
-        return result
-
-    async def read_async(self, result: _T, transaction: Transaction) -> _T:
-        """Like `read`, and also reads asynchronous generators."""
-        result = self._prepare(result)
-        if self._must_fill(transaction):
-            with reading(transaction):
-                while self._unfilled:
-                    buffer = self._unfilled.popleft()
-                    if buffer.is_async:
-                        await buffer.fill_async()
-                    else:
-                        buffer.fill()
-        return result
-
-    def _must_fill(self, transaction: Transaction) -> bool:
-        # If the function has ended the transaction itself, no commit follows.
-        return bool(self._unfilled) and transaction.state == "active"
-
-    def _prepare(self, result: _T) -> _T:
-        self._unfilled.clear()
-        values = values_in(result)
-        refuse_unfinished(values)
-        if not any(map(self._is_lazy, values)):
-            return result
-        return cast(_T, self._replace(result, set()))
-
-    def _is_lazy(self, value: Any) -> bool:
-        kind = type(value)
-        if id(value) in self._replaced:
-            return True
-        if kind is GeneratorType:
-            # A generator that has been started can be waiting for `send`.
-            return inspect.getgeneratorstate(value) == inspect.GEN_CREATED
-        return self._can_wait if kind is AsyncGeneratorType else kind in _WRAPPERS
-
-    def _replace(self, value: Any, seen: set[int]) -> object:
-        """Replaces the iterators in a value. Lists and dicts are changed in place."""
-        kind = type(value)
-        if self._is_lazy(value):
-            return self._replacement_of(value)
-        if kind is tuple or (issubclass(kind, tuple) and hasattr(kind, "_make")):
-            items = [self._replace(each, seen) for each in value]
-            is_same = all(map(operator.is_, items, value))
-            return value if is_same else tuple.__new__(kind, items)
-        if (kind is list or kind in _DICTS) and id(value) not in seen:
-            seen.add(id(value))
-            for place in range(len(value)) if kind is list else list(value):
-                value[place] = self._replace(value[place], seen)
-        return value
-
-    def _replacement_of(self, source: object) -> object:
-        if id(source) not in self._replaced:
-            buffer = _Buffer(source)
-            self._unfilled.append(buffer)
-            self._replaced[id(source)] = (source, buffer.replacement())
-        _, replacement = self._replaced[id(source)]
-        return replacement

@@ -63,7 +63,6 @@ class Collection(Generic[D]):
 
     def _perform(self, operation: str, timeout_ms: int | None = None, /, **arguments: Any) -> str:
         """Executes an operation of the engine on this collection. Returns the answer as JSON."""
-        self._database.check_call(self.name)
         arguments["collection"] = self.name
         return self._database.perform(f"collection.{operation}", arguments, timeout_ms)
 

@@ -28,9 +28,6 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-_INDEPENDENT = ("create_collection", "encryption", "verifier_key")
-"""Operations whose result does not depend on any record, so that `_reading` allows them."""
-
 
 class BackupWarning(UserWarning):
     """A backup only refers to archived records, so it cannot be restored without the archive."""
@@ -53,8 +50,6 @@ class Database(Transfers):
 
     def _perform(self, operation: str, /, **arguments: Any) -> str:
         """Executes an operation of the engine on this database. Returns the answer as JSON."""
-        if operation not in _INDEPENDENT:
-            self._native.check_call(arguments.get("collection"))
         return self._native.perform(f"database.{operation}", arguments, None)
 
     @overload
@@ -272,8 +267,8 @@ class Database(Transfers):
         since the first attempt, but at least six times. The function must not have side effects
         outside the transaction.
 
-        If the function returns a generator or the result of `map` or the like, up to 10,000 items
-        are read before the commit. An unfinished awaitable or a query of `tx` is refused.
+        If the function returns an iterator that can use `tx`, up to 10,000 items are read before
+        the commit. An unfinished awaitable or a query of `tx` is refused.
 
         >>> db.transaction(lambda tx: tx["events"].count())
         2

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from blockdb import _html, _native, results, tables
 from blockdb._calls import then
 from blockdb._native import Record
-from blockdb._reading import check_feed
 from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
 from blockdb.errors import Error, InvalidArgument
@@ -430,7 +429,6 @@ class Watch(Generic[D]):
         """Returns the next record, or `None` after the timeout or if the watch is closed."""
         record = next(self._ready, None)
         if record is None:
-            check_feed()
             self._ready = iter(self._feed.next(timeout_ms))
             record = next(self._ready, None)
         return record

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, ov
 
 from blockdb import _green, _native, results
 from blockdb._calls import then
-from blockdb._lazy import LazyResults
+from blockdb._lazy import read_ahead
 from blockdb._native import Record
 from blockdb._types import D, Key
 from blockdb._update import RunningUpdates, Update
@@ -53,6 +53,12 @@ def keyed(item: Any) -> tuple[str | None, Any]:
     return item[0], item[1]
 
 
+class WriteCounter:
+    """Counts the writes that the collections of a transaction have begun."""
+
+    count = 0
+
+
 class StatementEnd:
     """Wraps `__exit__`, and gives it `is_first`: whether its statement began outside all others.
 
@@ -93,6 +99,7 @@ class Transaction:
         self._native = native
         self._database = database
         self._updates = RunningUpdates()
+        self._write_counter = WriteCounter()
         self._open_statements = 0
         self._is_ended_by_caller = False
         self.id = native.id
@@ -221,12 +228,11 @@ class Transaction:
 
 def transact(begin: Callable[[], Transaction], function: Callable[[Transaction], _T]) -> _T:
     """Runs a function in a transaction, and again if the transaction was aborted."""
-    lazy_results = LazyResults(can_wait=False)
     tx = begin()
     while True:
         try:
             with tx:
-                result = lazy_results.read(function(tx), tx._native)
+                result = read_ahead(function(tx), tx)
             return result
         except Exception as error:
             following = tx.retry(error)
@@ -244,6 +250,7 @@ class TransactionCollection(Generic[D]):
     def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
         self._native, self._updates = tx._native, tx._updates
         self._database = tx._database
+        self._write_counter = tx._write_counter
         self._kind, self._model = model, reader(model)
         self.name = name
 
@@ -259,6 +266,7 @@ class TransactionCollection(Generic[D]):
 
     def insert(self, document: Any, key: Key | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
+        self._write_counter.count += 1
         return self._native.insert(self.name, document, key, self._model)
 
     @overload
@@ -275,6 +283,7 @@ class TransactionCollection(Generic[D]):
     def put(self, key: Key, document: Any, expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
         refuse_part(document)
+        self._write_counter.count += 1
         return self._native.put(self.name, key, document, expect, self._model)
 
     @overload
@@ -307,6 +316,7 @@ class TransactionCollection(Generic[D]):
             if update.needs_schema:
                 update.look_up_schema(self._database)
             changed = update.result(update.call(function))
+            self._write_counter.count += 1
             return self._native.put(self.name, key, changed, None, None)
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:

@@ -91,7 +91,11 @@ pub fn execute_database_operation(
             let report = db.backup(request.output_path()?)?;
             ResponseWriter::new().json(&report).optional(report.warning().as_deref()).into()
         }
-        "close" => db.close()?.into(),
+        "close" => {
+            db.close()?;
+            blockdb_allocator::release_unused_memory();
+            ().into()
+        }
         _ => return Err(unknown_operation_error(operation)),
     })
 }

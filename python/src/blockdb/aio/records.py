@@ -12,7 +12,6 @@ import blockdb
 from blockdb import _native, results, tables
 from blockdb._calls import start
 from blockdb._native import Record
-from blockdb._reading import check_feed
 from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
 from blockdb.errors import Unsupported
@@ -174,7 +173,6 @@ class Watch(Generic[D]):
             record = next(self._ready, None)
             if record is not None or feed.closed:
                 return record
-            check_feed()
             if self._page is None:
                 self._page = asyncio.ensure_future(start(feed.next, None))
                 # The next call gets an error that nothing has waited for.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
-from blockdb._lazy import LazyResults
+from blockdb._lazy import read_ahead_async
 from blockdb._native import Record
 from blockdb._types import D, Key
 from blockdb._update import Update
@@ -116,6 +116,7 @@ class TransactionCollection(Generic[D]):
                 await start(update.look_up_schema, self._twin._database)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
+            self._twin._write_counter.count += 1
             put = self._twin._native.put
             return await start(put, self.name, key, update.result(changed), None, None)
 
@@ -299,14 +300,13 @@ async def transact(
     function: Callable[[Transaction], Awaitable[_T]],
 ) -> _T:
     """Runs an async function in a transaction, and again if the transaction was aborted."""
-    lazy_results = LazyResults(can_wait=True)
     tx = await begin()
     while True:
         try:
             async with tx:
                 result = await function(tx)
                 await tx._refuse_running_writes()
-                result = await lazy_results.read_async(result, tx._twin._native)
+                result = await read_ahead_async(result, tx._twin)
             return result
         except Exception as error:
             following = await tx.retry(error)
