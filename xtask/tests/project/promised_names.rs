@@ -1,5 +1,6 @@
 //! Names that users rely on: the Rust API, commands with their options, HTTP routes, gRPC messages, Python and Node
-//! names. `promises.txt` lists those of commits `afe84c7`, `1852cce0` and `02196c40`. The test fails if one of them disappears.
+//! names. `promises.txt` lists those of commits `afe84c7`, `1852cce0` and `02196c40`, and the Rust names of `3aac20f7`.
+//! The test fails if one of them disappears.
 //!
 //! The names are found in the text of the sources, so the test needs no build of the product. To add the names of a
 //! release, run the test with `BLOCKDB_PROMISES_OF=FOLDER`, where the folder has the sources of the release. Then
