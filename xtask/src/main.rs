@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages|notices`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|promises|foreign|package|release|platforms|vectors|reports|pages|notices`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `test --rest` names the other programs that it needs. Tracked files
@@ -15,6 +15,7 @@ mod languages;
 mod packages;
 mod parallel;
 mod platforms;
+mod promises;
 mod release;
 mod reports;
 mod server;
@@ -107,6 +108,8 @@ enum Task {
         /// A commit or a tag that has groups
         revision: String,
     },
+    /// Run the Python, Node, command and HTTP tests of earlier versions against the packages of this version
+    Promises(promises::PromisesArgs),
     /// Check our proofs with third-party implementations: Rust crates, and packages from PyPI, npm and Go
     Foreign,
     /// Build the release packages for a language or of the command, and test them in a fresh environment
@@ -208,6 +211,7 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => run_golden_suite(write.as_deref()),
         Task::Upgrade { revision } => upgrade::run(&revision),
+        Task::Promises(arguments) => promises::run(&arguments),
         Task::Foreign => checks::run_only(&[CiPart::Foreign]),
         Task::Package { language, platform, program } => {
             build_packages(language, platform, program)

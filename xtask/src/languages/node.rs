@@ -370,7 +370,7 @@ fn npm_pack(out: &Path, folders: &[PathBuf]) -> anyhow::Result<()> {
 
 /// The packages that npm installs on this machine: `blockdb`, and the one with the native code. npm refuses a file for
 /// another platform.
-fn host_packages(packages: &[PathBuf]) -> Vec<PathBuf> {
+pub fn host_packages(packages: &[PathBuf]) -> Vec<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let names =
         [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", host_platform())];
