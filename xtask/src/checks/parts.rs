@@ -6,6 +6,7 @@ use super::{
     bugs, clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks, upgrade,
 };
 use crate::languages::{console, kotlin, node, python, verifier};
+use crate::promises::{self, PromisesArgs};
 use crate::release::rehearsal;
 use crate::step::TaskStep;
 use crate::{bench, tools, workspace};
@@ -79,6 +80,8 @@ pub enum CiPart {
     Upgrades,
     /// The suites must find each seeded defect of core/bugs.txt
     Defects,
+    /// The tests of the earlier releases, run against the packages of this build
+    Promises,
     /// Build all benchmarks, also those of RocksDB and fjall
     Benchmarks,
 }
@@ -196,6 +199,7 @@ impl CiPart {
             CiPart::SqlTests => sql::run(),
             CiPart::Upgrades => upgrade::run_from_releases(),
             CiPart::Defects => bugs::run(&[], None, None),
+            CiPart::Promises => promises::run(&PromisesArgs::default()),
             CiPart::Benchmarks => bench::build_with_all_engines(),
         }
     }

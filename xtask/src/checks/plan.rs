@@ -51,7 +51,7 @@ pub const NIGHTLY_PLAN: CiPlan = CiPlan {
     background_parts: &[CiPart::Cross],
     initial_parts: &[CiPart::Build],
     parallel_parts: &[CiPart::SqlTests, CiPart::Kotlin],
-    final_parts: &[CiPart::Upgrades, CiPart::Defects, CiPart::Benchmarks],
+    final_parts: &[CiPart::Upgrades, CiPart::Defects, CiPart::Promises, CiPart::Benchmarks],
 };
 
 const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &NIGHTLY_PLAN];

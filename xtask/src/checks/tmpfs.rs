@@ -17,7 +17,11 @@ const TMPFS_PATH: &str = "/dev/shm";
 static TMP_FOLDER: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 /// Runs `work`, whose steps get a temporary folder in memory if the machine has one. Deletes the folder afterwards.
+/// A nested call uses the folder of the outer one.
 pub fn with_tmpfs_folder<T>(work: impl FnOnce() -> T) -> anyhow::Result<T> {
+    if TMP_FOLDER.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
+        return Ok(work());
+    }
     if !is_usable(Path::new(TMPFS_PATH)) {
         terminal::print_text(&format!(
             "{TMPFS_PATH} is missing, small or noexec, so tests use the disk.\n"

@@ -33,7 +33,7 @@ use crate::{terminal, workspace};
 const PROMISED_COMMITS: [&str; 6] =
     ["afe84c7", "1852cce0", "02196c40", "85918c81", "3c9939c7", "3aac20f7"];
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct PromisesArgs {
     /// Run only the tests of these commits
     #[arg(value_name = "COMMIT", value_parser = PossibleValuesParser::new(PROMISED_COMMITS))]
