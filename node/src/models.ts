@@ -30,7 +30,7 @@ const writer = new Writer()
 const HEAD_BYTES = 5
 
 /** Returns a document as a read would return it. */
-export function asStored(document: unknown): unknown {
+function asStored(document: unknown): unknown {
   const { bytes, length } = writer.begin().put(new Encoded(document)).written
   return new Reader(bytes, HEAD_BYTES, length).value()
 }

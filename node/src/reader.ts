@@ -2,7 +2,6 @@
 // that field names are replaced by shapes (`shapes.ts`), and most texts are cut from the segments that follow the items.
 // `bindings/node/src/response.rs` encodes responses, and `texts.rs` their segments.
 
-import { Float } from './float.js'
 import { printable } from './json.js'
 import { makerOf, put } from './shapes.js'
 import { Timestamp } from './timestamp.js'
@@ -35,7 +34,6 @@ export class Reader {
   #cutAt = 0
   #segmentAt = 0
   #hasBigint = false
-  #isExact = false
 
   /** Reads the items in `bytes` from `start` to `end`. Their segments begin at `end`. */
   constructor(
@@ -50,13 +48,6 @@ export class Reader {
   /** Number of bytes left. */
   get left(): number {
     return this.end - this.#at
-  }
-
-  /** Returns a second reader for a response of which nothing was read yet. It returns a whole float as a `Float`. */
-  exact(): Reader {
-    const reader = new Reader(this.bytes, this.#at, this.end)
-    reader.#isExact = true
-    return reader
   }
 
   /** Skips the next item if it is `null`. Returns whether it was. */
@@ -232,23 +223,19 @@ export class Reader {
         return true
       case 0xf9:
         this.#at += 2
-        return this.#float(halfValue(uint16(this.bytes, at)))
+        return halfValue(uint16(this.bytes, at))
       case SHAPE:
         this.#at += 2
         return makerOf(uint16(this.bytes, at))(this)
       case 0xfa:
         this.#at += 4
-        return this.#float(this.bytes.readFloatBE(at))
+        return this.bytes.readFloatBE(at)
       case 0xfb:
         this.#at += 8
-        return this.#float(this.bytes.readDoubleBE(at))
+        return this.bytes.readDoubleBE(at)
       default:
         return null
     }
-  }
-
-  #float(value: number): number | Float {
-    return this.#isExact && Number.isSafeInteger(value) ? new Float(value) : value
   }
 }
 

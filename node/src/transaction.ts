@@ -47,8 +47,7 @@ import {
   scanArguments,
 } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, type Item, readRecord, type Record, type Writable } from './records.js'
-import { keepingUnchanged } from './unchanged.js'
+import { type Document, type Item, type Record, type Writable } from './records.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** Options of a transaction. */
@@ -59,12 +58,6 @@ export interface TransactionOptions {
   timeoutMs?: number
   /** Maximum time that a call waits for a lock, in milliseconds (default 30,000). */
   lockTimeoutMs?: number
-}
-
-/** The record that `update` changes, as the model reads it and exactly as it is stored. */
-interface RecordToUpdate<D extends object> {
-  found: Record<D> | null
-  exact: Record<object> | null
 }
 
 /** An open transaction. Without `commit`, it is rolled back. */
@@ -326,7 +319,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     }
     this.#updating.add(place)
     try {
-      const { found, exact }: RecordToUpdate<D> = yield this.#getToUpdate(key, waiting)
+      const found: Record<D> | null = yield this.get(key, { ...waiting, forUpdate: true })
       const document = found?.document ?? structuredClone(initial)
       if (document === undefined) {
         throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
@@ -336,24 +329,12 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       const isKept: boolean =
         hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting)))
       const settle = settling(document)
-      const keep = exact && keepingUnchanged(this.#model, exact.document, document)
       const changed = settle(yield change(document))
-      const updated = () => {
-        const whole = updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
-        return keep === null ? whole : keep(whole, changed)
-      }
+      const updated = () => updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
       return yield this.#put(key, updated, { ...waiting, expect })
     } finally {
       this.#updating.delete(place)
     }
-  }
-
-  #getToUpdate(key: string, options: Waiting): Answer<M, RecordToUpdate<D>> {
-    const request = this.#request('get', () => [keyOf(key), true], options)
-    return this.#line.ask(request, answer => {
-      const exact = readRecord(answer.exact())
-      return { exact, found: this.#read(answer) }
-    })
   }
 
   #hasSchema(options: Waiting): Answer<M, boolean> {

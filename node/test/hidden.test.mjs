@@ -138,9 +138,7 @@ const same = lines => lines
 const changeCopies = lines => lines.map(each => ({ ...each, q: 2 }))
 const append = lines => [...lines, { s: 'a' }]
 
-const unconverted = [a, b].map(it => ({ ...it, s: ` ${it.s}`, q: '1' }))
-
-/** The type of an array, its stored items, a change, the result or the message of the refusal, and any other result of `update`. */
+/** The type of an array, its stored items, a change, and the result or the message of the refusal. */
 const ARRAYS = {
   'changed copies': [Lines, [a, b], changeCopies, /"lines".*\(note\); change the item in place/],
   'copies with deeper fields': [Nested, [{ to: ship }], () => [{ to: home }], /\(to\.zip\)/],
@@ -165,11 +163,19 @@ const ARRAYS = {
     ],
   ],
   'a model that filters': [Filtered, [line('a', { q: 0 }), b], same, [b]],
-  'a model that converts': [Converted, unconverted, same, [a, b], unconverted],
+  'a model that converts': [
+    Converted,
+    [
+      { ...a, s: ' a', q: '1' },
+      { ...b, s: ' b', q: '1' },
+    ],
+    same,
+    [a, b],
+  ],
   'a clone with a date and bytes': [Dated, [dated], structuredClone, [dated]],
 }
 
-for (const [name, [type, lines, change, expected, updated = expected]] of Object.entries(ARRAYS)) {
+for (const [name, [type, lines, change, expected]] of Object.entries(ARRAYS)) {
   test(`unknown fields in an array: ${name}`, async t => {
     const db = await database(t, blockdb)
     const stored = await db.createCollection('carts', {
@@ -198,8 +204,7 @@ for (const [name, [type, lines, change, expected, updated = expected]] of Object
       } else {
         await write(record)
       }
-      const written = write === update ? updated : expected
-      assert.deepEqual((await stored.get('a')).document.lines, isRefused ? lines : written)
+      assert.deepEqual((await stored.get('a')).document.lines, isRefused ? lines : expected)
     }
   })
 }

@@ -18,7 +18,6 @@ from blockdb.models import before_update
 from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_names
-from blockdb.models.unchanged import UnchangedValues
 from blockdb.models.unknown import UnknownFields
 from blockdb.models.writing import refuse_part
 
@@ -76,10 +75,8 @@ class Update(Generic[D]):
         self._read = read
         self._name = name
         self._unknown: UnknownFields | None = None
-        self._unchanged: UnchangedValues | None = None
         if read is not None and found is not None:
             self._unknown = UnknownFields(read, self.document, found.stored)
-            self._unchanged = UnchangedValues(read, self.document, found.stored)
         self.needs_schema = bool(self._unknown) and found is not None and found.schema is None
         """Whether the caller must call `look_up_schema`, because the record does not name one."""
 
@@ -117,9 +114,7 @@ class Update(Generic[D]):
         written = as_stored(document, self._read)
         if self._unknown is not None:
             self._unknown.add_to(written, document)
-        if self._unchanged is None or isinstance(document, Record):
-            return written
-        return self._unchanged.put_into(written, document)
+        return written
 
     def _changed(self, returned: Any) -> Any:
         if returned is None or returned is self.document:
