@@ -1,33 +1,45 @@
-// Finds out whether a transaction can escape from its function, so that other code can use it later. A generator does not
+// Finds out whether a transaction can escape from its function, so that a generator can use it later. A generator does not
 // show what it refers to, so this reads the source of the function.
 //
-// In case of doubt the answer is yes. If a way is missed, the generator stays unread, and its call of the transaction fails,
-// because the transaction has ended.
+// If a way is missed, the generator stays unread, and its call of the transaction fails, because the transaction has ended.
 
+const COMMENT = /\/\*.*?\*\/|(?<=^|\s)\/\/[^\n]*/gs
 const WITHOUT_PARAMETER = /^(async)?\s*\(\s*\)\s*=>/
 const PARAMETER_AND_CODE = /^[\w\s]*?\(?(\w+)(?:\)\s*(?={)|\)?\s*=>)(.*)/s
-const INNER_FUNCTION_OR_END = /=>|\b(function|async|class)\b|$/
-const COLLECTION = String.raw`\.collection\([^()]*\)`
-/** The start of a call whose result does not refer to the transaction. A query does, until it is read. */
-const FINISHED_CALL = String.raw`\.(?:(?!collection|find\(|scan\()\w+|(?:find|scan)\([^()]*\)\.(?:all|first))\(`
+/** After this, code may belong to an inner function, which can run later. The part with `*` is a generator method. */
+const INNER_FUNCTION = /=>|\b(function|async|class)\b|[{,]\s*\*|$/
+/** After this, an `await` may belong to an inner function. */
+const INNER_ASYNC_FUNCTION = /\basync\b|$/
 
-/** False only if `body` calls the methods of its transaction and collections itself, and names them nowhere else. */
+const COLLECTION = String.raw`\s*\.collection\([^()]*\)`
+/** A query refers to its transaction until it is read. The results of other methods do not. */
+const FINISHED_METHOD = String.raw`(?!collection|find\(|scan\()\w+|(?:find|scan)\([^()]*\)\s*\.(?:all|first)`
+
+/** False if `body` names its transaction and collections only in calls that end before it returns. */
 export function canTransactionEscape(body: Function): boolean {
-  const source = String(body)
+  const source = String(body).replace(COMMENT, ' ')
   if (WITHOUT_PARAMETER.test(source)) return false
   const [, tx, code] = PARAMETER_AND_CODE.exec(source) ?? []
   if (code === undefined || code.includes('[native code]')) return true
 
-  const declaration = new RegExp(
-    String.raw`(?:const|let) (\w+) ?= ?${tx}${COLLECTION}(?!\s*\.)`,
-    'g',
-  )
+  const declaration = everyMatch(String.raw`(?:const|let) (\w+) ?= ?${tx}${COLLECTION}(?!\s*\.)`)
   const collections = Array.from(code.matchAll(declaration), match => match[1])
-  const names = [tx, 'arguments', ...collections].join('|')
-  const call = new RegExp(String.raw`\b(?:${names})(?:${COLLECTION})?\s*${FINISHED_CALL}`, 'g')
+  const handle = String.raw`\b(?:${[tx, 'arguments', ...collections].join('|')})\b`
+  const call = String.raw`${handle}(?:${COLLECTION})?\s*\.(?:${FINISHED_METHOD})\(`
+  const helperCall = String.raw`[\w$.]+\([^()]*?${handle}(?=\s*[,)])`
 
-  // An inner function can run later, so its calls count too.
-  const innerStart = code.search(INNER_FUNCTION_OR_END)
-  const ownCode = code.slice(0, innerStart).replace(declaration, ' ').replace(call, ' ')
-  return new RegExp(String.raw`\b(?:${names})\b`).test(ownCode + code.slice(innerStart))
+  let rest = code.replace(declaration, ' ')
+  rest = removeBefore(INNER_ASYNC_FUNCTION, rest, String.raw`\bawait\s+(?:${call}|${helperCall})`)
+  rest = removeBefore(INNER_FUNCTION, rest, String.raw`${call}|\b${tx}\.id\b`)
+  return new RegExp(handle).test(rest)
+}
+
+function everyMatch(pattern: string): RegExp {
+  return new RegExp(pattern, 'g')
+}
+
+/** Removes the matches of `pattern` from the part of `code` before the first match of `end`. */
+function removeBefore(end: RegExp, code: string, pattern: string): string {
+  const length = code.search(end)
+  return code.slice(0, length).replace(everyMatch(pattern), ' ') + code.slice(length)
 }

@@ -142,16 +142,28 @@ for (const { name, module, steps } of [
   })
 }
 
-test('a function that only calls its transaction returns its generator unread', async t => {
+test('a function that finishes its calls returns its generator unread', async t => {
   const { db, notes } = await openNotes(t, blockdb)
   const generator = asyncSteps(1, assert.fail)
-  const result = await db.transaction(async tx => {
-    const own = tx.collection(notes)
-    await own.insert({}, { key: 'a' })
-    await tx.collection(notes).find().all()
-    return generator
-  })
-  assert.equal(result, generator)
+  const save = (tx, key) => tx.collection(notes).insert({}, { key })
+  const functions = [
+    async tx => {
+      const own = tx.collection(notes)
+      await own.insert({})
+      // The query of tx is read here.
+      await tx.collection(notes).find().all()
+      return [tx.id, generator]
+    },
+    async tx => [await save(tx, 'a'), generator],
+    async tx => {
+      const documents = [1, 2].map(n => ({ n }))
+      await tx.collection(notes).insertMany(documents)
+      return [await save(tx, 'b'), generator]
+    },
+  ]
+  for (const body of functions) {
+    assert.equal((await db.transaction(body))[1], generator, String(body))
+  }
 })
 
 test('a generator that gets a query, a collection or a bound transaction is read', async t => {
@@ -169,6 +181,12 @@ test('a generator that gets a query, a collection or a bound transaction is read
     function bound(tx) {
       return keysIn(tx.collection(notes))
     }.bind(null),
+    tx =>
+      ({
+        *keys() {
+          yield tx.collection(notes).get('a').key
+        },
+      }).keys(),
     (...all) => keysIn(all[0].collection(notes)),
   ]
   for (const body of functions) assert.deepEqual([...db.transaction(body)], ['a'], String(body))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import csv
 import functools
 import io
@@ -144,6 +145,26 @@ def test_an_iterator_that_cannot_use_the_transaction_is_not_read(
         return (notes[key].key for key in tx[notes].insert_many([("a", {})]))
 
     assert list(db.transaction(write)) == ["a"]
+
+
+def test_neither_a_large_source_nor_a_context_variable_hides_what_an_iterator_uses(
+    db: blockdb.Database, notes: blockdb.Collection
+) -> None:
+    rows: list[dict[str, Any]] = [{"tags": [[]]} for _ in range(60_000)]
+    unrelated = (row for row in rows)
+    assert db.transaction(lambda _: unrelated) is unrelated
+    db.transaction(lambda tx: (tx[notes].insert(row) for row in itertools.islice(rows, 2)))
+    assert notes.count() == 2
+
+    current: contextvars.ContextVar[blockdb.Transaction] = contextvars.ContextVar("current")
+    file = io.BytesIO()
+
+    def write(tx: blockdb.Transaction) -> tuple[object, object]:
+        current.set(tx)
+        return file, (current.get()[notes].insert({}) for _ in "a")
+
+    assert contextvars.copy_context().run(db.transaction, write)[0] is file
+    assert notes.count() == 3
 
 
 def test_other_iterators_are_returned_unchanged(

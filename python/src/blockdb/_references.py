@@ -9,36 +9,39 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
-from types import ModuleType
+from types import AsyncGeneratorType, GeneratorType, ModuleType
 
 from blockdb._native import Transaction
 from blockdb._unfinished import TransactionQuery
 
 OBJECTS_MAX = 100_000
-"""Code that refers to more objects is not searched further, and counts as using the transaction."""
+"""The search begins with the nearest objects, and ends after this number of them."""
 
 # These lead to nearly everything, such as the variables of the code that commits.
 _NOT_SEARCHED = (type, ModuleType, contextvars.Context, asyncio.AbstractEventLoop, asyncio.Future)
+_RUNS_CALLERS_CODE = (GeneratorType, AsyncGeneratorType, map, filter)
 
 
-def can_reach(values: list[object], transaction: Transaction) -> bool:
-    """Whether the values or a context variable lead to the transaction, or to a query of one."""
-    context = contextvars.copy_context().items()
-    waiting = values + [value for name, value in context if not name.name.startswith("blockdb_")]
+def can_reach(iterators: list[object], transaction: Transaction) -> bool:
+    """Whether one of the iterators leads to the transaction, or to a query of one."""
+    waiting = list(iterators)
+    if any(type(each) in _RUNS_CALLERS_CODE for each in iterators):
+        context = contextvars.copy_context().items()
+        waiting += [value for name, value in context if not name.name.startswith("blockdb_")]
     seen: set[int] = set()
-    while waiting:
-        each = waiting.pop()
+    for each in waiting:
         # `isinstance` would run the code of a proxy.
-        if (
-            each is transaction
-            or issubclass(type(each), TransactionQuery)
-            or len(seen) > OBJECTS_MAX
-        ):
+        kind = type(each)
+        if each is transaction or issubclass(kind, TransactionQuery):
             return True
-        if id(each) in seen or not gc.is_tracked(each):
+        if len(seen) == OBJECTS_MAX or id(each) in seen or not gc.is_tracked(each):
             continue
         seen.add(id(each))
-        is_namespace = type(each) is dict and ("__builtins__" in each or "__spec__" in each)
-        if not is_namespace and not issubclass(type(each), _NOT_SEARCHED):
+        if not _is_namespace(each) and not issubclass(kind, _NOT_SEARCHED):
             waiting += gc.get_referents(each)
     return False
+
+
+def _is_namespace(value: object) -> bool:
+    """Whether the value has global variables, or the built-in ones."""
+    return type(value) is dict and ("__builtins__" in value or "__spec__" in value)
