@@ -15,12 +15,15 @@ const COLLECTION = String.raw`\s*\.collection\([^()]*\)`
 /** A query refers to its transaction until it is read. The results of other methods do not. */
 const FINISHED_METHOD = String.raw`(?!collection|find\(|scan\()\w+|(?:find|scan)\([^()]*\)\s*\.(?:all|first)`
 
-/** False if `body` names its transaction and collections only in calls that end before it returns. */
-export function canTransactionEscape(body: Function): boolean {
+/** Other code cannot get the transaction, only functions that `body` awaits get it, or any code can get it. */
+export type Escape = 'none' | 'toAwaitedHelpers' | 'possible'
+
+/** Returns which other code can get the transaction of `body`, or one of its collections or queries. */
+export function escapeFrom(body: Function): Escape {
   const source = String(body).replace(COMMENT, ' ')
-  if (WITHOUT_PARAMETER.test(source)) return false
+  if (WITHOUT_PARAMETER.test(source)) return 'none'
   const [, tx, code] = PARAMETER_AND_CODE.exec(source) ?? []
-  if (code === undefined || code.includes('[native code]')) return true
+  if (code === undefined || code.includes('[native code]')) return 'possible'
 
   const declaration = everyMatch(String.raw`(?:const|let) (\w+) ?= ?${tx}${COLLECTION}(?!\s*\.)`)
   const collections = Array.from(code.matchAll(declaration), match => match[1])
@@ -29,9 +32,11 @@ export function canTransactionEscape(body: Function): boolean {
   const helperCall = String.raw`[\w$.]+\([^()]*?${handle}(?=\s*[,)])`
 
   let rest = code.replace(declaration, ' ')
-  rest = removeBefore(INNER_ASYNC_FUNCTION, rest, String.raw`\bawait\s+(?:${call}|${helperCall})`)
+  rest = removeBefore(INNER_ASYNC_FUNCTION, rest, String.raw`\bawait\s+${call}`)
   rest = removeBefore(INNER_FUNCTION, rest, String.raw`${call}|\b${tx}\.id\b`)
-  return new RegExp(handle).test(rest)
+  if (!new RegExp(handle).test(rest)) return 'none'
+  rest = removeBefore(INNER_ASYNC_FUNCTION, rest, String.raw`\bawait\s+${helperCall}`)
+  return new RegExp(handle).test(rest) ? 'possible' : 'toAwaitedHelpers'
 }
 
 function everyMatch(pattern: string): RegExp {

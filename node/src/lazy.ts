@@ -5,7 +5,7 @@
 // reuses.
 
 import { invalid } from './errors.js'
-import { canTransactionEscape } from './escape.js'
+import { escapeFrom } from './escape.js'
 import { checkFinished, checkFinishedSync, checkQueriesRead, writeCounts } from './functions.js'
 import type { Handle } from './native.js'
 
@@ -24,8 +24,9 @@ interface Buffered {
 
 /** Whether the result of `body` has a generator that can use its transaction. */
 export function mustReadAhead(result: unknown, body: Function): boolean {
-  const hasGenerator = Array.isArray(result) ? result.some(isGenerator) : isGenerator(result)
-  return hasGenerator && canTransactionEscape(body)
+  // An awaited helper can return the generator. In an array, its result is usually next to an unrelated one.
+  if (Array.isArray(result)) return result.some(isGenerator) && escapeFrom(body) === 'possible'
+  return isGenerator(result) && escapeFrom(body) !== 'none'
 }
 
 /** Returns the result with its generators read. */

@@ -193,3 +193,10 @@ test('a generator that gets a query, a collection or a bound transaction is read
   const asynchronous = tx => asyncSteps(1, () => tx.collection(notes).insert({}))
   assert.throws(() => db.transaction(asynchronous), /is async/)
 })
+
+test('the generator of an awaited helper is read', async t => {
+  const { db, notes } = await openNotes(t, blockdb)
+  const place = async tx => asyncSteps(3, () => tx.collection(notes).insert({}))
+  await db.transaction(async tx => await place(tx))
+  assert.equal(await notes.count(), 3)
+})

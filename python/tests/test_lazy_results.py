@@ -13,6 +13,7 @@ import sqlite3
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import closing
 from typing import Any, NamedTuple
+from unittest import mock
 
 import pytest
 
@@ -150,10 +151,15 @@ def test_an_iterator_that_cannot_use_the_transaction_is_not_read(
 def test_neither_a_large_source_nor_a_context_variable_hides_what_an_iterator_uses(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
-    rows: list[dict[str, Any]] = [{"tags": [[]]} for _ in range(60_000)]
+    rows: list[dict[str, Any]] = [{"tags": [[]]} for _ in range(110_000)]
     unrelated = (row for row in rows)
     assert db.transaction(lambda _: unrelated) is unrelated
-    db.transaction(lambda tx: (tx[notes].insert(row) for row in itertools.islice(rows, 2)))
+
+    def first_rows(rows: list[Any], context: dict[str, Any]) -> Iterator[str]:
+        for row in rows[:2]:
+            yield context["collections"][0].insert(row)
+
+    db.transaction(lambda tx: first_rows(rows, {"collections": [tx[notes]]}))
     assert notes.count() == 2
 
     current: contextvars.ContextVar[blockdb.Transaction] = contextvars.ContextVar("current")
@@ -178,6 +184,11 @@ def test_other_iterators_are_returned_unchanged(
         iterators += [iter([1]), itertools.count(), itertools.groupby("aab")]
         assert db.transaction(lambda _: list(iterators)) == iterators
         assert (file.tell(), next(started)) == (0, 1)
+
+
+def test_a_mock_that_has_seen_the_transaction_is_returned_unchanged(db: blockdb.Database) -> None:
+    service = mock.MagicMock()
+    assert db.transaction(service) is service.return_value
 
 
 def test_an_error_while_reading_rolls_back(db: blockdb.Database, notes: blockdb.Collection) -> None:

@@ -6,6 +6,7 @@ Reading one ahead could block, run its effects too early, or overwrite an item t
 
 from __future__ import annotations
 
+import itertools
 import operator
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
@@ -113,14 +114,22 @@ def _buffers_for(result: object, tx: Transaction) -> list[_Buffer]:
     """Returns a buffer for each iterator that can use `tx`. Refuses other unfinished work."""
     values = values_in(result)
     refuse_unfinished(values)
-    # `isinstance` would run the code of a proxy.
-    iterators = {id(it): it for it in values if issubclass(type(it), (Iterator, AsyncIterator))}
+    iterators = {id(each): each for each in values if _is_replaceable(type(each))}
     # If the function has ended the transaction itself, no commit follows.
     if not iterators or tx._native.state != "active":
         return []
     if not can_reach(list(iterators.values()), tx._native):
         return []
     return [_Buffer(it, tx) for it in iterators.values() if can_reach([it], tx._native)]
+
+
+def _is_replaceable(kind: type) -> bool:
+    """Whether a generator can stand in for an object of this type.
+
+    Other iterators can have further methods. `groupby` empties a group when the next one is read.
+    """
+    is_standard = kind.__module__ in ("builtins", "itertools") and kind is not itertools.groupby
+    return is_standard and issubclass(kind, (Iterator, AsyncIterator))
 
 
 def _with_replacements(result: _T, buffers: list[_Buffer]) -> _T:

@@ -16,6 +16,8 @@ from blockdb._unfinished import TransactionQuery
 
 OBJECTS_MAX = 100_000
 """The search begins with the nearest objects, and ends after this number of them."""
+REFERENCES_MAX = 1_000
+"""It follows this many references of one object, so that a long list of rows cannot end it."""
 
 # These lead to nearly everything, such as the variables of the code that commits.
 _NOT_SEARCHED = (type, ModuleType, contextvars.Context, asyncio.AbstractEventLoop, asyncio.Future)
@@ -38,7 +40,7 @@ def can_reach(iterators: list[object], transaction: Transaction) -> bool:
             continue
         seen.add(id(each))
         if not _is_namespace(each) and not issubclass(kind, _NOT_SEARCHED):
-            waiting += gc.get_referents(each)
+            waiting += gc.get_referents(each)[:REFERENCES_MAX]
     return False
 
 
