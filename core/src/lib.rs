@@ -107,12 +107,12 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 #[doc(inline)]
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
-    CollectionInfo, CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo,
-    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, LogPosition, Model, Observed,
-    OperationList, OperationResult, OperationResults, Page, Record, RecordRef, Records, RequestId,
-    Scan, SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
-    Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
-    check_with, unpack,
+    CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain, Find,
+    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound,
+    LogPosition, Model, Observed, OperationList, OperationResult, OperationResults, Page, Record,
+    RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
+    TransactionCollection, TransactionFind, Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness,
+    WitnessReply, WrittenInfo, check, check_with, unpack,
 };
 #[cfg(feature = "client")]
 #[doc(inline)]

@@ -12,7 +12,7 @@ use crate::error::Violation;
 // A `Definition` has the fields by which a map is sorted, and the field that it sums up.
 use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
-use crate::query::EventTime;
+use crate::query::{EventTime, Warning};
 use crate::shard::derived_files::maps::schedule::MapProgress;
 use crate::shard::state::CollectionView;
 use crate::text::hex;
@@ -63,6 +63,19 @@ pub struct CollectionInfo {
     /// Its maps on this node, if it is provable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maps: Vec<MapInfo>,
+}
+
+/// The description of a collection after its declaration.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, JsonSchema)]
+#[non_exhaustive]
+pub struct DeclaredCollection {
+    /// The collection.
+    #[serde(flatten)]
+    pub info: CollectionInfo,
+    /// The parts of the declaration that were not applied. Their codes are `earlier_schema`, `index_not_created` and
+    /// `index_failed`. For an index, `field` is its name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 /// A map, with which a collection proves that an answer is complete.

@@ -45,7 +45,7 @@ pub use db::subjects::SubjectOptions;
 pub use diff::{Change, ChangeKind, Diff, FieldChange};
 pub use engine::{Events, Records};
 pub use find::{Explain, Find, FindQuery, IntoFilter, Page};
-pub use info::{BlockInfo, CollectionInfo, IndexInfo, SchemaInfo};
+pub use info::{BlockInfo, CollectionInfo, DeclaredCollection, IndexInfo, SchemaInfo};
 pub use leaves::{VerifiedLeaf, VerifiedLeaves};
 // Programs use the module under this name too.
 #[doc(hidden)]

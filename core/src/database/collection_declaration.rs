@@ -6,20 +6,26 @@
 //!
 //! | the declared | is | effect |
 //! |---|---|---|
-//! | schema | the current one, or an earlier one | none |
+//! | schema | the current one | none |
+//! | schema | an earlier one | a warning |
 //! | schema | new | it is set, unless it lacks an `x-subject` mark, which names the person for erasures |
 //! | index | there | none |
-//! | index | missing | it is created, unless an old worker declares one that was dropped |
-//! | index | there with another definition | refused, unless an old worker declares its earlier definition |
+//! | index | missing or failed | it is built |
+//! | index | there with another definition | refused |
+//! | index of an old worker, not unique | dropped or replaced | a warning |
+//!
+//! A program relies on a unique index to refuse duplicates, so the guess that a worker is old never leaves one out.
 
 use std::collections::BTreeSet;
 
 use crate::collection::declaration::IndexDeclaration;
+use crate::collection::index::{IndexDescriptor, IndexState};
 use crate::collection::{CollectionDescriptor, CollectionOptions};
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::LedgerBodySlot;
+use crate::query::Warning;
 use crate::schema::DataSubjectMarks;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
@@ -43,7 +49,10 @@ impl Database {
         let name = &view.descriptor.name;
         let additions = self.find_additions(view, options)?;
         let schema = additions.schema.map(|_| "the declared schema".to_owned());
-        let indexes = additions.indexes.iter().map(|index| format!("the index {:?}", index.name));
+        let indexes = additions.indexes.iter().map(|it| match view.descriptor.index(&it.name) {
+            Some(_) => format!("the index {:?}, whose build has failed", it.name),
+            None => format!("the index {:?}", it.name),
+        });
         let missing: Vec<String> = schema.into_iter().chain(indexes).collect();
         if missing.is_empty() {
             return Ok(view.clone());
@@ -53,14 +62,15 @@ impl Database {
     }
 
     /// Gives an existing collection the schema of `options`, and begins to build the indexes that it lacks. Keys and
-    /// values of records that violate the schema are only named with `can_show_data`.
+    /// values of records are only named with `can_show_data`. Returns the collection, and a warning for each failed index
+    /// that is built again in the background, because the caller does not see the end of such a build.
     pub(crate) fn apply_declaration(
         &self,
         name: &str,
         options: &CollectionOptions,
         actor: &Actor,
         can_show_data: bool,
-    ) -> Result<CollectionView> {
+    ) -> Result<(CollectionView, Vec<Warning>)> {
         self.check_writable()?;
         options.check_field_names(&options.settings()?)?;
         let current_view = || self.shard.snapshot().by_name(name).cloned();
@@ -73,10 +83,39 @@ impl Database {
             self.set_schema_if(name, schema, actor, can_show_data, &is_new)?;
         }
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
-        for index in self.find_additions(&current_view()?, options)?.indexes {
-            self.begin_index_build(&admin_op, name, index, true)?;
+        let view = current_view()?;
+        let mut warnings = Vec::new();
+        for index in self.find_additions(&view, options)?.indexes {
+            self.log_new_index(&admin_op, name, index)?;
+            if let Some(failed) = view.descriptor.index(&index.name).filter(|_| index.background) {
+                warnings.push(failed_index_warning(name, failed, can_show_data));
+            }
         }
-        current_view()
+        Ok((current_view()?, warnings))
+    }
+
+    /// Returns a warning for each part of an accepted declaration that the collection does not have.
+    pub(crate) fn warnings_of_omissions(
+        &self,
+        current: &CollectionDescriptor,
+        options: &CollectionOptions,
+    ) -> Result<Vec<Warning>> {
+        let mut warnings = Vec::new();
+        if let (Some(declared), Some(kept)) = (&options.schema, &current.schema)
+            && *declared != kept.source
+        {
+            let history = self.descriptor_history(current)?;
+            let schemas = history.iter().filter_map(|earlier| earlier.schema.as_ref());
+            let version = schemas.filter(|it| it.source == *declared).map(|it| it.version).max();
+            warnings.push(earlier_schema_warning(&current.name, version, kept.version));
+        }
+        for declared in &options.indexes {
+            let existing = current.index(&declared.name);
+            if !existing.is_some_and(|index| declared.matches_descriptor(index)) {
+                warnings.push(omitted_index_warning(&current.name, declared, existing));
+            }
+        }
+        Ok(warnings)
     }
 
     /// Returns what the collection lacks. Fails with `collection_exists` if the declaration contradicts it.
@@ -104,10 +143,16 @@ impl Database {
         }
 
         for declared in &options.indexes {
+            let is_old = old_indexes.iter().any(|index| declared.matches_descriptor(index));
             match current.index(&declared.name) {
-                Some(index) if declared.matches_descriptor(index) => {}
-                _ if old_indexes.iter().any(|index| declared.matches_descriptor(index)) => {}
+                Some(index) if declared.matches_descriptor(index) => {
+                    if is_replaceable(index) {
+                        additions.indexes.push(declared);
+                    }
+                }
+                _ if is_old && !declared.unique => {}
                 None => additions.indexes.push(declared),
+                Some(index) if is_replaceable(index) => additions.indexes.push(declared),
                 Some(index) => {
                     let problem = format!(
                         "has the index {:?} with another definition, on {}; declare the new index under another name",
@@ -141,6 +186,51 @@ impl Database {
 
 fn has_schema(descriptor: &CollectionDescriptor, source: &Object) -> bool {
     descriptor.schema.as_ref().is_some_and(|schema| schema.source == *source)
+}
+
+/// Whether a declaration may replace `index`. A declaration cannot make an index provable, so it keeps a provable one.
+fn is_replaceable(index: &IndexDescriptor) -> bool {
+    matches!(index.state, IndexState::Failed(_)) && !index.provable
+}
+
+fn earlier_schema_warning(name: &str, declared_version: Option<u32>, kept_version: u32) -> Warning {
+    let declared =
+        declared_version.map_or("an earlier one".to_owned(), |it| format!("version {it}"));
+    let message = format!(
+        "collection {name:?} keeps version {kept_version} of its schema, because the declared schema is {declared}; \
+         this is expected in an old worker during a deployment; to return to the declared schema, pass it to set_schema"
+    );
+    Warning::new(Warning::EARLIER_SCHEMA, "", message)
+}
+
+fn omitted_index_warning(
+    name: &str,
+    declared: &IndexDeclaration,
+    existing: Option<&IndexDescriptor>,
+) -> Warning {
+    let (fate, remedy) = match existing {
+        Some(_) => ("has another definition now", "drop_index and create_index"),
+        None => ("was dropped", "create_index"),
+    };
+    let message = format!(
+        "the index {:?} of collection {name:?} was not created as declared, because it {fate}, and the declared \
+         schema is an earlier one; if you need the declared index, call {remedy}",
+        declared.name
+    );
+    Warning::new(Warning::INDEX_NOT_CREATED, &declared.name, message)
+}
+
+fn failed_index_warning(name: &str, failed: &IndexDescriptor, can_show_data: bool) -> Warning {
+    let cause = match &failed.state {
+        IndexState::Failed(errors) if can_show_data => errors.first(),
+        _ => None,
+    };
+    let message = format!(
+        "the index {:?} of collection {name:?} is built again in the background, because its last build has failed{}",
+        failed.name,
+        cause.map(|it| format!(": {}", it.found)).unwrap_or_default()
+    );
+    Warning::new(Warning::INDEX_FAILED, &failed.name, message)
 }
 
 fn exists_error(descriptor: &CollectionDescriptor, problem: &str) -> Error {

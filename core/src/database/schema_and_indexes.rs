@@ -154,7 +154,7 @@ impl Database {
         drop(admin_op);
         match options.background {
             true => self.index_progress(name, index_name),
-            false => self.wait_for_index(id, index_name),
+            false => self.wait_for_index(id, &declaration),
         }
     }
 
@@ -181,7 +181,21 @@ impl Database {
                 ))),
             };
         }
-        let index_count = view.descriptor.indexes.len() + 1;
+        self.log_new_index(admin_op, name, declaration)
+    }
+
+    /// Logs the start of an index build. The new index replaces one of the same name, which must have failed, because
+    /// its tables are not deleted here.
+    pub(super) fn log_new_index(
+        &self,
+        admin_op: &AdminOp<'_>,
+        name: &str,
+        declaration: &IndexDeclaration,
+    ) -> Result<CollectionId> {
+        let view = self.shard.snapshot().by_name(name)?.clone();
+        let index_name = &declaration.name;
+        let others = view.descriptor.indexes.iter().filter(|index| index.name != *index_name);
+        let index_count = others.count() + 1;
         check_limit("the number of indexes of a collection", index_count, INDEXES_MAX)?;
         // The collection lock ensures that no write is in progress. Every record from here on is
         // indexed when it is written.
@@ -189,6 +203,7 @@ impl Database {
         self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
+        descriptor.indexes.retain(|index| index.name != *index_name);
         descriptor.next_index_id += 1;
         let index = IndexDescriptor {
             id: descriptor.next_index_id,
@@ -208,7 +223,12 @@ impl Database {
         Ok(view.collection.id)
     }
 
-    fn wait_for_index(&self, id: CollectionId, index_name: &str) -> Result<IndexProgress> {
+    fn wait_for_index(
+        &self,
+        id: CollectionId,
+        declaration: &IndexDeclaration,
+    ) -> Result<IndexProgress> {
+        let index_name = &declaration.name;
         let poll = || {
             self.check_open()?;
             let state = self.shard.snapshot();
@@ -216,6 +236,9 @@ impl Database {
                 || Error::new(Code::NotFound, format!("index {index_name:?} was dropped"));
             let view = state.live_view(id).ok_or_else(dropped_error)?;
             let index = view.descriptor.index(index_name).ok_or_else(dropped_error)?;
+            if !declaration.matches_descriptor(index) {
+                return Err(dropped_error().note("one with another definition has replaced it"));
+            }
             match &index.state {
                 IndexState::Ready => Ok(Some(index_build_progress(view, index))),
                 IndexState::Failed(errors) => Err(failed_build_error(&index.name, errors)),

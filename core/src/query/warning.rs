@@ -1,4 +1,4 @@
-//! The one type of warning that reads have. The engine makes it, and each interface only shows it.
+//! The one type of warning that reads and declarations have. The engine makes it, and each interface only shows it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -40,6 +40,13 @@ impl Warning {
     pub const UNFIT_VALUES: &str = "unfit_values";
     /// The code for a field that no record has, and that is probably misspelt.
     pub const UNKNOWN_FIELD: &str = "unknown_field";
+
+    /// The code for a declared schema that was not set, because the collection had it earlier.
+    pub const EARLIER_SCHEMA: &str = "earlier_schema";
+    /// The code for an index of an old worker that was not created. `field` is the name of the index.
+    pub const INDEX_NOT_CREATED: &str = "index_not_created";
+    /// The code for a failed index that is built again in the background. `field` is the name of the index.
+    pub const INDEX_FAILED: &str = "index_failed";
 
     /// A warning about an unknown number of records.
     pub(crate) fn new(code: &str, field: &str, message: String) -> Warning {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::data_subject::SUBJECT_KEYWORD;
 use super::keyword;
 use super::numeric_bounds::{CountRange, NumberBound};
-use super::pattern::{PatternCompiler, RegexPattern};
+use super::pattern::{PatternCompiler, RegexPattern, advice_on_generated_pattern};
 use super::subschema::{
     EnumValues, JsonPointer, PointerStep, SchemaLocation, Subschema, SubschemaId,
 };
@@ -276,6 +276,9 @@ impl<'s> SchemaParser<'s, '_> {
                     expected,
                     reason,
                 );
+                if let Some(advice) = advice_on_generated_pattern(text) {
+                    self.violations.advise(advice);
+                }
                 None
             }
         }

@@ -125,6 +125,15 @@ impl<'s> PatternCompiler<'s> {
     }
 }
 
+/// The way around a refused pattern that a library has generated, and that the user has never seen.
+pub(super) fn advice_on_generated_pattern(text: &str) -> Option<&'static str> {
+    text.starts_with("^(?!^[-+.]*$)[+-]?0*(?:").then_some(
+        "pydantic 2.12 and 2.13 write this pattern for a Decimal with max_digits; upgrade to pydantic 2.14, or \
+         give the field the type Annotated[Decimal, WithJsonSchema({\"type\": \"string\"})], with which the model \
+         still checks the digits",
+    )
+}
+
 /// Splits `^(?!a)(?=b)c` into the look-aheads `^(?:a)` (must not match) and `^(?:b)` (must match), and
 /// the rest `^c`. All of them begin at the start of the text, so they can be matched separately.
 /// Returns `None` if the pattern has another form.

@@ -43,6 +43,7 @@ pub(super) struct ViolationList {
     list: Vec<Violation>,
     total: u64,
     first_message: String,
+    advice: Option<&'static str>,
     /// Whether violations are only counted, and the first one is sufficient.
     is_count_only: bool,
     /// Whether the check was aborted because it took too many steps.
@@ -100,6 +101,11 @@ impl ViolationList {
         self.list.push(violation);
     }
 
+    /// Ends the message of the error with `advice`.
+    pub(super) fn advise(&mut self, advice: &'static str) {
+        self.advice = Some(advice);
+    }
+
     /// Whether the list has reached its limit.
     pub(super) fn is_full(&self) -> bool {
         self.list.len() == VIOLATIONS_MAX
@@ -126,7 +132,8 @@ impl ViolationList {
 
     /// An error with this `message` and the list of violations.
     pub(super) fn into_error(self, code: Code, message: &str) -> Error {
-        Error::new(code, format!("{message}: {}", self.summary())).with_errors(self.list)
+        let error = Error::new(code, format!("{message}: {}", self.summary()));
+        self.advice.into_iter().fold(error, Error::note).with_errors(self.list)
     }
 
     pub(super) fn into_violations(self) -> Vec<Violation> {

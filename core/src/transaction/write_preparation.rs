@@ -140,7 +140,10 @@ pub(super) fn prepare_record(
         if !suspension::is_resumed() {
             collection.operation_counters.record_validation(validation_result.is_ok());
         }
-        item.document = validation_result.map_err(|error| with_key_context(&item.key, error))?;
+        item.document = validation_result.map_err(|error| {
+            with_key_context(&item.key, error)
+                .note(format_args!("the schema is version {}", schema.version))
+        })?;
         schema_version = schema.version;
     }
     let index_keys = index_keys_of_record(&schema_snapshot.indexes, &item.document, actor)

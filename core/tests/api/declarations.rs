@@ -1,7 +1,7 @@
 //! Declarations of collections by several workers, and their marks for erasure. A mark (`x-subject`) says
 //! that a field identifies a person. `declarations.scenario` has the usual cases.
 
-use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, QueryWarnings, doc};
+use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, QueryWarnings, Warning, doc};
 
 fn with_schema(schema: &Document) -> CollectionOptions {
     CollectionOptions::new().if_not_exists(true).schema(schema.to_object())
@@ -94,4 +94,63 @@ fn several_fields_in_one_name_get_a_warning_unless_a_record_has_that_name() {
     }
     assert_eq!(warnings_of_sort("user, full name"), []);
     assert_eq!(warnings_of_sort("price, net"), []);
+}
+
+/// A collection with two records that lack the field `ref`.
+fn payments_without_ref() -> Db {
+    let db = Db::open(":memory:").unwrap();
+    let payments = db.create_collection("payments", Default::default()).unwrap();
+    payments.insert_many([doc! { "tenant": 1 }, doc! { "tenant": 1 }]).unwrap();
+    db
+}
+
+fn with_unique_index(fields: &[&str], options: IndexOptions) -> CollectionOptions {
+    let options = IndexOptions { unique: true, ..options };
+    CollectionOptions::new().if_not_exists(true).index("by_ref", fields, options)
+}
+
+#[test]
+fn workers_that_start_together_replace_a_failed_index_once() {
+    let db = payments_without_ref();
+    let start_together = |sparse: bool| {
+        let options = with_unique_index(&["ref"], IndexOptions { sparse, ..Default::default() });
+        std::thread::scope(|scope| {
+            let start = || db.create_collection("payments", options.clone()).err();
+            let workers: Vec<_> = (0..6).map(|_| scope.spawn(start)).collect();
+            workers.into_iter().filter_map(|it| it.join().unwrap()).collect::<Vec<_>>()
+        })
+    };
+    let errors = start_together(false);
+    assert_eq!(errors.len(), 6);
+    for error in errors {
+        assert_eq!(error.code(), Code::DuplicateKey, "{error}");
+        assert!(error.detail().contains("make the index `sparse`"), "{error}");
+    }
+
+    let size_before = db.collection("payments").describe().unwrap().size;
+    assert!(start_together(true).is_empty());
+    let info = db.collection("payments").describe().unwrap();
+    assert_eq!((info.indexes.len(), &*info.indexes[0].state), (1, "ready"));
+    assert!(info.size - size_before <= 2, "one new index, and perhaps the header of a block");
+}
+
+#[test]
+fn sparse_is_not_recommended_if_the_records_have_another_field_of_the_index() {
+    let options = with_unique_index(&["tenant", "-ref"], IndexOptions::default());
+    let error = payments_without_ref().create_collection("payments", options).unwrap_err();
+    let advice = "both lack ref or have null there; `sparse` leaves out only records that lack all";
+    assert!(error.detail().contains(advice), "{error}");
+}
+
+#[test]
+fn a_failed_index_that_is_built_again_in_the_background_gets_a_warning() {
+    let db = payments_without_ref();
+    let declare = |background: bool| {
+        let options = IndexOptions { background, ..Default::default() };
+        db.declare_collection("payments", with_unique_index(&["ref"], options))
+    };
+    declare(false).unwrap_err();
+    let warnings = declare(true).unwrap().warnings;
+    assert_eq!((&*warnings[0].code, &*warnings[0].field), (Warning::INDEX_FAILED, "by_ref"));
+    assert!(warnings[0].message.contains("have the same values"), "{warnings:?}");
 }

@@ -4,6 +4,7 @@ mod aio;
 // What mobile apps do: they cancel, close and open all the time.
 mod app;
 mod conversions;
+mod declaration_rule;
 mod declarations;
 mod engine;
 mod feeds;

@@ -25,8 +25,8 @@ pub async fn create_collection(
             options =
                 options.with_index(IndexDeclaration { name, fields, unique, sparse, background });
         }
-        let collection = app.db.create_collection(&request.collection, options)?;
-        collection.describe().map(|info| wire::encode_json(&info))
+        let declared = app.db.declare_collection(&request.collection, options)?;
+        Ok(wire::encode_json(&declared))
     })
     .await
 }

@@ -99,3 +99,15 @@ fn a_declaration_adds_an_index_to_an_existing_collection() {
     let misspelt = declaration.replace("fields", "feilds");
     assert!(server.post("/v1/collections", &misspelt).expect_problem(400).1.contains("feilds"));
 }
+
+#[test]
+fn the_declaration_of_an_earlier_schema_returns_a_warning() {
+    let server = TestServer::start();
+    let declare = |title: &str, status| {
+        let body = json!({ "name": "users", "if_not_exists": true, "schema": { "title": title } });
+        server.post("/v1/collections", &body.to_string()).expect_json(status)
+    };
+    declare("old", 201);
+    assert!(declare("new", 200).get("warnings").is_none());
+    assert_eq!(declare("old", 200)["warnings"][0]["code"], "earlier_schema");
+}

@@ -3,20 +3,25 @@
 
 use crate::api::collection::Collection;
 use crate::api::db::Db;
-use crate::api::info::{CollectionInfo, IndexInfo};
+use crate::api::info::{DeclaredCollection, IndexInfo};
 use crate::api::operation::collections::{CreateCollection, IndexDeclaration};
 use crate::collection::CollectionOptions;
 use crate::database::schema_and_indexes::failed_build_error;
-use crate::error::{Code, Reason, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
 use crate::schema::Schema;
+
+/// How many builds of one index a declaration waits for. Each worker that starts can begin a failed build again.
+const INDEX_WAITS_MAX: usize = 100;
 
 impl Db {
     /// Creates a collection with its settings, its schema and its indexes. It returns when the indexes are ready.
     ///
     /// With `if_not_exists`, call it at each start and in each worker. An existing collection gets a new schema, if
     /// [`Collection::set_schema`] accepts it, and the indexes that it lacks. A schema that the collection had earlier is
-    /// that of an old worker, and leaves the current one in place. No index and no mark for erasure is dropped.
+    /// that of an old worker, and leaves the current one in place; [`Db::declare_collection`] returns a warning then. A
+    /// declared unique index exists afterwards, or the call fails. A failed index is replaced, and no other index and no
+    /// mark for erasure is dropped.
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;
@@ -38,15 +43,39 @@ impl Db {
     /// `invalid_argument` if model, schema and indexes do not agree on a name; `permission_denied` if something would change
     /// and the caller lacks `configure`; those of `set_schema` and [`Collection::create_index`].
     pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
-        self.declare_collection(CreateCollection::from_options(name, options))?;
+        self.declare_collection(name, options)?;
         Ok(self.collection(name))
     }
 
-    /// [`Db::create_collection`], which returns the description of the collection.
-    pub(crate) fn declare_collection(
+    /// [`Db::create_collection`], which returns the description of the collection, and a warning for each part of the
+    /// declaration that was not applied. Log these warnings. Servers of earlier versions send none.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// use blockdb::{CollectionOptions, Warning, doc};
+    ///
+    /// let declare = |title: &str| {
+    ///     let schema = doc! { "title": title }.to_object();
+    ///     db.declare_collection("users", CollectionOptions::new().if_not_exists(true).schema(schema))
+    /// };
+    /// declare("old")?;
+    /// assert_eq!(declare("new")?.warnings, []);
+    /// assert_eq!(declare("old")?.warnings[0].code, Warning::EARLIER_SCHEMA);
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn declare_collection(
+        &self,
+        name: &str,
+        options: CollectionOptions,
+    ) -> Result<DeclaredCollection> {
+        self.perform_declaration(CreateCollection::from_options(name, options))
+    }
+
+    /// [`Db::declare_collection`] with the arguments of the operation.
+    pub(crate) fn perform_declaration(
         &self,
         mut declaration: CreateCollection,
-    ) -> Result<CollectionInfo> {
+    ) -> Result<DeclaredCollection> {
         if declaration.model_fields.is_some() {
             // The names are checked here, because a server of an earlier version would refuse the model.
             let options = declaration.options();
@@ -59,24 +88,28 @@ impl Db {
         }
         // These operations must not run again because of a wait, so they block the thread.
         suspension::run_blocking(|| {
-            let mut info = self.create_or_update(&declaration)?;
+            let mut result = self.create_or_update(&declaration)?;
             let collection = self.collection(&declaration.name);
-            for index in &mut info.indexes {
-                let is_same_index = |declared: &&IndexDeclaration| {
-                    declared.name == index.name
-                        && declared.fields == index.fields
-                        && (declared.unique, declared.sparse) == (index.unique, index.sparse)
-                };
-                let declared = declaration.indexes.iter().find(is_same_index);
-                if let Some(declared) = declared.filter(|_| index.state != "ready") {
-                    *index = await_index(&collection, declared)?;
+            let indexes = &mut result.info.indexes;
+            for declared in &declaration.indexes {
+                match indexes.iter_mut().find(|index| is_same_index(declared, index)) {
+                    // A provable index is not replaced, and a server of an earlier version replaces none.
+                    Some(index) if index.state == "failed" => {
+                        return Err(failed_index_error(index)
+                            .note("remove the cause, call drop_index, and start again"));
+                    }
+                    Some(index) if index.state == "ready" || declared.background => {}
+                    Some(index) => *index = await_index(&collection, declared)?,
+                    // A server of an earlier version leaves out the unique index of an old worker.
+                    None if declared.unique => indexes.push(await_index(&collection, declared)?),
+                    None => {}
                 }
             }
-            Ok(info)
+            Ok(result)
         })
     }
 
-    fn create_or_update(&self, declaration: &CreateCollection) -> Result<CollectionInfo> {
+    fn create_or_update(&self, declaration: &CreateCollection) -> Result<DeclaredCollection> {
         let mismatch_error = match self.perform(declaration) {
             Err(error) if error.reason() == Some(Reason::DeclarationDiffers) => error,
             declared => return declared,
@@ -92,18 +125,36 @@ impl Db {
     }
 }
 
-/// Waits for an index whose build has begun, unless it is declared with `background`. Fails if its build has failed.
+fn is_same_index(declared: &IndexDeclaration, index: &IndexInfo) -> bool {
+    declared.name == index.name
+        && declared.fields == index.fields
+        && (declared.unique, declared.sparse) == (index.unique, index.sparse)
+}
+
+fn failed_index_error(index: &IndexInfo) -> Error {
+    failed_build_error(&index.name, &index.errors)
+}
+
+/// Waits until an index is ready, and creates it if it is missing. Fails if its build fails.
 fn await_index(collection: &Collection, declared: &IndexDeclaration) -> Result<IndexInfo> {
     let fields: Vec<&str> = declared.fields.iter().map(String::as_str).collect();
-    let error = match collection.create_index(&declared.name, &fields, declared.options()) {
-        Ok(index) => return Ok(index),
-        Err(error) => error,
-    };
-    // The build may have failed before this call, or at an earlier start.
-    let is_failed = |index: &IndexInfo| index.name == declared.name && index.state == "failed";
-    Err(match collection.indexes()?.into_iter().find(is_failed) {
-        Some(index) => failed_build_error(&index.name, &index.errors)
-            .note("correct the records, drop the index with drop_index, and start again"),
-        None => error,
-    })
+    let mut waits = 0;
+    loop {
+        let error = match collection.create_index(&declared.name, &fields, declared.options()) {
+            Ok(index) => return Ok(index),
+            Err(error) => error,
+        };
+        waits += 1;
+        // `create_index` refuses an index whose build has failed before the call. Another worker may have begun a new
+        // build since.
+        let was_refused = error.code() == Code::InvalidArgument;
+        match collection.indexes()?.iter().find(|index| is_same_index(declared, index)) {
+            Some(index) if index.state == "failed" => {
+                return Err(failed_index_error(index)
+                    .note("correct the records or the declaration, and start again"));
+            }
+            Some(_) if was_refused && waits < INDEX_WAITS_MAX => {}
+            _ => return Err(error),
+        }
+    }
 }

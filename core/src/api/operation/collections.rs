@@ -9,7 +9,7 @@ use super::{
     OperationSpec, collection_operation_spec, database_operation_spec,
 };
 use crate::access::{AccessGuard, AccessRequirement, Permission};
-use crate::api::info::CollectionInfo;
+use crate::api::info::{CollectionInfo, DeclaredCollection};
 pub use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::name::validate_collection_name;
@@ -119,8 +119,14 @@ impl OperationResponse for CollectionInfo {
     }
 }
 
+impl OperationResponse for DeclaredCollection {
+    fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
+        self.info.hide(guard, collection);
+    }
+}
+
 impl Operation for CreateCollection {
-    type Answer = CollectionInfo;
+    type Answer = DeclaredCollection;
 
     const FACTS: OperationSpec =
         database_operation_spec("create_collection", "Creates a collection.")
@@ -174,10 +180,10 @@ impl Operation for CreateCollection {
         }
     }
 
-    fn run(&self, context: &OperationContext<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &OperationContext<'_>) -> Result<DeclaredCollection> {
         let name = &self.name;
         let options = self.options();
-        let view = match self.update {
+        let (view, mut warnings) = match self.update {
             true => {
                 validate_collection_name(name)?;
                 context.database.apply_declaration(
@@ -185,11 +191,14 @@ impl Operation for CreateCollection {
                     &options,
                     context.actor,
                     context.may_see_documents(name),
-                )
+                )?
             }
-            false => context.database.create_collection(name, &options, context.actor),
+            false => {
+                (context.database.create_collection(name, &options, context.actor)?, Vec::new())
+            }
         };
-        view.map(|view| CollectionInfo::from_view(&view))
+        warnings.extend(context.database.warnings_of_omissions(&view.descriptor, &options)?);
+        Ok(DeclaredCollection { info: CollectionInfo::from_view(&view), warnings })
     }
 }
 

@@ -100,7 +100,7 @@ impl Db {
         let control =
             OperationControl { stop: current_cancellation_flag(), ..OperationControl::default() };
         if registration.facts.name == collections::CreateCollection::FACTS.name {
-            return to_json(&self.declare_collection(arguments.deserialize()?)?);
+            return to_json(&self.perform_declaration(arguments.deserialize()?)?);
         }
         let response = registration.perform(self, arguments, &control)?;
         // As in `Db::drop_collection`.

@@ -210,3 +210,13 @@ fn a_flat_schema_of_the_maximal_size_compiles() {
         2
     );
 }
+
+#[test]
+fn the_refused_pattern_of_a_pydantic_decimal_gets_the_way_around() {
+    let error = compile_error(
+        r#"{"properties":{"v":{"pattern":"^(?!^[-+.]*$)[+-]?0*(?:\\d{0,8}|(?=[\\d.]{1,11}0*$)\\d{0,8}\\.\\d{0,2}0*$)"}}}"#,
+    );
+    assert!(error.detail().contains("upgrade to pydantic 2.14"), "{error}");
+    let other_error = compile_error(r#"{"properties":{"v":{"pattern":"a(?!x)"}}}"#);
+    assert!(!other_error.detail().contains("pydantic"), "{other_error}");
+}

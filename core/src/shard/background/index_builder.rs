@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use crate::collection::index::IndexState;
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
+use crate::document::Value;
 use crate::error::{Code, Error, Result, Violation};
 use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::Ordering;
@@ -516,13 +517,33 @@ fn find_duplicates(
         duplicates.push(Violation {
             path: index.field_names(),
             rule: "unique".to_owned(),
-            found: format!("records {first} and {second} have the same values"),
+            found: format!(
+                "records {first} and {second} have the same values{}",
+                advice_on_missing_fields(index, &entry.key)
+            ),
         });
         if duplicates.len() >= VIOLATIONS_MAX {
             break;
         }
     }
     Ok(duplicates)
+}
+
+/// The end of the message about a duplicate `key`, if the key has null for a field. Otherwise it is empty.
+fn advice_on_missing_fields(index: &SecondaryIndex, key: &[u8]) -> String {
+    let values = index.fields.decode(key).unwrap_or_default();
+    let fields = index.fields.fields();
+    let missing: Vec<String> = std::iter::zip(fields, &values)
+        .filter(|(_, value)| matches!(value, Value::Null))
+        .map(|(field, _)| field.target.to_string())
+        .collect();
+    let advice = match missing.len() {
+        0 => return String::new(),
+        count if count < fields.len() => "`sparse` leaves out only records that lack all fields",
+        _ if index.is_sparse => return String::new(),
+        _ => "make the index `sparse` to leave out such records",
+    };
+    format!("; both lack {} or have null there; {advice}", missing.join(" and "))
 }
 
 fn set_index_state(

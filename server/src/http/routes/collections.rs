@@ -47,8 +47,8 @@ pub fn routes() -> Vec<Route> {
             create_collection,
         )
         .json_body(strict_object_schema(create_fields))
-        .with_json_response(200, "The collection existed already, with these settings.", schema_ref("Collection"))
-        .with_json_response(201, "The collection was created.", schema_ref("Collection"))
+        .with_json_response(200, "The collection existed already, with these settings.", schema_ref("DeclaredCollection"))
+        .with_json_response(201, "The collection was created.", schema_ref("DeclaredCollection"))
         .links_to("name", "collection", &["describeCollection", "insertRecords", "scanRecords"])
         .with_write_errors().idempotent()
         .with_error_codes(&[Code::CollectionExists, Code::PreconditionFailed])
@@ -99,16 +99,15 @@ async fn create_collection(mut call: HttpCall) -> HttpResult {
     if !options.if_not_exists {
         call.refuse_idempotency_key("set `if_not_exists`, with which you can repeat it")?;
     }
-    let (info, existed) = call
+    let (declared, existed) = call
         .run(move |app| {
             let collection = app.db.collection(&name);
             let existed = options.if_not_exists && collection.describe().is_ok();
-            app.db.create_collection(&name, options)?;
-            Ok((collection.describe()?, existed))
+            Ok((app.db.declare_collection(&name, options)?, existed))
         })
         .await?;
-    let location = format!("/v1/collections/{}", info.name);
-    let response = serialize_response(&info)?;
+    let location = format!("/v1/collections/{}", declared.info.name);
+    let response = serialize_response(&declared)?;
     Ok(if existed { response } else { created_response(&location, response) })
 }
 
