@@ -11,7 +11,8 @@ use crate::scenario::{Scenario, ScenarioCommand};
 use crate::shell::cluster::Cluster;
 
 /// The scenarios with the most kinds of calls. `BLOCKDB_FULL` also plays the others.
-pub const DEFAULT_SCENARIOS: [&str; 5] = ["bulk", "changes", "erasure", "proofs", "transactions"];
+pub const DEFAULT_SCENARIOS: [&str; 6] =
+    ["bulk", "changes", "erasure", "proofs", "retries", "transactions"];
 /// The client repeats these calls with their request id, so the loss of the leader must not change their results. A bulk
 /// insert has no such id, and ends with `unavailable` (docs/concepts/ways-to-run.md).
 const IDEMPOTENT_WRITES: [&str; 2] = ["insert", "put"];

@@ -132,10 +132,19 @@ pub fn checked_completeness_proof_to_value(checked: CheckedAnswer) -> Result<Val
     Ok(object.into())
 }
 
-/// Formats an error and its violations, one line each. If `fields` is only `code`, returns only the code.
+/// Formats an error and its violations, one line each. If `fields` begins with `code`, returns the code, and then
+/// the other fields as one value.
 pub fn error_lines(error: &Error, fields: &[String]) -> Vec<String> {
-    if fields == ["code"] {
-        return vec![format!("! {}", error.code().as_str())];
+    if let Some(("code", other_fields)) = fields.split_first().map(|(it, rest)| (&**it, rest)) {
+        let mut lines = vec![format!("! {}", error.code().as_str())];
+        if !other_fields.is_empty() {
+            let mut object = Object::new();
+            object.insert("reason", error.reason().map(|reason| reason.to_string()));
+            object.insert("outcome_unknown", error.outcome_unknown());
+            object.insert("retryable", error.retryable());
+            lines.extend(CommandOutput::One(object.into()).into_lines(other_fields));
+        }
+        return lines;
     }
     let reason = error.reason().map(|reason| format!("/{reason}")).unwrap_or_default();
     let mut lines = vec![format!("! {}{reason} {}", error.code(), error.detail())];

@@ -2,7 +2,8 @@
 
 use blockdb::internals::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, Keyed, LogBound, LogPosition, Object, TransactionOptions, Value,
+    Aggregate, Document, Keyed, LogBound, LogPosition, Object, RequestId, Result,
+    TransactionOptions, Value,
 };
 
 /// The arguments that are not taken yet.
@@ -114,6 +115,10 @@ impl Arguments {
     /// An item of the form `{"key"?, "document"}`.
     pub fn take_item(&mut self) -> Keyed {
         Keyed { key: self.take_string("key"), document: self.take_document() }
+    }
+
+    pub fn take_request_id(&mut self) -> Option<Result<RequestId>> {
+        self.take_string("request_id").as_deref().map(RequestId::from_name)
     }
 
     pub fn take_key_range(&mut self) -> KeyRange {

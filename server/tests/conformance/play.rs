@@ -214,7 +214,11 @@ impl<'a> ScenarioRunner<'a> {
             "run" => {
                 let operations = serde_json::to_string(&args.take_list("operations")).unwrap();
                 let list = OperationList::from_json(&operations)?;
-                let run_result = db.run(&list, args.take_transaction_options())?;
+                let options = args.take_transaction_options();
+                let run_result = match args.take_request_id() {
+                    None => db.run(&list, options)?,
+                    Some(id) => db.run_once(&list, options, &id?)?,
+                };
                 let to_value = |result| match result {
                     OperationResult::Written(written) => answer::to_value(&written),
                     OperationResult::Read(read) => {
@@ -226,7 +230,11 @@ impl<'a> ScenarioRunner<'a> {
                 ))
             }
             "begin" => {
-                let transaction = db.begin(args.take_transaction_options())?;
+                let options = args.take_transaction_options();
+                let transaction = match args.take_request_id() {
+                    None => db.begin(options)?,
+                    Some(id) => db.begin_once(options, &id?)?,
+                };
                 Ok(self.store_variable(command, Variable::Transaction(transaction)))
             }
             "changes" => {
@@ -274,17 +282,8 @@ impl<'a> ScenarioRunner<'a> {
         let record_or_null =
             |record: Option<_>| record.map_or(Value::Null, answer::record_to_value);
         Ok(match &*command.operation {
-            "insert" => answer::record_to_value(collection.insert(args.take_item())?).into(),
-            "put" => {
-                let key = args.take_required_string("key");
-                let expected_revision = args.take_u64("expect");
-                answer::record_to_value(collection.put(
-                    &key,
-                    args.take_document(),
-                    expected_revision,
-                )?)
-                .into()
-            }
+            "insert" => answer::record_to_value(insert(collection, args)?).into(),
+            "put" => answer::record_to_value(put(collection, args)?).into(),
             "update" => answer::record_to_value(update(collection, args)?).into(),
             "get_or_insert" => answer::record_to_value(
                 collection
@@ -517,6 +516,24 @@ impl<'a> ScenarioRunner<'a> {
     }
 }
 
+fn insert(collection: &Collection, args: &mut Arguments) -> Result<Record> {
+    let item = args.take_item();
+    match args.take_request_id() {
+        None => collection.insert(item),
+        Some(id) => collection.insert_once(item, &id?),
+    }
+}
+
+fn put(collection: &Collection, args: &mut Arguments) -> Result<Record> {
+    let key = args.take_required_string("key");
+    let document = args.take_document();
+    let expected_revision = args.take_u64("expect");
+    match args.take_request_id() {
+        None => collection.put(&key, document, expected_revision),
+        Some(id) => collection.put_once(&key, document, expected_revision, &id?),
+    }
+}
+
 /// Changes a record: the function sets the fields in `new_fields`.
 fn update(collection: &Collection, args: &mut Arguments) -> Result<Record> {
     let key = args.take_required_string("key");
@@ -528,9 +545,11 @@ fn update(collection: &Collection, args: &mut Arguments) -> Result<Record> {
         }
         Document::from_value(&fields)
     };
-    match args.take_object("default") {
-        None => collection.update(&key, change),
-        Some(default) => collection.update_or(&key, Document::from_value(&default)?, change),
+    let default = args.take_object("default").as_ref().map(Document::from_value).transpose()?;
+    match (args.take_request_id(), default) {
+        (None, None) => collection.update(&key, change),
+        (None, Some(default)) => collection.update_or(&key, default, change),
+        (Some(id), default) => collection.update_once(&key, default, &id?, change),
     }
 }
 
