@@ -142,7 +142,7 @@ impl Workload {
                         .push(first_record_number);
                 }
                 Err(error) => {
-                    assert!(error.retryable() || error.code() == Code::Timeout, "{error}");
+                    assert!(error.code().retryable() || error.code() == Code::Timeout, "{error}");
                     self.unknown_outcome_count.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -256,7 +256,7 @@ impl Workload {
             match proof_result {
                 Ok(receipt) => lock(&self.receipts).push(receipt),
                 Err(error) => assert!(
-                    error.retryable() || error.code() == Code::Timeout,
+                    error.code().retryable() || error.code() == Code::Timeout,
                     "a client was shown another history: {error}"
                 ),
             }

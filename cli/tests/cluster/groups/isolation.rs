@@ -165,10 +165,10 @@ impl ScriptRun<'_> {
     }
 }
 
-/// Repeats a call while its error is retryable.
+/// Repeats a call while its error is temporary.
 fn retry_until_ok<T>(call: impl Fn() -> Result<T>) -> T {
     wait::until_ok("the call succeeds", || {
-        call().inspect_err(|error| assert!(error.retryable(), "{error}"))
+        call().inspect_err(|error| assert!(error.code().retryable(), "{error}"))
     })
 }
 

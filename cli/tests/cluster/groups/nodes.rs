@@ -99,7 +99,7 @@ fn a_group_works_while_group_0_has_no_majority() {
     let others: Vec<u64> = (1..=3).filter(|node| *node != replica_node).collect();
     others.iter().for_each(|node| fixture.cluster.kill(*node));
     let refusal = short_timeout_db.collection("a").insert(("refused", doc! {})).unwrap_err();
-    assert!(refusal.retryable() || refusal.code() == Code::Timeout, "{refusal}");
+    assert!(refusal.code().retryable() || refusal.code() == Code::Timeout, "{refusal}");
     db.collection("b").insert(("during", doc! {})).unwrap();
     db.transaction(|tx| tx.collection("b").insert(("within", doc! {}))).unwrap();
     assert_eq!(db.collection("b").count().unwrap(), 3);

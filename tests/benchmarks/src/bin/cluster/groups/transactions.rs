@@ -188,7 +188,10 @@ fn kill_leader_of(group: u32) -> Result<(f64, f64)> {
 fn put_when_free(db: &Db, name: &str, key: &str, killed_at: Instant) -> Result<()> {
     loop {
         match db.collection(name).put(key, document(), None) {
-            Err(error) if error.retryable() && killed_at.elapsed() < LOCK_RELEASE_TIMEOUT => {
+            // A second revision does no harm, so a write with an unknown outcome is repeated too.
+            Err(error)
+                if error.code().retryable() && killed_at.elapsed() < LOCK_RELEASE_TIMEOUT =>
+            {
                 std::thread::sleep(Duration::from_millis(10));
             }
             result => {
