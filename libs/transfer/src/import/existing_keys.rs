@@ -12,7 +12,7 @@ use super::rejected::{InputLine, Rejection, is_item_error};
 use super::repeated_keys::{self, DeferredVerdict, RepeatedKeyTracker};
 use super::store::{
     BatchWriter, PendingWrite, RejectedLines, add_line_range, add_missing_revisions_hint,
-    is_contention_error,
+    can_write_singly_after,
 };
 use crate::option_names::{MARK_MISSING_OPTION, NEWEST_OPTION, ON_EXISTING_OPTION};
 
@@ -184,7 +184,7 @@ impl ExistingKeyMerger {
         if self.erased_filter.is_some() {
             // Erased keys look like new ones. They are searched only after a failure, because each key needs a call.
             match self.write_in_transaction(writer, &writes) {
-                Err(error) if is_item_error(error.code()) || is_contention_error(error.code()) => {
+                Err(error) if can_write_singly_after(&error) => {
                     writes = self.without_erased(writer, writes)?;
                 }
                 written => return written,
@@ -416,7 +416,7 @@ impl ExistingKeyMerger {
         writer.insert(first_revisions, &mut || None, skipped)?;
         match self.write_in_transaction(writer, &later_revisions) {
             // One of them was rejected, or another client has changed a record. The others can still be written.
-            Err(error) if is_item_error(error.code()) || is_contention_error(error.code()) => {
+            Err(error) if can_write_singly_after(&error) => {
                 for (item, previous_revision) in later_revisions {
                     let previous_revision = previous_revision.unwrap_or_default();
                     self.revised_count +=

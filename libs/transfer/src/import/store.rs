@@ -170,9 +170,7 @@ impl BatchWriter {
                 self.inserted_count += writes.len() as u64;
                 Ok(())
             }
-            Err(error) if is_item_error(error.code()) || is_contention_error(error.code()) => {
-                self.write_singly(writes, skipped)
-            }
+            Err(error) if can_write_singly_after(&error) => self.write_singly(writes, skipped),
             Err(error) => Err(error),
         }
     }
@@ -213,7 +211,10 @@ impl BatchWriter {
                 (None, _) => list.insert(name, document),
             }
         }
-        self.db.run(&list, TransactionOptions::default())?;
+        let lines = writes.iter().map(|(item, _)| &item.line);
+        self.db
+            .run(&list, TransactionOptions::default())
+            .map_err(|error| add_unknown_lines(error, lines))?;
         Ok(())
     }
 
@@ -245,6 +246,12 @@ impl BatchWriter {
         skipped.rejections.extend(detailed_rejections);
         skipped.count += result.rejected;
         let Err(mut error) = outcome else { return Ok(()) };
+        if error.outcome_unknown() {
+            // The indexes of the error count from the beginning of this call, so the message names lines instead.
+            let items = error.unknown_items().unwrap_or(processed_count as u64..lines.len() as u64);
+            let unknown_lines = lines.iter().take(items.end as usize).skip(items.start as usize);
+            return Err(add_unknown_lines(error.without_bulk_stop(), unknown_lines));
+        }
 
         // `BulkStop` tells how far a failed bulk insert has come. The message must count from the beginning of the
         // batch that has failed.
@@ -279,6 +286,9 @@ impl BatchWriter {
         let key = item.key.unwrap_or_default();
         match self.collection.put(&key, item.document, Some(previous_revision)) {
             Ok(_) => Ok(true),
+            Err(error) if error.outcome_unknown() => {
+                Err(add_unknown_lines(error, [&item.line].into_iter()))
+            }
             Err(error) if is_item_error(error.code()) => {
                 let error = if item.revision > 1 && !item.is_from_partial_export {
                     add_missing_revisions_hint(error)
@@ -302,6 +312,7 @@ impl BatchWriter {
             1 => "1 record was stored".to_owned(),
             count => format!("{count} records were stored"),
         };
+        let stored = if error.outcome_unknown() { format!("at least {stored}") } else { stored };
         error.note(match self.reporter.count() {
             0 => stored,
             1 => format!("{stored}, 1 line was rejected"),
@@ -310,9 +321,23 @@ impl BatchWriter {
     }
 }
 
-/// Whether an error is caused by other clients.
-pub(super) fn is_contention_error(code: Code) -> bool {
-    matches!(code, Code::Conflict | Code::Deadlock | Code::LockTimeout)
+/// Whether a transaction was refused because of one document or of other clients, so that its documents can still be written.
+pub(super) fn can_write_singly_after(error: &Error) -> bool {
+    let is_contention = matches!(error.code(), Code::Conflict | Code::Deadlock | Code::LockTimeout);
+    !error.outcome_unknown() && (is_item_error(error.code()) || is_contention)
+}
+
+/// Names the `lines` of a failed write if they may be stored.
+fn add_unknown_lines<'a>(
+    error: Error,
+    lines: impl Iterator<Item = &'a InputLine> + Clone,
+) -> Error {
+    match lines.clone().min().zip(lines.max()).filter(|_| error.outcome_unknown()) {
+        Some((first, last)) => {
+            error.note(format!("{} may or may not be stored", first.describe_range_to(last)))
+        }
+        None => error,
+    }
 }
 
 /// Rewords an error of `insert_many`. It removes the number of inserted records, because the engine counts only those of
@@ -346,6 +371,17 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn lines_are_named_as_unknown_only_if_they_may_be_stored() {
+        let lines = [7, 3, 4].map(|number| InputLine { number, ..InputLine::default() });
+        let conflict = || Error::new(Code::Conflict, "busy");
+        assert_eq!(add_unknown_lines(conflict(), lines.iter()).detail(), "busy");
+        assert!(can_write_singly_after(&conflict()));
+        let unknown = add_unknown_lines(conflict().with_unknown_outcome(), lines.iter());
+        assert!(unknown.detail().ends_with("; lines 3 to 7 may or may not be stored"), "{unknown}");
+        assert!(!can_write_singly_after(&unknown));
+    }
 
     #[test]
     fn a_full_disk_is_reported_with_its_file_and_without_the_count_of_one_call() {
