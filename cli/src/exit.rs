@@ -250,6 +250,9 @@ fn to_json(error: &Error) -> Value {
         object.insert("reason".to_owned(), reason.as_str().into());
     }
     object.insert("detail".to_owned(), error.detail_with_place().into());
+    if error.outcome_unknown() {
+        object.insert("outcome_unknown".to_owned(), true.into());
+    }
     if !error.errors().is_empty() {
         let errors = error
             .errors()
@@ -264,6 +267,11 @@ fn to_json(error: &Error) -> Value {
 fn advice_for_error(error: &Error, cli: &Cli) -> Option<String> {
     let command_prefix = &cli.program;
     let text = match error.code() {
+        // The advice for its code could lead the user to store the write twice.
+        _ if error.outcome_unknown() => return advice_for_unknown_outcome(cli),
+        Code::InvalidArgument if error.reason() == Some(Reason::RequestIdReused) => {
+            "give each write its own --request-id".to_owned()
+        }
         Code::CollectionNotFound => {
             format!(
                 "{command_prefix} collections lists all collections; {command_prefix} create NAME creates one"
@@ -308,9 +316,30 @@ fn advice_for_error(error: &Error, cli: &Cli) -> Option<String> {
     Some(text)
 }
 
+/// Advice for a write that may be stored.
+fn advice_for_unknown_outcome(cli: &Cli) -> Option<String> {
+    let takes_request_id =
+        matches!(cli.command, Command::Insert(_) | Command::Put(_) | Command::Txn(_));
+    takes_request_id.then(|| {
+        "if this command had a --request-id, repeat it with the same one; otherwise first check whether the write is stored"
+            .to_owned()
+    })
+}
+
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+
+    #[test]
+    fn a_write_with_an_unknown_outcome_is_marked_and_not_simply_repeated() {
+        let error = Error::new(Code::StorageFailed, "sync failed").with_unknown_outcome();
+        assert_eq!(to_json(&error)["outcome_unknown"], true);
+        let cli = Cli::parse_from(["blockdb", "insert", "payments", "{}"]);
+        let advice = advice_for_error(&error, &cli).unwrap();
+        assert!(advice.contains("first check whether the write is stored"), "{advice}");
+    }
 
     #[test]
     fn an_error_in_json_has_its_code_and_its_place() {

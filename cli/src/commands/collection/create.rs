@@ -12,7 +12,7 @@ use crate::commands::protection::data_subject;
 #[cfg(feature = "server")]
 use crate::commands::servers::groups;
 use crate::exit::CommandResult;
-use crate::output::Output;
+use crate::output::{Output, print_warnings};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -92,9 +92,11 @@ impl CreateCommand {
         if let Some(name) = &self.log_name {
             open_options = open_options.log_name(name);
         }
-        let info = cli.run_write_with_options(open_options, |db| {
-            Ok(db.create_collection(&self.name, options)?.describe()?)
+        let declared = cli.run_write_with_options(open_options, |db| {
+            Ok(db.declare_collection(&self.name, options)?)
         })?;
+        print_warnings(output.format(), &declared.warnings);
+        let info = declared.info;
         #[cfg(feature = "server")]
         if let Some(group) = self.group {
             groups::move_collection(cli, &self.name, group, output.format())?;

@@ -6,6 +6,7 @@ use blockdb::{OperationList, OperationResult, TransactionOptions};
 use clap::Args;
 
 use crate::args::Cli;
+use crate::commands::records::write::RequestIdOption;
 use crate::exit::CommandResult;
 use crate::input;
 use crate::output::{Output, print_note};
@@ -30,13 +31,21 @@ pub struct TxnCommand {
     /// Timeout of the transaction in milliseconds
     #[arg(long, value_name = "MS", default_value_t = TransactionOptions::default().timeout_ms)]
     timeout_ms: u64,
+    #[command(flatten)]
+    request_id: RequestIdOption,
 }
 
 impl TxnCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let list = OperationList::from_json(&input::read_text(&self.file, "list of operations")?)?;
         let options = TransactionOptions::default().timeout_ms(self.timeout_ms);
-        let outcome = cli.run_single_write(|db| Ok(db.run(&list, options)?))?;
+        let request_id = self.request_id.parse()?;
+        let outcome = cli.run_single_write(|db| {
+            Ok(match &request_id {
+                None => db.run(&list, options)?,
+                Some(id) => db.run_once(&list, options, id)?,
+            })
+        })?;
         if output.is_json() {
             return Ok(output.write_line(&outcome.to_json())?);
         }

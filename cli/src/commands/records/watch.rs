@@ -9,7 +9,7 @@ use clap::Args;
 use crate::args::{Cli, option_parser};
 use crate::commands::records::find::parse_filter;
 use crate::exit::CommandResult;
-use crate::output::Output;
+use crate::output::{Output, print_warnings};
 use crate::period::LogPeriodArgs;
 
 /// Longest wait for a record before the clock is compared with `--until` again.
@@ -76,7 +76,14 @@ impl WatchCommand {
             Ok(output.flush()?)
         };
         let Some(end_time) = end_time else {
-            return watch.try_for_each(|event| print_record(&event?.record));
+            loop {
+                let (events, warning) = watch.page_or_warning(Duration::MAX)?;
+                if events.is_empty() && warning.is_none() {
+                    return Ok(());
+                }
+                print_warnings(cli.output, &warning);
+                events.iter().try_for_each(|event| print_record(&event.record))?;
+            }
         };
         while let remaining_us @ 1.. = end_time.micros() - now().micros() {
             let wait = Duration::from_micros(remaining_us.min(WAIT_US_MAX).unsigned_abs());

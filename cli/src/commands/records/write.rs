@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::{Document, Error, Keyed};
+use blockdb::{Document, Error, Keyed, RequestId};
 use clap::Args;
 
 use crate::args::Cli;
@@ -10,10 +10,25 @@ use crate::exit::CommandResult;
 use crate::input;
 use crate::output::Output;
 
+/// The option of the commands that make exactly one write.
+#[derive(Args, Debug)]
+pub struct RequestIdOption {
+    /// Unique name of this write. A repeat within 24 hours stores nothing, and prints the first result
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+}
+
+impl RequestIdOption {
+    pub fn parse(&self) -> blockdb::Result<Option<RequestId>> {
+        self.request_id.as_deref().map(RequestId::from_name).transpose()
+    }
+}
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Example:
   blockdb insert events --key e-1 '{\"user\": \"u1\", \"amount_cents\": 1200}'
+  blockdb insert payments --request-id order-17 '{\"amount_cents\": 1200}'
   date +'{\"now\": \"%s\"}' | blockdb insert events -
 
 Without --key, the key is taken from the collection's key field, or generated (UUIDv7). If the key
@@ -27,12 +42,21 @@ pub struct InsertCommand {
     /// Document in JSON, or - for standard input
     #[arg(value_name = "JSON|-")]
     document: String,
+    #[command(flatten)]
+    request_id: RequestIdOption,
 }
 
 impl InsertCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let item = Keyed { key: self.key.clone(), document: parse_document(&self.document)? };
-        let record = cli.run_single_write(|db| Ok(db.collection(&self.name).insert(item)?))?;
+        let request_id = self.request_id.parse()?;
+        let record = cli.run_single_write(|db| {
+            let collection = db.collection(&self.name);
+            Ok(match &request_id {
+                None => collection.insert(item)?,
+                Some(id) => collection.insert_once(item, id)?,
+            })
+        })?;
         output.write_record(&record)
     }
 }
@@ -56,13 +80,20 @@ pub struct PutCommand {
     /// Expected number of the newest revision
     #[arg(long, value_name = "N")]
     expect: Option<u64>,
+    #[command(flatten)]
+    request_id: RequestIdOption,
 }
 
 impl PutCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let document = parse_document(&self.document)?;
+        let request_id = self.request_id.parse()?;
         let record = cli.run_single_write(|db| {
-            Ok(db.collection(&self.name).put(&self.key, document, self.expect)?)
+            let collection = db.collection(&self.name);
+            Ok(match &request_id {
+                None => collection.put(&self.key, document, self.expect)?,
+                Some(id) => collection.put_once(&self.key, document, self.expect, id)?,
+            })
         })?;
         output.write_record(&record)
     }
