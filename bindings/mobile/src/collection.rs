@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use blockdb::{
     Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Event, InsertMany, OnError,
-    ProveOptions,
+    ProveOptions, RequestId,
 };
 
 use crate::database::{NativeDatabase, to_json};
@@ -49,8 +49,19 @@ fn request_cosignatures(_: &Collection, _: &[String], _: &str) -> blockdb::Resul
 #[uniffi::export]
 impl NativeDatabase {
     /// Inserts a document under a new key.
-    pub fn insert(&self, collection: &str, item: NativeItem) -> Result<NativeRecord> {
-        Ok(self.0.collection(collection).insert(item.parse()?)?.into())
+    pub fn insert(
+        &self,
+        collection: &str,
+        item: NativeItem,
+        request_id: Option<String>,
+    ) -> Result<NativeRecord> {
+        let collection = self.0.collection(collection);
+        let item = item.parse()?;
+        let record = match request_id {
+            None => collection.insert(item)?,
+            Some(name) => collection.insert_once(item, &RequestId::from_name(&name)?)?,
+        };
+        Ok(record.into())
     }
 
     /// Appends the next revision of a key.
@@ -60,10 +71,29 @@ impl NativeDatabase {
         key: &str,
         document: &str,
         expect: Option<i64>,
+        request_id: Option<String>,
     ) -> Result<NativeRecord> {
         let expect = expect.map(|revision| non_negative("expect", revision)).transpose()?;
         let document = Document::from_json(document)?;
-        Ok(self.0.collection(collection).put(key, document, expect)?.into())
+        let collection = self.0.collection(collection);
+        let record = match request_id {
+            None => collection.put(key, document, expect)?,
+            Some(name) => {
+                collection.put_once(key, document, expect, &RequestId::from_name(&name)?)?
+            }
+        };
+        Ok(record.into())
+    }
+
+    /// Returns the record that the committed update with this request id has written.
+    pub fn record_of_update(
+        &self,
+        collection: &str,
+        key: &str,
+        request_id: &str,
+    ) -> Result<NativeRecord> {
+        let id = RequestId::from_name(request_id)?;
+        Ok(self.0.collection(collection).record_of_update(key, &id)?.into())
     }
 
     /// Returns the number of leaves of a collection as soon as it differs from `seen`. Only for an embedded database.
@@ -98,7 +128,7 @@ impl NativeDatabase {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
         let as_of = parse_log_bound(as_of.as_deref())?;
         // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
-        crate::warning::report_coverage_warnings(self.0.collection(collection).warnings_at(as_of)?);
+        crate::warning::report_warnings(self.0.collection(collection).warnings_at(as_of)?);
         // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let record = self.0.collection(collection).get_given(key, revision, as_of)?;
         Ok(record.map(NativeRecord::from))
@@ -125,7 +155,7 @@ impl NativeDatabase {
     pub fn scan(&self, collection: &str, range: NativeRange) -> Result<NativePage> {
         let as_of = parse_log_bound(range.as_of.as_deref())?;
         let (range, limit) = range.into_range_and_limit()?;
-        crate::warning::report_coverage_warnings(self.0.collection(collection).warnings_at(as_of)?);
+        crate::warning::report_warnings(self.0.collection(collection).warnings_at(as_of)?);
         let scan = self.0.collection(collection).scan_range(range).as_of(as_of);
         NativePage::from_records(limit.map_or(scan.clone(), |limit| scan.limit(limit)).iter()?)
     }

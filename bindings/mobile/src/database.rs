@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{
-    Db, Document, Durability, Error, MasterKey, OperationList, Options, Timestamp,
+    Db, Document, Durability, Error, MasterKey, OperationList, Options, RequestId, Timestamp,
     TransactionOptions, VerifyOptions,
 };
 use serde::Serialize;
@@ -246,7 +246,11 @@ pub fn repair_database(
 impl NativeDatabase {
     /// Executes an operation by its name, such as `collection.due`. Arguments and answer are JSON.
     pub fn perform(&self, operation: &str, arguments: &str) -> Result<String> {
-        Ok(self.0.perform_named(operation, &Document::from_json(arguments)?)?)
+        let answer = self.0.perform_named(operation, &Document::from_json(arguments)?)?;
+        if operation == "database.create_collection" {
+            crate::warning::report_declaration_warnings(&answer)?;
+        }
+        Ok(answer)
     }
 
     /// Returns the collections whose names begin with `prefix`.
@@ -254,27 +258,41 @@ impl NativeDatabase {
         to_json(&self.0.collections(prefix)?)
     }
 
-    /// Begins a transaction.
+    /// Begins a transaction. Fails with the reason `already_committed` if one with this request id was committed.
     pub fn begin(
         &self,
         read_only: bool,
         timeout_ms: i64,
         lock_timeout_ms: i64,
+        request_id: Option<String>,
     ) -> Result<Arc<NativeTransaction>> {
         let options = TransactionOptions {
             read_only,
             timeout_ms: non_negative("timeout_ms", timeout_ms)?,
             lock_timeout_ms: non_negative("lock_timeout_ms", lock_timeout_ms)?,
         };
-        Ok(Arc::new(NativeTransaction(self.0.begin(options)?)))
+        let transaction = match request_id {
+            None => self.0.begin(options)?,
+            Some(name) => self.0.begin_once(options, &RequestId::from_name(&name)?)?,
+        };
+        Ok(Arc::new(NativeTransaction(transaction)))
     }
 
     /// Runs a JSON list of operations as one atomic transaction.
-    pub fn run(&self, operations: &str, timeout_ms: i64) -> Result<String> {
+    pub fn run(
+        &self,
+        operations: &str,
+        timeout_ms: i64,
+        request_id: Option<String>,
+    ) -> Result<String> {
         let list = OperationList::from_json(operations)?;
         let options =
             TransactionOptions::default().timeout_ms(non_negative("timeout_ms", timeout_ms)?);
-        Ok(self.0.run(&list, options)?.to_json())
+        let results = match request_id {
+            None => self.0.run(&list, options)?,
+            Some(name) => self.0.run_once(&list, options, &RequestId::from_name(&name)?)?,
+        };
+        Ok(results.to_json())
     }
 
     /// Returns all changes of the collections whose names begin with `prefix`.

@@ -22,7 +22,7 @@ impl NativeDatabase {
         let limit = limit.map(|limit| non_negative("limit", limit)).transpose()?;
         let collection = self.0.collection(collection);
         // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.
-        crate::warning::report_coverage_warnings(collection.warnings_between(after, until)?);
+        crate::warning::report_warnings(collection.warnings_between(after, until)?);
         let changes = match key {
             Some(key) => collection.diff_key(&key, after, until)?,
             None => collection.diff(after, until)?,

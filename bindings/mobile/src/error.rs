@@ -16,13 +16,30 @@ pub enum NativeFailure {
         code: String,
         /// The message. For storage faults it includes file and byte offset.
         detail: String,
-        /// Whether the same call can succeed if it is repeated.
+        /// Whether it is safe to repeat the call, and the repeat can succeed.
         retryable: bool,
         /// Violated rules of a schema or a filter.
         errors: Vec<BrokenRule>,
         /// The stable reason, for example `unique_value`. Most errors have none.
         reason: Option<String>,
+        /// Whether a write was sent and got no definite answer, so that it may be stored.
+        outcome_unknown: bool,
+        /// The number of records that a bulk insert is known to have stored.
+        inserted: Option<i64>,
+        /// The items of an interrupted bulk insert that may be stored.
+        unknown_items: Option<ItemRange>,
+        /// The position after which a failed feed can continue.
+        cursor: Option<String>,
     },
+}
+
+/// Indexes of items, from 0.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct ItemRange {
+    /// The first index.
+    pub start: i64,
+    /// The index after the last one.
+    pub end: i64,
 }
 
 /// One violated rule.
@@ -38,6 +55,13 @@ pub struct BrokenRule {
 
 impl From<Error> for NativeFailure {
     fn from(error: Error) -> Self {
+        NativeFailure::with_cursor(&error, None)
+    }
+}
+
+impl NativeFailure {
+    /// Converts an error. `cursor` is the position of the feed that has failed.
+    pub(crate) fn with_cursor(error: &Error, cursor: Option<&str>) -> Self {
         // `errors` lists the violated rules of a schema or a filter.
         let errors = error.errors().iter().map(|violation| BrokenRule {
             path: violation.path.clone(),
@@ -51,6 +75,12 @@ impl From<Error> for NativeFailure {
             retryable: error.retryable(),
             errors: errors.collect(),
             reason: error.reason().map(|reason| reason.to_string()),
+            outcome_unknown: error.outcome_unknown(),
+            inserted: error.bulk_stop().map(|stop| stop.inserted as i64),
+            unknown_items: error
+                .unknown_items()
+                .map(|items| ItemRange { start: items.start as i64, end: items.end as i64 }),
+            cursor: cursor.map(str::to_owned),
         }
     }
 }

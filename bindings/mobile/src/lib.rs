@@ -15,6 +15,7 @@
 //!   awaits its write, which happens completely or not at all.
 //! - **Waiting needs no thread.** A call that would wait for a lock or for new records returns instead, and runs again
 //!   when its wait has ended (`resumable_call.rs`). If it is cancelled meanwhile, it has no effect.
+#![allow(clippy::result_large_err, reason = "uniffi passes the fields of an error by value")]
 
 mod answer;
 // Lists all error codes and operations, for the tests of the Kotlin and Swift layers.
@@ -36,7 +37,7 @@ pub use answer::{NativeCheckedAnswer, NativeQuestion};
 pub use collection::NativeErasure;
 // A `StopSign` cancels a long call from another thread.
 pub use database::{NativeDatabase, NativeOptions, StopSign};
-pub use error::{BrokenRule, NativeFailure};
+pub use error::{BrokenRule, ItemRange, NativeFailure};
 pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, QueryPage};
 // `NativeChecked` is the verified content of a receipt.
 pub use receipt::{NativeChecked, ReceiptOptions};

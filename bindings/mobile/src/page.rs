@@ -8,7 +8,7 @@ use blockdb::document::Object;
 use blockdb::hosting::system::Mutex;
 use blockdb::{Document, Error, Events, FindQuery, KeyRange, LogBound, Stopper, Watch};
 
-use crate::error::Result;
+use crate::error::{NativeFailure, Result};
 use crate::record::NativeRecord;
 
 /// Maximum number of records per page. A page also ends when it has reached [`PAGE_BYTES_TARGET`].
@@ -122,11 +122,20 @@ impl From<Watch> for NativeWatch {
 #[uniffi::export]
 impl NativeWatch {
     /// Waits for a record, and also returns the following ones that are already available. The page is empty after
-    /// `stop`.
+    /// `stop`. The wait outlasts an outage of the server, and the app gets a warning.
     pub fn next_page(&self) -> Result<Vec<NativeRecord>> {
-        // `page` waits for the next event, and returns it with those that are already available.
-        let events = self.watch.lock().page(Duration::MAX)?;
-        Ok(events.into_iter().map(NativeRecord::from).collect())
+        loop {
+            let mut watch = self.watch.lock();
+            // The app has got all earlier pages, so the cursor of the feed is also its own.
+            let (events, warning) = watch
+                .page_or_warning(Duration::MAX)
+                .map_err(|error| NativeFailure::with_cursor(&error, watch.cursor()))?;
+            drop(watch);
+            match warning {
+                Some(warning) => crate::warning::report_warnings([warning]),
+                None => return Ok(events.into_iter().map(NativeRecord::from).collect()),
+            }
+        }
     }
 
     /// Ends a waiting call of `next_page`. Can be called from any thread.

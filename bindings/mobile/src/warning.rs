@@ -69,9 +69,22 @@ pub fn warn(message: String) {
     send_to_sink(NativeWarning { message, ..NativeWarning::default() });
 }
 
-/// Passes the warnings about the coverage of a history to the app.
-pub fn report_coverage_warnings(warnings: Vec<Warning>) {
+/// Passes warnings of the engine to the app.
+pub fn report_warnings(warnings: impl IntoIterator<Item = Warning>) {
     warnings.into_iter().for_each(|it| send_to_sink(it.into()));
+}
+
+/// Passes the warnings in the JSON answer of `create_collection` to the app.
+pub fn report_declaration_warnings(answer: &str) -> blockdb::Result<()> {
+    #[derive(serde::Deserialize)]
+    struct Declared {
+        #[serde(default)]
+        warnings: Vec<Warning>,
+    }
+    let declared: Declared = serde_json::from_str(answer)
+        .map_err(|error| blockdb::Error::new(blockdb::Code::Internal, error.to_string()))?;
+    report_warnings(declared.warnings);
+    Ok(())
 }
 
 /// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.

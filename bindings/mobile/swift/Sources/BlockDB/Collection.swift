@@ -24,37 +24,49 @@ public struct Collection: Sendable {
 
     /// Inserts a document under a new key. Without `key`, the key is taken from the collection's `keyField`, or
     /// generated. Fails with `duplicate_key` if it exists: records are never overwritten.
+    ///
+    /// `requestId` names this write, so that it is safe to repeat. A repeat within 24 hours stores nothing, and returns the
+    /// first result. Another write with this name fails with the reason `request_id_reused`.
     @discardableResult
     public func insert(
-        _ document: some Encodable, key: String? = nil, isolation: isolated (any Actor)? = #isolation
+        _ document: some Encodable, key: String? = nil, requestId: String? = nil,
+        isolation: isolated (any Actor)? = #isolation
     ) async throws -> Record {
         let item = NativeItem(key: key, document: try Value.documentJSON(document))
         let place = calls.place(name, key.map { [$0] } ?? [])
         defer { place.end() }
         try await place.reach()
-        return Record(try await calls.waiting { try native.insert(collection: name, item: item) })
+        let written = try await calls.waiting {
+            try committing { try native.insert(collection: name, item: item, requestId: requestId) }
+        }
+        return Record(written)
     }
 
     /// Appends the next revision of `key`, or the first revision of a new key. The collection needs the setting
     /// `revisions`. If `expect` is given, it must be the number of the newest revision (0: the key must not exist);
     /// otherwise the call fails with `precondition_failed`. Calls of `insert`, `put`, `update` and `erase` that name
-    /// the same key take effect in the order in which an actor began them.
+    /// the same key take effect in the order in which an actor began them. See `insert` for `requestId`.
     @discardableResult
     public func put(
-        _ key: String, _ document: some Encodable, expect: Int64? = nil, isolation: isolated (any Actor)? = #isolation
+        _ key: String, _ document: some Encodable, expect: Int64? = nil, requestId: String? = nil,
+        isolation: isolated (any Actor)? = #isolation
     ) async throws -> Record {
         let (text, place) = (try Value.documentJSON(document), calls.place(name, [key]))
         defer { place.end() }
         try await place.reach()
-        return Record(try await calls.waiting { try native.put(collection: name, key: key, document: text, expect: expect) })
+        let written = try await calls.waiting {
+            try committing { try native.put(collection: name, key: key, document: text, expect: expect, requestId: requestId) }
+        }
+        return Record(written)
     }
 
     /// Changes a record: calls `change` with it (nil if `key` does not exist), and appends the document that it returns.
     /// Concurrent updates of a key take turns, so none is lost. After an abort, `change` runs again, as in
-    /// `Database.transaction`.
+    /// `Database.transaction`. If `requestId` was committed, `change` does not run, and the first result is returned.
     @discardableResult
     public func update<D: Encodable & Sendable>(
-        _ key: String, isolation: isolated (any Actor)? = #isolation, _ change: @Sendable (Record?) async throws -> D
+        _ key: String, requestId: String? = nil, isolation: isolated (any Actor)? = #isolation,
+        _ change: @Sendable (Record?) async throws -> D
     ) async throws -> Record {
         let (number, place) = (calls.begin(), calls.place(name, [key]))
         defer {
@@ -62,7 +74,22 @@ public struct Collection: Sendable {
             calls.end(number)
         }
         try await place.reach()
-        var open = try await Database(native, calls).begin()
+        do {
+            return try await commitUpdate(key, requestId, place, change)
+        } catch let error as BlockDBError where error.reason == "already_committed" {
+            guard let requestId else { throw error }
+            let written = try await calls.away {
+                try committing { try native.recordOfUpdate(collection: name, key: key, requestId: requestId) }
+            }
+            return Record(written)
+        }
+    }
+
+    /// Runs the transaction of an update, and runs it again after an abort.
+    private func commitUpdate<D: Encodable & Sendable>(
+        _ key: String, _ requestId: String?, _ place: Calls.Place, _ change: @Sendable (Record?) async throws -> D
+    ) async throws -> Record {
+        var open = try await Database(native, calls).begin(requestId: requestId)
         while true {
             do {
                 let own = open.collection(name)
@@ -84,10 +111,10 @@ public struct Collection: Sendable {
     /// the values of properties that an older record lacks. Stored fields that the type lacks are kept.
     @discardableResult
     public func update<D: Codable & Sendable>(
-        _ key: String, default missing: D, isolation: isolated (any Actor)? = #isolation,
+        _ key: String, default missing: D, requestId: String? = nil, isolation: isolated (any Actor)? = #isolation,
         _ change: @Sendable (D) async throws -> D
     ) async throws -> Record {
-        try await update(key, isolation: isolation) { found in
+        try await update(key, requestId: requestId, isolation: isolation) { found in
             guard let found else { return try Value(await change(missing)) }
             let (stored, origins) = (Value.object(try found.document), Origins())
             let document = try stored.decode(D.self, defaults: Value(missing), origins: origins)
@@ -113,7 +140,8 @@ public struct Collection: Sendable {
         try await find(filter, sort: sort, limit: 1).first()
     }
 
-    /// Inserts documents in batches. Each batch is committed atomically.
+    /// Inserts documents in batches. Each batch is committed atomically. After a failure, `inserted` and `unknownItems` of the
+    /// error show what is stored.
     @discardableResult
     public func insertMany(
         _ documents: [some Encodable], batch: Int64 = 1000, onError: OnError = .stop
@@ -133,7 +161,7 @@ public struct Collection: Sendable {
 
     private func insert(_ items: [NativeItem], _ batch: Int64, _ onError: OnError) async throws -> BulkResult {
         try await calls.waiting {
-            try report(native.insertMany(collection: name, items: items, batch: batch, skip: onError == .skip))
+            try committing { try report(native.insertMany(collection: name, items: items, batch: batch, skip: onError == .skip)) }
         }
     }
 

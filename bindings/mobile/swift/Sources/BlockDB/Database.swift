@@ -79,7 +79,8 @@ public final class Database: Sendable {
     /// Creates a collection with its `schema` and its `indexes`, and returns when the indexes are ready.
     ///
     /// With `ifNotExists`, call it at each start. An existing collection with the same settings gets the indexes that it
-    /// lacks, and a new schema if `Collection.setSchema` accepts it. An earlier schema leaves the current one in place.
+    /// lacks, and a new schema if `Collection.setSchema` accepts it. An earlier schema leaves the current one in place,
+    /// and `warningHandler` gets a warning.
     /// An index on a name that contradicts the schema is refused with `invalid_argument`.
     ///
     /// Omitted settings have BlockDB's defaults: a block has 1,024 records and is sealed after at most one second
@@ -192,15 +193,19 @@ public final class Database: Sendable {
     ///
     /// `body` must not have side effects outside the transaction. Use only the transaction inside it: calls through the
     /// database are rejected with `invalid_argument` if they would wait for the transaction's locks.
+    ///
+    /// With `requestId`, the call is safe to repeat for 24 hours. If this name was committed, `body` does not run, and the call
+    /// throws `duplicateKey` with the reason `already_committed`. It throws the same if another caller commits it meanwhile.
     public func transaction<T: Sendable>(
         readOnly: Bool = false,
         timeoutMs: Int64 = 30_000,
         lockTimeoutMs: Int64 = 30_000,
+        requestId: String? = nil,
         _ body: @Sendable (Transaction) async throws -> T
     ) async throws -> T {
         let number = calls.begin()
         defer { calls.end(number) }
-        var open = try await begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs)
+        var open = try await begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, requestId: requestId)
         while true {
             do {
                 let value = try await Inside.function(of: open, body)
@@ -214,23 +219,26 @@ public final class Database: Sendable {
         }
     }
 
-    /// Begins a transaction. End it with `commit` or `rollback`.
+    /// Begins a transaction. End it with `commit` or `rollback`. If `requestId` was committed, this call or the commit fails
+    /// with the reason `already_committed`.
     public func begin(
-        readOnly: Bool = false, timeoutMs: Int64 = 30_000, lockTimeoutMs: Int64 = 30_000
+        readOnly: Bool = false, timeoutMs: Int64 = 30_000, lockTimeoutMs: Int64 = 30_000, requestId: String? = nil
     ) async throws -> Transaction {
         let native = native
         return Transaction(
             try await calls.away {
-                try native.begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs)
+                try native.begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, requestId: requestId)
             }, calls)
     }
 
     /// Runs a list of operations as one atomic transaction, with a single call. Each has `op` (`insert`, `put` or
     /// `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp` and
-    /// `results`, in the same order.
-    public func run(_ operations: [Document], timeoutMs: Int64 = 30_000) async throws -> Document {
+    /// `results`, in the same order. See `Collection.insert` for `requestId`.
+    public func run(_ operations: [Document], timeoutMs: Int64 = 30_000, requestId: String? = nil) async throws -> Document {
         let (native, list) = (native, try Value.array(operations.map(Value.object)).json())
-        return try await calls.waiting { try Value.document(native.run(operations: list, timeoutMs: timeoutMs)) }
+        return try await calls.waiting {
+            try committing { try Value.document(native.run(operations: list, timeoutMs: timeoutMs, requestId: requestId)) }
+        }
     }
 
     /// Returns changes of the collections whose names begin with `prefix`, up to now. They begin `after` the `cursor` of an

@@ -23,7 +23,7 @@ public enum BlockDBError: Error, Hashable, Sendable {
     case notFound(Failure)
     /// The collection does not exist.
     case collectionNotFound(Failure)
-    /// The key already exists; records are never overwritten.
+    /// The key already exists; records are never overwritten. With the reason `already_committed`, the `requestId` was committed.
     case duplicateKey(Failure)
     /// A collection with this name already exists.
     case collectionExists(Failure)
@@ -76,12 +76,20 @@ public enum BlockDBError: Error, Hashable, Sendable {
     public struct Failure: Hashable, Sendable {
         /// A message that describes the error and possible solutions.
         public let detail: String
-        /// Whether the same call, or the whole transaction, can succeed if it is repeated.
+        /// See `BlockDBError.retryable`.
         public let retryable: Bool
         /// The violated rules, if the error concerns a schema or a filter.
         public let errors: [Violation]
         /// The stable cause, where a code has several, for example `unique_value`. Most errors have none.
         public let reason: String?
+        /// See `BlockDBError.outcomeUnknown`.
+        public let outcomeUnknown: Bool
+        /// See `BlockDBError.inserted`.
+        public let inserted: Int64?
+        /// See `BlockDBError.unknownItems`.
+        public let unknownItems: Range<Int64>?
+        /// See `BlockDBError.cursor`.
+        public let cursor: String?
     }
 
     private var parts: (code: String, failure: Failure) {
@@ -128,14 +136,33 @@ public enum BlockDBError: Error, Hashable, Sendable {
     /// A message that describes the error and possible solutions.
     public var detail: String { parts.failure.detail }
 
-    /// Whether the same call, or the whole transaction, can succeed if it is repeated.
+    /// Whether it is safe to repeat the call, or the whole transaction, and the repeat can succeed. It is false if the outcome
+    /// is unknown and the write had no `requestId`, and for an `insertMany` that has stored items.
     public var retryable: Bool { parts.failure.retryable }
 
     /// The violated rules, if the error concerns a schema or a filter.
     public var errors: [Violation] { parts.failure.errors }
 
-    init(code: String, detail: String, retryable: Bool = false, errors: [Violation] = [], reason: String? = nil) {
-        let failure = Failure(detail: detail, retryable: retryable, errors: errors, reason: reason)
+    /// Whether a write was sent and got no definite answer, so that it may be stored.
+    public var outcomeUnknown: Bool { parts.failure.outcomeUnknown }
+
+    /// The number of records that a failed `insertMany` is known to have stored.
+    public var inserted: Int64? { parts.failure.inserted }
+
+    /// The indexes of the items that an interrupted `insertMany` may have stored. Earlier items are stored or skipped,
+    /// and later ones are not stored. The range can be empty.
+    public var unknownItems: Range<Int64>? { parts.failure.unknownItems }
+
+    /// The position of a `watch` that has failed. Pass it as `after` to continue.
+    public var cursor: String? { parts.failure.cursor }
+
+    init(
+        code: String, detail: String, retryable: Bool = false, errors: [Violation] = [], reason: String? = nil,
+        outcomeUnknown: Bool = false, inserted: Int64? = nil, unknownItems: Range<Int64>? = nil, cursor: String? = nil
+    ) {
+        let failure = Failure(
+            detail: detail, retryable: retryable, errors: errors, reason: reason, outcomeUnknown: outcomeUnknown,
+            inserted: inserted, unknownItems: unknownItems, cursor: cursor)
         switch code {
         case "invalid_argument": self = .invalidArgument(failure)
         case "unauthenticated": self = .unauthenticated(failure)
@@ -187,12 +214,27 @@ public struct Violation: Codable, Hashable, Sendable {
 func crossing<T>(_ call: () throws -> T) throws -> T {
     do {
         return try call()
-    } catch NativeFailure.Failed(let code, let detail, let retryable, let errors, let reason) {
+    } catch NativeFailure.Failed(
+        let code, let detail, let retryable, let errors, let reason, let outcomeUnknown, let inserted, let items, let cursor
+    ) {
         let errors = errors.map { Violation(path: $0.path, rule: $0.rule, found: $0.found) }
-        throw BlockDBError(code: code, detail: detail, retryable: retryable, errors: errors, reason: reason)
+        throw BlockDBError(
+            code: code, detail: detail, retryable: retryable, errors: errors, reason: reason, outcomeUnknown: outcomeUnknown,
+            inserted: inserted, unknownItems: items.map { $0.start..<$0.end }, cursor: cursor)
     } catch let error as BlockDBError {
         throw error
     } catch {
         throw BlockDBError(code: "internal", detail: "\(error)")
+    }
+}
+
+/// Runs a native call that commits records, and reads its result. Only an error of the engine shows whether they are stored.
+func committing<T>(_ call: () throws -> T) throws -> T {
+    do {
+        return try call()
+    } catch let error as NativeFailure {
+        throw error
+    } catch {
+        throw BlockDBError(code: "internal", detail: "\(error); the write may be stored", outcomeUnknown: true)
     }
 }

@@ -17,10 +17,10 @@ public struct Transaction: Sendable {
     }
 
     /// Commits all writes atomically. After `conflict`, `deadlock`, `lock_timeout` or `transaction_expired`, run the
-    /// whole transaction again.
+    /// whole transaction again. If the error has `outcomeUnknown`, the writes may be stored.
     @discardableResult
     public func commit() async throws -> CommitInfo {
-        try await calls.waiting(.endings(calls.endings)) { try report(native.commit()) }
+        try await calls.waiting(.endings(calls.endings)) { try committing { try report(native.commit()) } }
     }
 
     /// Rolls the transaction back. Further calls have no effect.
@@ -36,7 +36,10 @@ public struct Transaction: Sendable {
 
     /// Commits all writes. Returns the record that the transaction has written last under `key`.
     func commitRecord(_ collection: String, _ key: String) async throws -> Record {
-        Record(try await calls.waiting(.endings(calls.endings)) { try native.commitRecord(collection: collection, key: key) })
+        let written = try await calls.waiting(.endings(calls.endings)) {
+            try committing { try native.commitRecord(collection: collection, key: key) }
+        }
+        return Record(written)
     }
 
     /// Returns the transaction for the next attempt after `error`; nil if the error is final.

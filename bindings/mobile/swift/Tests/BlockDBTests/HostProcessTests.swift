@@ -14,7 +14,7 @@ private func insertRecord() throws {
         create: true, readOnly: false, durability: "none", memoryMb: 32, verifierKey: nil, state: nil,
         waitMs: 0, masterKey: nil, shared: false)
     let db = try openDatabase(path: environment[pathVariable]!, options: options)
-    _ = try db.insert(collection: "default", item: NativeItem(key: nil, document: "{}"))
+    _ = try db.insert(collection: "default", item: NativeItem(key: nil, document: "{}"), requestId: nil)
     try db.shut()
 }
 

@@ -35,7 +35,14 @@ final class Play {
         do {
             answer = try await call(command, Arguments(try filled(command.arguments)))
         } catch let error as BlockDBError {
-            if command.fields == ["code"] { return [.string("! \(error.code)")] }
+            if command.fields.first == "code" {
+                let all: Document = [
+                    "reason": error.reason.map(Value.string) ?? .null, "outcome_unknown": .bool(error.outcomeUnknown),
+                    "retryable": .bool(error.retryable),
+                ]
+                let (code, others) = (Value.string("! \(error.code)"), Array(command.fields.dropFirst()))
+                return others.isEmpty ? [code] : [code, shown(.object(all), others)]
+            }
             let kind = error.code + (error.reason.map { "/" + $0 } ?? "")
             return [.string("! \(kind) \(error.detail)")] + (try error.errors.map { try Value($0) })
         }
@@ -167,13 +174,13 @@ final class Play {
                 allRevisions: a.flag("all_revisions") ?? false, cursor: a.text("cursor"))
             return .value(try valueOf(page))
         case "run":
-            let done = try await db.run(a.list("operations").map { $0.fields })
+            let done = try await db.run(a.list("operations").map { $0.fields }, requestId: a.requestId)
             guard case .array(let results)? = done["results"] else { throw Unreadable(line: "no results") }
             return .values(results.map(withoutTimes))
         case "begin":
             let begun = try await db.begin(
                 readOnly: a.flag("read_only") ?? false, timeoutMs: a.number("timeout_ms") ?? 30_000,
-                lockTimeoutMs: a.number("lock_timeout_ms") ?? 30_000)
+                lockTimeoutMs: a.number("lock_timeout_ms") ?? 30_000, requestId: a.requestId)
             return .held(.transaction(begun))
         case "changes":
             let prefix = a.text("prefix") ?? ""
@@ -212,12 +219,13 @@ final class Play {
 
     private func ofCollection(_ on: Collection, _ operation: String, _ a: Arguments) async throws -> Answer {
         switch operation {
-        case "insert": return .value(try await on.insert(a.document, key: a.text("key")).shown)
-        case "put": return .value(try await on.put(a.text("key")!, a.document, expect: a.number("expect")).shown)
+        case "insert": return .value(try await on.insert(a.document, key: a.text("key"), requestId: a.requestId).shown)
+        case "put":
+            return .value(try await on.put(a.text("key")!, a.document, expect: a.number("expect"), requestId: a.requestId).shown)
         case "update":
             // The function sets the fields in `set`.
             let (initial, set) = (a.object("default"), a.object("set")!)
-            let updated = try await on.update(a.text("key")!) { found -> Document in
+            let updated = try await on.update(a.text("key")!, requestId: a.requestId) { found -> Document in
                 let before = try found?.document ?? initial ?? [:]
                 return before.merging(set) { $1 }
             }
@@ -396,6 +404,7 @@ private struct Arguments {
     init(_ fields: Document) { self.fields = fields }
 
     var document: Document { object("document")! }
+    var requestId: String? { text("request_id") }
 
     func text(_ name: String) -> String? { if case .string(let text)? = fields[name] { text } else { nil } }
     func number(_ name: String) -> Int64? { if case .int(let number)? = fields[name] { number } else { nil } }

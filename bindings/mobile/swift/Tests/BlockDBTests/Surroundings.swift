@@ -44,6 +44,7 @@ final class Server {
     let url = "", urls = ""
     init(folder: String) async throws { throw XCTSkip("iOS cannot start a server") }
     func run(_ words: String...) throws {}
+    func freeze() {}
     func stop() {}
 }
 typealias Cluster = Server
@@ -72,6 +73,9 @@ final class Server {
         guard let address = text.firstMatch(of: /"address":"([^"]+)"/)?.output.1 else { throw ServerEnded(log: text) }
         url = "http://\(address)"
     }
+
+    /// Stops the process, so that its connections stay open and nothing is answered.
+    func freeze() { kill(process.processIdentifier, SIGSTOP) }
 
     deinit { kill(process.processIdentifier, SIGKILL) }
 }

@@ -22,21 +22,24 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
     /**
      * Inserts a document under a new key. Without [key], the key is taken from the collection's `keyField`, or
      * generated. Fails with `duplicate_key` if it exists: records are never overwritten.
+     *
+     * [requestId] names this write, so that it is safe to repeat. A repeat within 24 hours stores nothing, and returns the
+     * first result. Another write with this name fails with the reason `request_id_reused`.
      */
-    suspend fun insert(document: Any, key: String? = null): Record {
+    suspend fun insert(document: Any, key: String? = null, requestId: String? = null): Record {
         val snapshot = snapshotOf(document)
-        return calls.inOrder(name, listOfNotNull(key)) { calls.waiting { blocking.insert(snapshot, key) } }
+        return calls.inOrder(name, listOfNotNull(key)) { calls.waiting { blocking.insert(snapshot, key, requestId) } }
     }
 
     /**
      * Appends the next revision of [key], or the first revision of a new key. The collection needs the setting
      * `revisions`. If [expect] is given, it must be the number of the newest revision (0: the key must not exist);
      * otherwise the call fails with `precondition_failed`. Calls of [insert], [put], [update] and [erase] that name
-     * the same key take effect in the order in which they began.
+     * the same key take effect in the order in which they began. See [insert] for [requestId].
      */
-    suspend fun put(key: String, document: Any, expect: Long? = null): Record {
+    suspend fun put(key: String, document: Any, expect: Long? = null, requestId: String? = null): Record {
         val snapshot = snapshotOf(document)
-        return calls.inOrder(name, listOf(key)) { calls.waiting { blocking.put(key, snapshot, expect) } }
+        return calls.inOrder(name, listOf(key)) { calls.waiting { blocking.put(key, snapshot, expect, requestId) } }
     }
 
     /**
@@ -48,15 +51,23 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      * notes.update("n-1") { found -> mapOf("text" to "change ${found?.revision ?: 0}") }
      * ```
      */
-    suspend fun update(key: String, change: suspend (Record?) -> Any): Record = calls.inOrder(name, listOf(key)) { pass ->
-        transact({ calls.begin { blocking.begin() } }) { tx ->
-            val own = tx.collection(name)
-            val found = own.get(key, forUpdate = true)
-            // Later writes now wait for the lock.
-            pass()
-            own.put(key, tx.run { change(found) })
-            tx.commitRecord(name, key)
+    suspend fun update(key: String, change: suspend (Record?) -> Any): Record = update(key, requestId = null, change = change)
+
+    /** [update] that is safe to repeat. If [requestId] was committed, [change] does not run, and the first result is returned. */
+    suspend fun update(key: String, requestId: String?, change: suspend (Record?) -> Any): Record = try {
+        calls.inOrder(name, listOf(key)) { pass ->
+            transact({ calls.begin { blocking.begin(requestId) } }) { tx ->
+                val own = tx.collection(name)
+                val found = own.get(key, forUpdate = true)
+                // Later writes now wait for the lock.
+                pass()
+                own.put(key, tx.run { change(found) })
+                tx.commitRecord(name, key)
+            }
         }
+    } catch (error: BlockDBException.DuplicateKey) {
+        if (requestId == null || error.reason != "already_committed") throw error
+        calls.away { blocking.recordOfUpdate(key, requestId) }
     }
 
     /**
@@ -69,6 +80,14 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      */
     suspend inline fun <reified D : Any> update(key: String, default: D, crossinline change: suspend (D) -> D): Record =
         update(key) { found -> found?.changed<D> { change(it) } ?: change(default) }
+
+    /** [update] with a [default] and a [requestId]. */
+    suspend inline fun <reified D : Any> update(
+        key: String,
+        default: D,
+        requestId: String?,
+        crossinline change: suspend (D) -> D,
+    ): Record = update(key, requestId = requestId) { found -> found?.changed<D> { change(it) } ?: change(default) }
 
     /** Returns the newest revision of [key]. If there is none, inserts [document]. */
     suspend fun getOrInsert(key: String, document: Any): Record = get(key) ?: try {
@@ -84,7 +103,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
 
     /**
      * Inserts documents, or pairs of key and document (`"n-1" to Note("hi")`), in batches. Each batch is committed
-     * atomically.
+     * atomically. After a failure, [BlockDBException.inserted] and [BlockDBException.unknownItems] show what is stored.
      */
     suspend fun insertMany(items: List<Any>, batch: Long = 1000, onError: OnError = OnError.STOP): BulkResult {
         val copy = items.toList()

@@ -35,7 +35,8 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      * call fails with `collection_exists`.
      *
      * With [ifNotExists], call it at each start. An existing collection with the same settings gets the indexes that it
-     * lacks, and a new schema if [Collection.setSchema] accepts it. An earlier schema leaves the current one in place.
+     * lacks, and a new schema if [Collection.setSchema] accepts it. An earlier schema leaves the current one in place,
+     * and [warningHandler] gets a warning.
      * [model] is the serializer of the stored class, such as `Note.serializer()`. A name in an index, in [keyField] or in
      * the schema that contradicts the class is then refused with `invalid_argument`.
      *
@@ -133,20 +134,38 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.run(body).also { tx.commit() } }
     }
 
-    /** Begins a transaction. End it with [Transaction.commit] or [Transaction.rollback]. */
+    /**
+     * [transaction] that is safe to repeat for 24 hours. If [requestId] was committed, [body] does not run, and the call throws
+     * [BlockDBException.DuplicateKey] with the reason `already_committed`. It throws the same if another caller commits this
+     * name meanwhile.
+     */
+    suspend fun <T> transaction(
+        requestId: String?,
+        timeoutMs: Long = 30_000,
+        lockTimeoutMs: Long = 30_000,
+        body: suspend (Transaction) -> T,
+    ): T = calls.together {
+        transact({ begin(false, timeoutMs, lockTimeoutMs, requestId) }) { tx -> tx.run(body).also { tx.commit() } }
+    }
+
+    /**
+     * Begins a transaction. End it with [Transaction.commit] or [Transaction.rollback]. If [requestId] was committed, this
+     * call or the commit fails with the reason `already_committed`.
+     */
     suspend fun begin(
         readOnly: Boolean = false,
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
-    ): Transaction = calls.begin { blocking.begin(readOnly, timeoutMs, lockTimeoutMs) }
+        requestId: String? = null,
+    ): Transaction = calls.begin { blocking.begin(readOnly, timeoutMs, lockTimeoutMs, requestId) }
 
     /**
      * Runs a list of operations as one atomic transaction, with a single call. Each is a map with `op` (`insert`,
      * `put` or `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp`
-     * and `results`, in the same order.
+     * and `results`, in the same order. See [Collection.insert] for [requestId].
      */
-    suspend fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000): Map<String, Any?> =
-        calls.waiting { blocking.run(operations, timeoutMs) }
+    suspend fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000, requestId: String? = null): Map<String, Any?> =
+        calls.waiting { blocking.run(operations, timeoutMs, requestId) }
 
     /**
      * Returns changes of the collections whose names begin with [prefix], up to now. They begin [after] the `cursor` of an

@@ -9,8 +9,14 @@ import blockdb.ffi.NativeFailure
  * @property code the stable error code, the same in all interfaces, for example `duplicate_key`
  * @property reason the stable cause, where a code has several, for example `unique_value`; most errors have none
  * @property detail a message that describes the error and possible solutions
- * @property retryable whether the same call, or the whole transaction, can succeed if it is repeated
+ * @property retryable whether it is safe to repeat the call, or the whole transaction, and the repeat can succeed. It is false if
+ * the outcome is unknown and the write had no `requestId`, and for an `insertMany` that has stored items
  * @property errors the violated rules, if the error concerns a schema or a filter
+ * @property outcomeUnknown whether a write was sent and got no definite answer, so that it may be stored
+ * @property inserted the number of records that a failed `insertMany` is known to have stored
+ * @property unknownItems the indexes of the items that an interrupted `insertMany` may have stored. Earlier items are stored or
+ * skipped, and later ones are not stored. The range can be empty
+ * @property cursor the position of a `watch` that has failed. Pass it as `after` to continue
  */
 sealed class BlockDBException private constructor(
     val code: String,
@@ -18,6 +24,10 @@ sealed class BlockDBException private constructor(
     val retryable: Boolean,
     val errors: List<Violation>,
     val reason: String?,
+    val outcomeUnknown: Boolean,
+    val inserted: Long?,
+    val unknownItems: LongRange?,
+    val cursor: String?,
 ) : RuntimeException("$code: $detail") {
     private constructor(failure: NativeFailure.Failed) : this(
         failure.code,
@@ -25,6 +35,10 @@ sealed class BlockDBException private constructor(
         failure.retryable,
         failure.errors.map { Violation(it.path, it.rule, it.found) },
         failure.reason,
+        failure.outcomeUnknown,
+        failure.inserted,
+        failure.unknownItems?.let { it.start until it.end },
+        failure.cursor,
     )
 
     /** An argument is invalid; the detail contains its name. */
@@ -45,7 +59,7 @@ sealed class BlockDBException private constructor(
     /** The collection does not exist. */
     class CollectionNotFound internal constructor(failure: NativeFailure.Failed) : BlockDBException(failure)
 
-    /** The key already exists; records are never overwritten. */
+    /** The key already exists; records are never overwritten. With the reason `already_committed`, the `requestId` was committed. */
     class DuplicateKey internal constructor(failure: NativeFailure.Failed) : BlockDBException(failure)
 
     /** A collection with this name already exists. */
@@ -151,8 +165,12 @@ sealed class BlockDBException private constructor(
             else -> Internal(failure)
         }
 
+        /** Creates an error of this package. */
+        fun of(code: String, detail: String, retryable: Boolean = false, outcomeUnknown: Boolean = false): BlockDBException =
+            of(NativeFailure.Failed(code, detail, retryable, emptyList(), null, outcomeUnknown, null, null, null))
+
         /** Creates the error for an argument that was rejected before the native call. */
-        fun invalid(detail: String) = of(NativeFailure.Failed("invalid_argument", detail, false, emptyList(), null))
+        fun invalid(detail: String) = of("invalid_argument", detail)
     }
 }
 
@@ -165,5 +183,14 @@ internal inline fun <T> crossing(call: () -> T): T =
     } catch (unpaired: CharacterCodingException) {
         throw BlockDBException.invalid("a text has half of a surrogate pair, such as an emoji that was cut in two")
     } catch (panic: InternalException) {
-        throw BlockDBException.of(NativeFailure.Failed("internal", panic.message.orEmpty(), false, emptyList(), null))
+        throw BlockDBException.of("internal", panic.message.orEmpty())
     }
+
+/** [crossing] for a call that commits records. It can panic before or after the commit, so the outcome is then unknown. */
+internal inline fun <T> committing(call: () -> T): T = crossing {
+    try {
+        call()
+    } catch (panic: InternalException) {
+        throw BlockDBException.of("internal", "${panic.message}; the write may be stored", outcomeUnknown = true)
+    }
+}

@@ -1,6 +1,5 @@
 package blockdb
 
-import blockdb.ffi.NativeFailure
 import blockdb.ffi.NativeTurn
 import blockdb.ffi.StopSign
 import blockdb.ffi.leaveTurn
@@ -209,7 +208,7 @@ internal suspend fun <T : AutoCloseable> opening(call: () -> T): T {
         thread(isDaemon = true, name = "blockdb-open") { opened.completeWith(runCatching(call)) }
     } catch (refused: OutOfMemoryError) {
         val detail = "cannot start a thread for the call; the limit of threads may be reached: ${refused.message}"
-        throw BlockDBException.of(NativeFailure.Failed("unavailable", detail, true, emptyList(), null))
+        throw BlockDBException.of("unavailable", detail, retryable = true)
     }
     try {
         return opened.await()

@@ -16,7 +16,7 @@ class Transaction internal constructor(private val blocking: blockdb.sync.Transa
 
     /**
      * Commits all writes atomically. After `conflict`, `deadlock`, `lock_timeout` or `transaction_expired`, run the
-     * whole transaction again.
+     * whole transaction again. If the error has [BlockDBException.outcomeUnknown], the writes may be stored.
      */
     suspend fun commit(): CommitInfo = calls.waiting(endings) { blocking.commit() }
 

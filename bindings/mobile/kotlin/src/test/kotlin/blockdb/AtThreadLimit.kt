@@ -1,6 +1,5 @@
 package blockdb
 
-import blockdb.ffi.NativeFailure
 import blockdb.sync.Database as BlockingDatabase
 import com.sun.jna.NativeLibrary
 import kotlinx.coroutines.runBlocking
@@ -15,7 +14,7 @@ internal object AtThreadLimit {
         val folder = arguments.single()
         // Loads all classes that the errors need. The other user may have no access to them.
         attempt("$folder/none", create = false)
-        BlockDBException.of(NativeFailure.Failed("unavailable", "", true, emptyList(), null))
+        BlockDBException.of("unavailable", "", retryable = true)
 
         check(system("setrlimit", RLIMIT_NPROC, longArrayOf(1, 1)) == 0)
         // The limit does not hold for root.

@@ -1,6 +1,5 @@
 package blockdb
 
-import blockdb.ffi.NativeFailure
 import blockdb.ffi.errorCodes
 import blockdb.ffi.operations
 import kotlin.reflect.KClass
@@ -64,7 +63,7 @@ class CompletenessTest {
     @Test
     fun `every code has a type of its own`() {
         val types = errorCodes().associateWith { code ->
-            BlockDBException.of(NativeFailure.Failed(code, "why", false, emptyList(), null)).javaClass.simpleName
+            BlockDBException.of(code, "why").javaClass.simpleName
         }
         for ((code, type) in types) assertEquals(code, snakeCase(type).removePrefix("_"))
     }

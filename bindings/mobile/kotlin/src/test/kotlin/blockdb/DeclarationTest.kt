@@ -61,6 +61,14 @@ class DeclarationTest {
     }
 
     @Test
+    fun `an earlier schema gives a warning`(): Unit = inMemory { db ->
+        val (first, second) = listOf("a", "b").map { mapOf("properties" to mapOf(it to mapOf("type" to "string"))) }
+        suspend fun declare(schema: Map<String, Any?>) = warningsOf { db.createCollection("users", schema = schema, ifNotExists = true) }
+        assertEquals("", declare(first) + declare(second))
+        assertContains(declare(first), "version 2")
+    }
+
+    @Test
     fun `the stored names reach into lists and nested classes, but not into values or maps`() {
         val paths = listOf("lines.price", "payer.mail_address", "at", "tags", "extra")
         assertEquals(paths, storedPaths(Order.serializer().descriptor))

@@ -64,6 +64,11 @@ internal class Server(folder: Path, private val certs: Path? = null) : AutoClose
         return (fields?.get("address") as? JsonPrimitive)?.let { "$scheme://${it.content}" }
     }
 
+    /** Stops the process, so that its connections stay open and nothing is answered. */
+    fun freeze() {
+        check(ProcessBuilder("sh", "-c", "kill -STOP ${process.pid()}").start().waitFor() == 0)
+    }
+
     override fun close() {
         process.destroyForcibly().waitFor()
     }

@@ -1,6 +1,5 @@
 package blockdb
 
-import blockdb.ffi.NativeFailure
 import blockdb.sync.Database as BlockingDatabase
 import kotlinx.coroutines.CancellationException
 import kotlinx.coroutines.CoroutineScope
@@ -208,7 +207,7 @@ class TransactionsTest {
             assertFailsWith<BlockDBException.Conflict> {
                 db.transaction<Unit>(timeoutMs = 300) {
                     runs++
-                    throw BlockDBException.of(NativeFailure.Failed("conflict", "once more", true, emptyList(), null))
+                    throw BlockDBException.of("conflict", "once more", retryable = true)
                 }
             }
         }
@@ -221,7 +220,7 @@ class TransactionsTest {
         db.transaction<Unit>(timeoutMs = NEVER_MS) {
             runs++
             if (runs < 8) {
-                throw BlockDBException.of(NativeFailure.Failed("conflict", "once more", true, emptyList(), null))
+                throw BlockDBException.of("conflict", "once more", retryable = true)
             }
         }
         assertEquals(8, runs)

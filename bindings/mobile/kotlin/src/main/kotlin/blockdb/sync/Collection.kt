@@ -19,6 +19,7 @@ import blockdb.Record
 import blockdb.TlogExport
 import blockdb.VerifiedCount
 import blockdb.VerifyReport
+import blockdb.committing
 import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeErasure
@@ -41,31 +42,50 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
         answerOf(native, "collection.$operation", mapOf("collection" to name, *arguments))
 
     /** See [blockdb.Collection.insert]. */
-    fun insert(document: Any, key: String? = null): Record {
+    @JvmOverloads
+    fun insert(document: Any, key: String? = null, requestId: String? = null): Record {
         val item = NativeItem(key, textOf(document))
-        return Record(crossing { native.insert(name, item) })
+        return Record(committing { native.insert(name, item, requestId) })
     }
 
     /** See [blockdb.Collection.put]. */
-    fun put(key: String, document: Any, expect: Long? = null): Record {
+    @JvmOverloads
+    fun put(key: String, document: Any, expect: Long? = null, requestId: String? = null): Record {
         val text = textOf(document)
-        return Record(crossing { native.put(name, key, text, expect) })
+        return Record(committing { native.put(name, key, text, expect, requestId) })
     }
 
     /** See [blockdb.Collection.update]. */
-    fun update(key: String, change: (Record?) -> Any): Record = transact(::begin) { tx ->
-        val own = tx.collection(name)
-        val found = own.get(key, forUpdate = true)
-        own.put(key, tx.run { change(found) })
-        tx.commitRecord(name, key)
+    fun update(key: String, change: (Record?) -> Any): Record = update(key, requestId = null, change = change)
+
+    /** See [blockdb.Collection.update]. */
+    fun update(key: String, requestId: String?, change: (Record?) -> Any): Record = try {
+        transact({ begin(requestId) }) { tx ->
+            val own = tx.collection(name)
+            val found = own.get(key, forUpdate = true)
+            own.put(key, tx.run { change(found) })
+            tx.commitRecord(name, key)
+        }
+    } catch (error: BlockDBException.DuplicateKey) {
+        if (requestId == null || error.reason != "already_committed") throw error
+        recordOfUpdate(key, requestId)
     }
 
     /** See [blockdb.Collection.update]. */
     inline fun <reified D : Any> update(key: String, default: D, crossinline change: (D) -> D): Record =
         update(key) { found -> found?.changed<D> { change(it) } ?: change(default) }
 
+    /** See [blockdb.Collection.update]. */
+    inline fun <reified D : Any> update(key: String, default: D, requestId: String?, crossinline change: (D) -> D): Record =
+        update(key, requestId = requestId) { found -> found?.changed<D> { change(it) } ?: change(default) }
+
     /** Begins the transaction of an update. */
-    internal fun begin(): Transaction = Transaction(crossing { native.begin(false, 30_000, 30_000) })
+    internal fun begin(requestId: String?): Transaction =
+        Transaction(crossing { native.begin(false, 30_000, 30_000, requestId) })
+
+    /** Returns the record that the committed update with this [requestId] has written. */
+    internal fun recordOfUpdate(key: String, requestId: String): Record =
+        Record(committing { native.recordOfUpdate(name, key, requestId) })
 
     /** Begins to notice changes. */
     internal fun growth(): Growth = Growth(native, name, if (native.isEmbedded()) null else watch())
@@ -85,7 +105,7 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     /** See [blockdb.Collection.insertMany]. */
     fun insertMany(items: List<Any>, batch: Long = 1000, onError: OnError = OnError.STOP): BulkResult {
         val given = items.map(::itemOf)
-        return report(crossing { native.insertMany(name, given, batch, onError == OnError.SKIP) })
+        return report(committing { native.insertMany(name, given, batch, onError == OnError.SKIP) })
     }
 
     /** See [blockdb.Collection.get]. */

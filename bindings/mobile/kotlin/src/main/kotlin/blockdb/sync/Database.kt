@@ -19,6 +19,7 @@ import blockdb.SubjectReport
 import blockdb.Tombstone
 import blockdb.VerifiedBackup
 import blockdb.VerifyReport
+import blockdb.committing
 import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeOptions
@@ -156,8 +157,13 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         )
 
     /** See [blockdb.Database.begin]. */
-    fun begin(readOnly: Boolean = false, timeoutMs: Long = 30_000, lockTimeoutMs: Long = 30_000): Transaction =
-        Transaction(crossing { native.begin(readOnly, timeoutMs, lockTimeoutMs) })
+    @JvmOverloads
+    fun begin(
+        readOnly: Boolean = false,
+        timeoutMs: Long = 30_000,
+        lockTimeoutMs: Long = 30_000,
+        requestId: String? = null,
+    ): Transaction = Transaction(crossing { native.begin(readOnly, timeoutMs, lockTimeoutMs, requestId) })
 
     /** See [blockdb.Database.transaction]. */
     fun <T> transaction(
@@ -167,10 +173,19 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         body: (Transaction) -> T,
     ): T = transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.run(body).also { tx.commit() } }
 
+    /** See [blockdb.Database.transaction]. */
+    fun <T> transaction(
+        requestId: String?,
+        timeoutMs: Long = 30_000,
+        lockTimeoutMs: Long = 30_000,
+        body: (Transaction) -> T,
+    ): T = transact({ begin(false, timeoutMs, lockTimeoutMs, requestId) }) { tx -> tx.run(body).also { tx.commit() } }
+
     /** See [blockdb.Database.run]. */
-    fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000): Map<String, Any?> {
+    @JvmOverloads
+    fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000, requestId: String? = null): Map<String, Any?> {
         val list = operations.joinToString(",", "[", "]") { textOf(it) }
-        return fieldsOf(crossing { native.run(list, timeoutMs) })
+        return fieldsOf(committing { native.run(list, timeoutMs, requestId) })
     }
 
     /** See [blockdb.Database.changes]. */

@@ -3,6 +3,7 @@ package blockdb.sync
 import blockdb.BlockDBException
 import blockdb.CommitInfo
 import blockdb.Record
+import blockdb.committing
 import blockdb.crossing
 import blockdb.ffi.NativeItem
 import blockdb.ffi.NativeRange
@@ -19,14 +20,14 @@ class Transaction internal constructor(private val native: NativeTransaction) {
     fun collection(name: String = "default"): TransactionCollection = TransactionCollection(native, name)
 
     /** See [blockdb.Transaction.commit]. */
-    fun commit(): CommitInfo = report(crossing { native.commit() })
+    fun commit(): CommitInfo = report(committing { native.commit() })
 
     /** See [blockdb.Transaction.rollback]. */
     fun rollback() = native.rollback()
 
     /** Commits all writes. Returns the record that the transaction has written last under [key]. */
     internal fun commitRecord(collection: String, key: String): Record =
-        Record(crossing { native.commitRecord(collection, key) })
+        Record(committing { native.commitRecord(collection, key) })
 
     /** Returns the transaction for the next attempt after [error]; `null` if the error is final. */
     internal fun nextAttempt(error: Throwable): Transaction? {

@@ -46,8 +46,9 @@ internal class Play(private val db: Any, private val module: Any, private val ve
             emptyList()
         }
     } catch (error: BlockDBException) {
-        if (command.fields == listOf("code")) {
-            listOf("! ${error.code}")
+        if (command.fields.firstOrNull() == "code") {
+            val all = mapOf("reason" to error.reason, "outcome_unknown" to error.outcomeUnknown, "retryable" to error.retryable)
+            listOfNotNull("! ${error.code}", command.fields.drop(1).associateWith(all::getValue).ifEmpty { null })
         } else {
             val kind = listOfNotNull(error.code, error.reason).joinToString("/")
             listOf("! $kind ${error.detail}") + error.errors.map { comparable(shown(it)) }
@@ -141,10 +142,11 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         val key = arguments.getValue("key") as String
         val default = arguments["default"] as Map<*, *>?
         val fields = arguments.getValue("set") as Map<*, *>
+        val requestId = arguments["request_id"] as String?
         fun change(found: Record?): Any = checkNotNull(found?.document ?: default) + fields
         return when (on) {
-            is Collection -> on.update(key) { change(it) }
-            else -> (on as blockdb.sync.Collection).update(key) { change(it) }
+            is Collection -> on.update(key, requestId = requestId) { change(it) }
+            else -> (on as blockdb.sync.Collection).update(key, requestId = requestId) { change(it) }
         }
     }
 

@@ -1,0 +1,116 @@
+package blockdb
+
+import kotlinx.coroutines.CompletableDeferred
+import kotlinx.coroutines.flow.first
+import kotlinx.coroutines.launch
+import kotlinx.coroutines.runBlocking
+import kotlinx.coroutines.withTimeout
+import kotlinx.serialization.Serializable
+import kotlin.test.Test
+import kotlin.test.assertEquals
+import kotlin.test.assertFailsWith
+import kotlin.test.assertFalse
+import kotlin.test.assertNull
+import kotlin.test.assertTrue
+import kotlin.test.fail
+
+/** Request ids and outages, as far as the scenarios cannot show them. */
+class RetriesTest {
+    @Serializable
+    data class Counter(val n: Long)
+
+    private fun inMemory(test: suspend (Database) -> Unit): Unit = runBlocking { Database.open(":memory:").use { test(it) } }
+
+    @Test
+    fun `the function of a committed transaction does not run again`(): Unit = inMemory { db ->
+        val payments = db.createCollection("payments")
+        db.transaction(requestId = "t-1") { tx -> tx.collection("payments").insert(Counter(1)) }
+        val refusals = listOf(
+            assertFailsWith<BlockDBException.DuplicateKey> { db.transaction<Unit>(requestId = "t-1") { fail("it has run") } },
+            assertFailsWith<BlockDBException.DuplicateKey> { db.blocking.transaction<Unit>(requestId = "t-1") { fail("it has run") } },
+        )
+        assertEquals(listOf("already_committed", "already_committed"), refusals.map { it.reason })
+        assertEquals(1, payments.count())
+    }
+
+    @Test
+    fun `a repeated update returns the first record without running its function`(): Unit = inMemory { db ->
+        val counters = db.createCollection("counters", revisions = true)
+        val first = counters.update("visits", Counter(0), requestId = "v-1") { Counter(it.n + 1) }
+        counters.update("visits", Counter(0)) { Counter(it.n + 1) }
+        assertEquals(first, counters.update("visits", Counter(0), requestId = "v-1") { fail("it has run") })
+        assertEquals(first, counters.blocking.update("visits", Counter(0), requestId = "v-1") { fail("it has run") })
+    }
+
+    @Test
+    fun `a refused bulk insert has the number of stored records`(): Unit = inMemory { db ->
+        val items = listOf("a", "b", "c", "a").map { it to Counter(1) }
+        val refused = assertFailsWith<BlockDBException.DuplicateKey> { db.createCollection("events").insertMany(items, batch = 2) }
+        assertEquals(2, refused.inserted)
+        assertFalse(refused.outcomeUnknown)
+        assertNull(refused.cursor)
+    }
+
+    @Test
+    fun `a write without an answer is retryable only with a request id`() = temporary { folder ->
+        run(folder, "create", "payments")
+        Server(folder).use { server ->
+            runBlocking {
+                // Each write needs a connection that was open before the server has stopped.
+                val (unnamed, named) = List(2) { connectWithShortTimeout(server) }
+                server.freeze()
+                for ((db, requestId) in listOf(unnamed to null, named to "p-1")) {
+                    val error = db.use { assertFailsWith<BlockDBException> { it.collection("payments").insert(Counter(1), requestId = requestId) } }
+                    assertTrue(error.outcomeUnknown, "$error")
+                    assertEquals(requestId != null, error.retryable, "$error")
+                }
+            }
+        }
+    }
+
+    @Test
+    fun `a feed outlasts an outage with a warning`() = temporary { folder ->
+        run(folder, "create", "events")
+        run(folder, "insert", "events", "{}")
+        val (before, warned) = Database.warningHandler to CompletableDeferred<Unit>()
+        Database.warningHandler = { if (it.code == "feed_interrupted") warned.complete(Unit) }
+        try {
+            Server(folder).use { server ->
+                runBlocking {
+                    connectWithShortTimeout(server).use { db ->
+                        val feed = launch { db.collection("events").watch(after = 0).collect { server.close() } }
+                        withTimeout(TIMEOUT) { warned.await() }
+                        assertTrue(feed.isActive)
+                        feed.cancel()
+                    }
+                }
+            }
+        } finally {
+            Database.warningHandler = before
+        }
+    }
+
+    @Test
+    fun `the error of a feed has its cursor`() = temporary { folder ->
+        run(folder, "create", "events")
+        run(folder, "insert", "events", "{}")
+        runBlocking {
+            Database.open("$folder/data").use { db ->
+                val events = db.collection("events")
+                val cursor = events.changes().first().cursor
+                val error = assertFailsWith<BlockDBException> { events.watch(after = 0).collect { db.dropCollection("events") } }
+                assertEquals(cursor, error.cursor)
+            }
+        }
+    }
+
+    /** Tries again if a busy machine needs longer than the timeout to connect. */
+    private suspend fun connectWithShortTimeout(server: Server): Database {
+        var db: Database? = null
+        waitUntil("the server responds in time") {
+            db = runCatching { Database.connect(server.url, timeoutMs = 1000) }.getOrNull()
+            db != null
+        }
+        return checkNotNull(db)
+    }
+}
