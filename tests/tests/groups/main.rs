@@ -26,6 +26,7 @@ mod observations;
 mod replica;
 mod tasks;
 mod transfers;
+mod twins;
 mod two_phase;
 mod world;
 
