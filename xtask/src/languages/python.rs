@@ -187,11 +187,11 @@ pub fn install_and_plan_steps() -> anyhow::Result<Vec<TaskStep>> {
     let type_checked_paths = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
         .map(|part| path_arg(&source_folder().join(part)));
     let python_verifier_path = path_arg(&source_folder().join("../tests/foreign/python/answers"));
-    let [archive, clients, fastapi_example] =
-        ["../tests/archive", "../tests/clients", "../examples/fastapi"]
+    let [archive, clients, queues, fastapi] =
+        ["../tests/archive", "../tests/clients", "../tests/queues", "../examples/fastapi"]
             .map(|part| path_arg(&source_folder().join(part)));
     let config_and_script_paths =
-        [pyproject_path.clone(), archive, clients, fastapi_example, python_verifier_path.clone()];
+        [pyproject_path.clone(), archive, clients, queues, fastapi, python_verifier_path.clone()];
     Ok(vec![
         python_module_step("python ruff", &python, "ruff")
             .arg("check")

@@ -29,6 +29,7 @@ const EXEMPT_PREFIXES: &[&str] = &[
     // These programs measure, and CI does not run them.
     "tests/archive/",
     "tests/benchmarks/",
+    "tests/queues/",
     // It names the calls.
     "xtask/tests/project/sleeps.rs",
 ];
