@@ -8,9 +8,8 @@ use crate::api::engine::ChangeFeed;
 use crate::api::position::Event;
 use crate::error::{Code, Result};
 use crate::host::suspension;
+use crate::query::Warning;
 
-/// Timeout of one call to the feed. The iterator repeats the call until an event arrives.
-const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of events in a page.
 const PAGE_EVENTS_MAX: usize = 256;
 /// Size of the documents at which a page ends, in bytes.
@@ -18,8 +17,13 @@ const PAGE_BYTES: usize = 256 << 10;
 
 /// Returns events as they are committed. As an iterator, it ends when it is stopped, when the database is
 /// closed, or after an error.
+///
+/// A watch that loses its server connects again, however long this takes, and misses no event. After 5 seconds it prints
+/// one warning to stderr. [`Watch::page_or_warning`] returns the warning instead.
 pub struct Watch {
     feed: Option<Box<dyn ChangeFeed>>,
+    /// The position after the last returned event, or the start.
+    cursor: Option<String>,
 }
 
 /// Ends a [`Watch`] from another thread, also while it waits there.
@@ -58,7 +62,23 @@ impl std::fmt::Debug for Stopper {
 
 impl Watch {
     pub(crate) fn new(feed: Box<dyn ChangeFeed>) -> Self {
-        Watch { feed: Some(feed) }
+        Watch { cursor: feed.start_cursor(), feed: Some(feed) }
+    }
+
+    /// Returns the position after the last event that this watch has returned, or else its start. A new watch with this
+    /// cursor continues there. It is also available after an error. It is `None` only if a server has not reported the start.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let events = db.create_collection("events", Default::default())?;
+    /// let news = db.watch("", None)?;
+    /// events.insert(("e-1", blockdb::doc! {}))?;
+    /// let mut continued = db.watch("", news.cursor())?;
+    /// assert_eq!(continued.next().expect("it has not ended")?.record.key, "e-1");
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn cursor(&self) -> Option<&str> {
+        self.cursor.as_deref()
     }
 
     /// Returns a handle that ends this watch from another thread. With it, the reader needs no short
@@ -78,18 +98,40 @@ impl Watch {
         self.feed.as_ref().map(|feed| feed.stopper())
     }
 
-    /// Returns the next event. Returns `None` if none was committed within `timeout`, or if the watch was
-    /// stopped. Errors: `closed`; `collection_not_found` after the collection was dropped.
+    /// Returns the next event. Returns `None` if none arrived within `timeout`, or if the watch was stopped. With
+    /// [`Duration::MAX`], it outlasts any outage of a server.
+    ///
+    /// Errors: `closed`; `collection_not_found` after the collection was dropped; `unavailable` if, at the end of `timeout`,
+    /// the server has been away for longer than the timeout of the client. The watch can be read again after `unavailable`.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<Event>> {
-        if let Some(feed) = &mut self.feed { feed.next(timeout) } else { Ok(None) }
+        let Some(feed) = &mut self.feed else { return Ok(None) };
+        Ok(feed.next(timeout)?.inspect(|event| self.advance_cursor(event)))
     }
 
     /// Waits for the next event, at most for `timeout`. Returns it with the following events that are available,
     /// which are up to 256. The result is empty where [`Watch::next_within`] returns `None`.
     pub fn page(&mut self, timeout: Duration) -> Result<Vec<Event>> {
+        let first = self.next_within(timeout)?;
+        Ok(self.fill_page(first))
+    }
+
+    /// Like [`Watch::page`], but returns the warning `feed_interrupted` instead of printing it. It then returns early, and
+    /// without events. The watch has not ended, so call this again.
+    pub fn page_or_warning(&mut self, timeout: Duration) -> Result<(Vec<Event>, Option<Warning>)> {
+        let Some(feed) = &mut self.feed else { return Ok((Vec::new(), None)) };
+        let (first, warning) = feed.next_or_warning(timeout)?;
+        let first = first.inspect(|event| self.advance_cursor(event));
+        Ok((self.fill_page(first), warning))
+    }
+
+    fn advance_cursor(&mut self, event: &Event) {
+        self.cursor.get_or_insert_default().clone_from(&event.cursor);
+    }
+
+    /// Returns the event `next` with the following ones that are available.
+    fn fill_page(&mut self, mut next: Option<Event>) -> Vec<Event> {
         let mut page = Vec::new();
         let mut bytes = 0;
-        let mut next = self.next_within(timeout)?;
         while let Some(event) = next {
             bytes += event.record.document.len_bytes();
             page.push(event);
@@ -97,7 +139,7 @@ impl Watch {
             // An error does not move the feed. So the next page tries again, and reports it if it lasts.
             next = if is_full { None } else { self.next_within(Duration::ZERO).unwrap_or(None) };
         }
-        Ok(page)
+        page
     }
 }
 
@@ -106,9 +148,9 @@ impl Iterator for Watch {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let feed = self.feed.as_mut()?;
-            match suspension::run_blocking(|| feed.next(POLL_TIMEOUT)) {
-                Ok(None) if feed.stopper().is_stopped() => self.feed = None,
+            self.feed.as_ref()?;
+            match suspension::run_blocking(|| self.next_within(Duration::MAX)) {
+                Ok(None) if self.stopper()?.is_stopped() => self.feed = None,
                 Ok(None) => continue,
                 Ok(Some(event)) => return Some(Ok(event)),
                 Err(error) => {

@@ -13,6 +13,7 @@ use tokio::task::spawn_blocking;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 
+use crate::client::connections::socket_activity::Sockets;
 use crate::client::transport::BoxedFuture;
 use crate::client::transport::write_coalescing::CoalescingStream;
 use crate::database::Database;
@@ -36,18 +37,19 @@ pub trait LocalConnector: Debug + Send + Sync {
 /// Opens connections for the HTTP/2 library, which adds TLS.
 #[derive(Clone, Debug)]
 pub(super) enum Dialer {
-    Network(HttpConnector),
+    /// Adds each new socket to the [`Sockets`].
+    Network(HttpConnector, Arc<Sockets>),
     /// Does not keep the server's [`LocalConnector`] alive, because the library drops this later than the client.
     Local(Weak<dyn LocalConnector>),
 }
 
 impl Dialer {
-    pub fn tcp(connect_timeout: Duration) -> Self {
+    pub fn tcp(connect_timeout: Duration, sockets: Arc<Sockets>) -> Self {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(connect_timeout));
-        Dialer::Network(connector)
+        Dialer::Network(connector, sockets)
     }
 }
 
@@ -64,8 +66,8 @@ impl Service<Uri> for Dialer {
         let dialer = self.clone();
         Box::pin(async move {
             let stream: Box<dyn ByteStream> = match dialer {
-                Dialer::Network(mut connector) => {
-                    Box::new(connector.call(address).await?.into_inner())
+                Dialer::Network(mut connector, sockets) => {
+                    Box::new(sockets.watch(connector.call(address).await?.into_inner()))
                 }
                 Dialer::Local(server) => {
                     let closed_error = || Error::new(Code::Closed, "the connection was closed");

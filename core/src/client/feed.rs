@@ -1,5 +1,10 @@
 //! Feeds of a server's events. After a connection error, and if the server has disconnected a slow reader, a feed
 //! reconnects and continues after the last event that it returned. So no event is lost or repeated.
+//!
+//! An *outage* lasts from the loss of a live feed's stream until the next one is open. A task of the runtime connects for as
+//! long as this takes. The timeout of the client limits only the beginning of a feed, because it is chosen for single calls.
+
+mod connecting;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -8,26 +13,31 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use blockdb_proto::v1;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Status, Streaming};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+use tonic::Streaming;
 
 use crate::api::engine::ChangeFeed;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::watch::Stopper;
 use crate::client::completion::{call_waker, poll_once};
-use crate::client::routes::CallDestination;
 use crate::client::status::error_from_grpc_status;
-use crate::client::transport::{
-    BoxedFuture, ClientTransport, RetryPolicy, grpc_call_fn, is_transient, truncated_response_error,
-};
+use crate::client::transport::{BoxedFuture, ClientTransport, RetryPolicy, is_transient};
 use crate::client::wire;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
+use crate::host::locks::Mutex;
 use crate::host::suspension::{self, run_suspendable};
+use crate::host::warnings::warn;
+use crate::query::Warning;
 
-/// Pause before another attempt if a server ends a feed before its first message.
-const REOPEN_DELAY: Duration = Duration::from_millis(100);
+use connecting::{StreamAndMessage, open_stream, reopen_stream};
+
+/// An outage gives a warning after this time, or after the timeout of the client if that is shorter. A restart of a server
+/// or an election usually ends earlier.
+const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
+/// The code of this warning.
+const OUTAGE_WARNING_CODE: &str = "feed_interrupted";
 
 /// The logs that a feed follows, and its current position.
 #[derive(Clone, Debug)]
@@ -47,10 +57,31 @@ impl FeedCursor {
             FeedCursor::Prefix(_, cursor) => *cursor = Some(time.to_string()),
         }
     }
+
+    /// The position as a cursor. `None` if a server has not reported where the feed begins.
+    fn position(&self) -> Option<String> {
+        match self {
+            FeedCursor::Collection(_, LogBound::Open) => None,
+            FeedCursor::Collection(_, after) => Some(after.to_string()),
+            FeedCursor::Prefix(_, cursor) => cursor.clone(),
+        }
+    }
 }
 
-/// The stream of a feed, and its next message. `None` if the feed was stopped or its client closed.
-type ReceivedMessage = (Streaming<v1::Events>, Option<Result<Option<v1::Events>, Status>>);
+/// The result of a wait for the next message. `None` if the feed was stopped or its client closed.
+type ReceivedMessage = Option<Result<StreamAndMessage>>;
+
+/// The next event, or else a warning. Both are `None` if the time is over, or if the feed was stopped.
+type EventOrWarning = (Option<Event>, Option<Warning>);
+
+/// The time in which a live feed has no stream.
+struct Outage {
+    began_at: Instant,
+    /// The cause, or the error of the last attempt to connect.
+    last_error: Arc<Mutex<Error>>,
+    /// When the warning is due. `None` after it was returned.
+    warn_at: Option<Instant>,
+}
 
 /// A feed of events.
 pub struct RemoteFeed {
@@ -62,8 +93,9 @@ pub struct RemoteFeed {
     filter: Option<v1::Document>,
     /// True if the feed continues with new commits, false if it ends at the present.
     is_live: bool,
-    /// The wait for the next message. `None` while the feed is not connected.
+    /// The wait for the next message, or for a new stream during an outage. `None` after the end and after an error.
     pending_receive: Option<BoxedFuture<ReceivedMessage>>,
+    outage: Option<Outage>,
     /// The events of the last message that were not returned yet.
     buffered_events: std::vec::IntoIter<v1::Event>,
     /// An error that the next call returns.
@@ -72,69 +104,6 @@ pub struct RemoteFeed {
     stopper: Stopper,
     /// Notified by the stopper. If the transport is closed, [`ClientTransport::subscribe_closed`] reports it instead.
     stop_signal: Arc<Notify>,
-}
-
-/// Waits for the next message of `stream`. It must also arrive while no caller waits.
-fn receive_next(
-    mut stream: Streaming<v1::Events>,
-    stop_signal: Arc<Notify>,
-    transport: &ClientTransport,
-) -> BoxedFuture<ReceivedMessage> {
-    let mut closed_receiver = transport.subscribe_closed();
-    let runtime_guard = transport.runtime_driver.keep_runtime_running();
-    Box::pin(async move {
-        let _runtime_guard = runtime_guard;
-        let received = {
-            let closed = closed_receiver.wait_for(|closed| *closed);
-            let mut message = pin!(stream.message());
-            let mut stop_signal = pin!(stop_signal.notified());
-            let mut closed = pin!(closed);
-            poll_fn(|cx| {
-                let is_stopped =
-                    stop_signal.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
-                if is_stopped { Poll::Ready(None) } else { message.as_mut().poll(cx).map(Some) }
-            })
-            .await
-        };
-        (stream, received)
-    })
-}
-
-/// Connects, and waits for the first message. For a live feed, the server sends it immediately. After that, no event
-/// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
-/// continues it. The first past event can take longer to find.
-async fn open_feed_stream(
-    transport: Arc<ClientTransport>,
-    request: v1::FeedRequest,
-    deadline: Instant,
-) -> Result<(Streaming<v1::Events>, Option<v1::Events>)> {
-    let destination = CallDestination::any_node(transport.is_balancing_reads());
-    loop {
-        let feed = transport.call(
-            deadline,
-            RetryPolicy::Idempotent,
-            &destination,
-            grpc_call_fn!(feed, request.clone()),
-        );
-        let mut stream = feed.await?;
-        if !request.follow {
-            let first_message =
-                stream.message().await.map_err(|status| error_from_grpc_status(&status))?;
-            return Ok((stream, first_message));
-        }
-        let first_message =
-            timeout_at(deadline, stream.message()).await.map_err(|_| transport.timeout_error())?;
-        let error = match first_message {
-            Ok(Some(events)) => return Ok((stream, Some(events))),
-            Ok(None) => truncated_response_error("the beginning of the feed"),
-            Err(status) => error_from_grpc_status(&status),
-        };
-        let is_retryable = is_transient(&error) && error.code() != Code::RateLimited;
-        if !is_retryable || Instant::now() + REOPEN_DELAY >= deadline {
-            return Err(error);
-        }
-        sleep(REOPEN_DELAY).await;
-    }
 }
 
 impl RemoteFeed {
@@ -157,6 +126,7 @@ impl RemoteFeed {
             filter,
             is_live,
             pending_receive,
+            outage: None,
             buffered_events,
             deferred_error,
             stopper,
@@ -166,7 +136,8 @@ impl RemoteFeed {
         Ok(feed)
     }
 
-    fn connect(&mut self) -> Result<()> {
+    /// The request for the events after the current position.
+    fn request(&self) -> v1::FeedRequest {
         let mut request = v1::FeedRequest {
             follow: self.is_live,
             filter: self.filter.clone(),
@@ -182,34 +153,90 @@ impl RemoteFeed {
                 request.cursor = cursor.clone();
             }
         }
+        request
+    }
+
+    /// Connects within the timeout of a call.
+    fn connect(&mut self) -> Result<()> {
+        let request = self.request();
         let deadline = self.transport.deadline();
-        let (stream, first_message) = self
-            .transport
-            .run_operation(|transport| open_feed_stream(transport, request, deadline))?;
-        self.handle_message((stream, Some(Ok(first_message)))).map(drop)
+        let opened = self.transport.run_operation(|transport| async move {
+            open_stream(&transport, &request, deadline, RetryPolicy::Idempotent).await
+        })?;
+        self.handle_message(Some(Ok(opened))).map(drop)
+    }
+
+    /// Begins an outage. The feed connects in the background, so that this also advances while no caller waits.
+    fn begin_outage(&mut self, cause: Error) {
+        let last_error = Arc::new(Mutex::new(cause));
+        let began_at = self.transport.now();
+        let warn_at = Some(began_at + self.transport.timeout().min(WARNING_DELAY_MAX));
+        self.outage = Some(Outage { began_at, last_error: last_error.clone(), warn_at });
+
+        let transport = self.transport.clone();
+        let request = self.request();
+        let reopen = self
+            .until_stopped(async move { reopen_stream(&transport, &request, last_error).await });
+        let (sender, receiver) = oneshot::channel();
+        let task = self.transport.runtime_driver.spawn_call(Box::pin(async move {
+            // Without a receiver, the feed was dropped.
+            let _ = sender.send(reopen.await);
+        }));
+        self.pending_receive = Some(Box::pin(async move {
+            // Dropping the feed cancels the task.
+            let _task = task;
+            receiver.await.unwrap_or_else(|_| {
+                let detail = "a bug in BlockDB ended the feed; see the panic message on stderr";
+                Some(Err(Error::new(Code::Internal, detail)))
+            })
+        }));
+    }
+
+    /// Runs `receive` until the feed is stopped or its client closed. The runtime also runs while no caller waits.
+    fn until_stopped(
+        &self,
+        receive: impl Future<Output = Result<StreamAndMessage>> + Send + 'static,
+    ) -> BoxedFuture<ReceivedMessage> {
+        let stop_signal = self.stop_signal.clone();
+        let mut closed_receiver = self.transport.subscribe_closed();
+        let runtime_guard = self.transport.runtime_driver.keep_runtime_running();
+        Box::pin(async move {
+            let _runtime_guard = runtime_guard;
+            let mut receive = pin!(receive);
+            let mut stopped = pin!(stop_signal.notified());
+            let mut closed = pin!(closed_receiver.wait_for(|closed| *closed));
+            poll_fn(|cx| {
+                let is_stopped =
+                    stopped.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
+                if is_stopped { Poll::Ready(None) } else { receive.as_mut().poll(cx).map(Some) }
+            })
+            .await
+        })
     }
 
     /// Takes the events of a message, and begins to wait for the next one. Returns false if the feed has ended or was
     /// stopped. Fails with `closed` if the client was closed.
-    fn handle_message(&mut self, (stream, received): ReceivedMessage) -> Result<bool> {
-        match received {
+    fn handle_message(&mut self, received: ReceivedMessage) -> Result<bool> {
+        self.outage = None;
+        match received.transpose()? {
             None => self.transport.check_open().map(|()| false),
-            Some(Ok(Some(events))) => {
+            Some((mut stream, Some(events))) => {
                 // The time after which a feed begins that was requested from the next commit on.
                 if let Some(time_us) = events.begins_us {
                     self.cursor.start_at(Timestamp::from_micros(time_us));
                 }
                 self.buffered_events = events.events.into_iter();
-                self.pending_receive =
-                    Some(receive_next(stream, self.stop_signal.clone(), &self.transport));
+                self.pending_receive = Some(self.until_stopped(async move {
+                    let message = stream.message().await;
+                    Ok((stream, message.map_err(|status| error_from_grpc_status(&status))?))
+                }));
                 Ok(true)
             }
-            Some(Ok(None)) if self.is_live => {
+            Some((_, None)) if self.is_live => {
                 let detail = "the server ended the feed, because it is stopping";
                 Err(Error::new(Code::Unavailable, detail))
             }
-            Some(Ok(None)) => Ok(false),
-            Some(Err(status)) => Err(error_from_grpc_status(&status)),
+            Some((_, None)) => Ok(false),
         }
     }
 
@@ -261,22 +288,22 @@ struct RemoteFeedDeadline(Option<Instant>);
 
 impl ChangeFeed for RemoteFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
-        // A cancelled call runs once more. Nobody gets its result, so it must not take an event.
-        let is_stopped = self.stopper.is_stopped() || run_suspendable(suspension::is_cancelled);
-        if !is_stopped && let Some(event) = self.pop_event() {
-            return event.map(Some);
-        }
-        run_suspendable(|| {
-            let deadline = match suspension::take_kept_value() {
-                Some(RemoteFeedDeadline(deadline)) => deadline,
-                None => self.transport.now().checked_add(timeout),
-            };
-            let next = self.next_until(deadline);
-            if suspension::is_suspended() {
-                suspension::keep_until_resumed(RemoteFeedDeadline(deadline));
+        let next = self.next_with(timeout, |feed, deadline| {
+            loop {
+                let (event, warning) = feed.next_until(deadline)?;
+                let Some(warning) = warning else { return Ok((event, None)) };
+                warn(&warning.message);
             }
-            next
-        })
+        });
+        Ok(next?.0)
+    }
+
+    fn next_or_warning(&mut self, timeout: Duration) -> Result<EventOrWarning> {
+        self.next_with(timeout, RemoteFeed::next_until)
+    }
+
+    fn start_cursor(&self) -> Option<String> {
+        self.cursor.position()
     }
 
     fn stopper(&self) -> Stopper {
@@ -285,40 +312,102 @@ impl ChangeFeed for RemoteFeed {
 }
 
 impl RemoteFeed {
-    fn next_until(&mut self, deadline: Option<Instant>) -> Result<Option<Event>> {
+    /// Returns a buffered event. Otherwise calls `wait` with a deadline that stays the same if the call runs again.
+    fn next_with(
+        &mut self,
+        timeout: Duration,
+        wait: fn(&mut RemoteFeed, Option<Instant>) -> Result<EventOrWarning>,
+    ) -> Result<EventOrWarning> {
+        // A cancelled call runs once more. Nobody gets its result, so it must not take an event.
+        let is_stopped = self.stopper.is_stopped() || run_suspendable(suspension::is_cancelled);
+        if !is_stopped && let Some(event) = self.pop_event() {
+            return Ok((Some(event?), None));
+        }
+        run_suspendable(|| {
+            let deadline = match suspension::take_kept_value() {
+                Some(RemoteFeedDeadline(deadline)) => deadline,
+                None => self.transport.now().checked_add(timeout),
+            };
+            let next = wait(self, deadline);
+            if suspension::is_suspended() {
+                suspension::keep_until_resumed(RemoteFeedDeadline(deadline));
+            }
+            next
+        })
+    }
+
+    fn next_until(&mut self, deadline: Option<Instant>) -> Result<EventOrWarning> {
         let deferred_error = self.deferred_error.take();
         while !self.stopper.is_stopped() && !suspension::is_cancelled() {
             if let Some(event) = self.pop_event() {
-                return event.map(Some);
+                return Ok((Some(event?), None));
             }
             self.transport.check_open()?;
             if let Some(error) = deferred_error {
                 return Err(error);
             }
-            let remaining =
-                deadline.map(|deadline| deadline.saturating_duration_since(self.transport.now()));
-            let has_deadline_passed = remaining == Some(Duration::ZERO);
-            if has_deadline_passed
-                && (self.pending_receive.is_none() || self.deferred_error.is_some())
-            {
-                return Ok(None);
-            }
             if self.pending_receive.is_none() {
-                self.connect()?;
-                continue;
+                // The caller reads again after an error, whose cause may have been corrected.
+                self.begin_outage(Error::new(Code::Unavailable, "the server has not responded"));
             }
-            let Some(received) = self.await_message(remaining)? else { return Ok(None) };
+
+            // Wait for a message, until the deadline or until a warning is due.
+            let now = self.transport.now();
+            let has_deadline_passed = deadline.is_some_and(|deadline| deadline <= now);
+            let warn_at = self.outage.as_ref().and_then(|outage| outage.warn_at);
+            let wake_at = deadline.into_iter().chain(warn_at).min();
+            let remaining = wake_at.map(|wake_at| wake_at.saturating_duration_since(now));
+            let Some(received) = self.await_message(remaining)? else {
+                if warn_at.is_some_and(|warn_at| warn_at <= now) {
+                    return Ok((None, self.take_warning(now)));
+                }
+                if has_deadline_passed {
+                    return self.check_outage_within_timeout(now).map(|()| (None, None));
+                }
+                continue;
+            };
+
             match self.handle_message(received) {
                 Ok(true) => {}
-                Ok(false) => return Ok(None),
-                // The next round connects again.
-                Err(error) if is_transient(&error) => {}
-                // A caller that does not wait may ignore the error. So the next call returns it again.
-                Err(error) if has_deadline_passed => self.deferred_error = Some(error),
+                Ok(false) => break,
+                Err(error) if is_transient(&error) => self.begin_outage(error),
+                // A caller that does not wait may ignore the error. So the next call returns it.
+                Err(error) if has_deadline_passed => {
+                    self.deferred_error = Some(error);
+                    break;
+                }
                 Err(error) => return Err(error),
             }
         }
-        Ok(None)
+        Ok((None, None))
+    }
+
+    /// Returns the warning about the current outage, and notes that it was returned.
+    fn take_warning(&mut self, now: Instant) -> Option<Warning> {
+        self.outage.as_mut()?.warn_at = None;
+        let message = self.describe_outage(self.outage.as_ref()?, now);
+        Some(Warning::new(OUTAGE_WARNING_CODE, "", message))
+    }
+
+    /// Fails if an outage has lasted longer than a call may. A caller with a timeout would otherwise take it for a time
+    /// without commits.
+    fn check_outage_within_timeout(&self, now: Instant) -> Result<()> {
+        match &self.outage {
+            Some(outage) if now - outage.began_at >= self.transport.timeout() => {
+                Err(Error::new(Code::Unavailable, self.describe_outage(outage, now)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn describe_outage(&self, outage: &Outage, now: Instant) -> String {
+        let position = self.cursor.position().map(|cursor| format!(" after the cursor {cursor}"));
+        format!(
+            "the feed has been disconnected for {} ms, and keeps trying to continue{}: {}",
+            (now - outage.began_at).as_millis(),
+            position.unwrap_or_default(),
+            outage.last_error.lock().detail(),
+        )
     }
 }
 

@@ -127,6 +127,13 @@ impl<C: Clone> ConnectionPool<C> {
         self.0.requests_max.fetch_min(requests_max.max(1), Ordering::Relaxed);
     }
 
+    /// Returns all connections, each with whether it has a request in progress.
+    pub(super) fn connections(&self) -> Vec<(C, bool)> {
+        let entries = self.0.connections.lock();
+        let has_requests = entries.loads.iter().map(|load| *load != ConnectionLoad::default());
+        entries.open_connections.iter().cloned().zip(has_requests).collect()
+    }
+
     /// Returns the connection for a request. It counts there until the returned [`ConnectionPermit`] is dropped.
     /// `too_large` if all connections are full.
     pub fn acquire(&self, class: TrafficClass) -> Result<(C, ConnectionPermit<C>)> {

@@ -6,14 +6,16 @@ pub(super) mod resuming;
 use std::sync::Arc;
 
 use blockdb_proto::{Message, v1};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::{Response, Status, Streaming};
 
 use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::client::routes::CallDestination;
-use crate::client::status::error_from_grpc_status;
-use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy};
+use crate::client::status::{error_from_grpc_status, is_server_error};
+use crate::client::transport::{
+    ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, is_transient,
+};
 use crate::client::wire;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::NON_BLOCKING_RECORDS_MAX;
@@ -65,19 +67,20 @@ impl RecordStream {
                 let mut stream = transport.call(deadline, retry, &destination, &send).await?;
                 let mut prefetched = v1::Records::default();
                 loop {
-                    let next = match stream
-                        .message()
-                        .await
-                        .map_err(|status| error_from_grpc_status(&status))
-                    {
+                    let message = stream.message().await;
+                    let is_from_server = message.as_ref().is_err_and(is_server_error);
+                    let next = match message.map_err(|status| error_from_grpc_status(&status)) {
                         Ok(Some(next)) => next,
-                        // The collection has moved after the response began, so the node could not forward the call any more.
+                        // The connection was lost after the response began. Or the collection has moved then, so that the
+                        // node could not forward the call any more.
                         Err(error)
                             if prefetched.records.is_empty()
                                 && retry == RetryPolicy::Idempotent
-                                && is_other_group_error(&error)
-                                && Instant::now() < deadline =>
+                                && ((is_transient(&error) && !is_from_server)
+                                    || is_other_group_error(&error))
+                                && Instant::now() + RETRY_DELAY_MIN < deadline =>
                         {
+                            sleep(RETRY_DELAY_MIN).await;
                             stream = transport.call(deadline, retry, &destination, &send).await?;
                             prefetched = v1::Records::default();
                             continue;

@@ -27,7 +27,7 @@ use crate::api::watch::Stopper;
 use crate::collection::CollectionId;
 use crate::collection::name::is_reserved_name;
 use crate::database::Database;
-use crate::document::Object;
+use crate::document::{Object, Timestamp};
 use crate::embedded::collection::{ChangeIter, CollectionRef};
 use crate::embedded::log_positions::{check_same_log, resolve_cursor, validated_first_seq_after};
 use crate::error::{Code, Error, Result};
@@ -75,6 +75,8 @@ pub fn watch_prefix(
     cursor: Option<&str>,
 ) -> Result<Box<dyn ChangeFeed>> {
     let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None);
+    feed.start_cursor =
+        Some(cursor.map_or_else(|| last_commit_time(database).to_string(), str::to_owned));
     feed.start(cursor.map_or(FeedStart::Now, FeedStart::After))?;
     Ok(Box::new(feed))
 }
@@ -86,6 +88,8 @@ pub fn watch(
     filter: Option<&Object>,
 ) -> Result<Box<dyn ChangeFeed>> {
     let filter = filter.map(Filter::parse).transpose()?;
+    let start =
+        if after == LogBound::Open { last_commit_time(target.database).into() } else { after };
     let view = target.view()?;
     let event_time = view.descriptor.settings.event_time()?;
     let filter = filter.map(|filter| filter.with_event_time(event_time.as_ref()));
@@ -93,7 +97,13 @@ pub fn watch(
     let mut feed = EmbeddedFeed::new(target.database, scope, filter);
     let from_seq = validated_first_seq_after(target.database, &view, after, view.end_seq)?;
     feed.next_seqs.insert(view.collection.id, from_seq);
+    feed.start_cursor = Some(start.to_string());
     Ok(Box::new(feed))
+}
+
+/// The cursor of a feed that begins with the next commit. It is read before the feed's first snapshot, so it skips no event.
+fn last_commit_time(database: &Database) -> Timestamp {
+    Timestamp::from_micros(database.shard.snapshot().last_time_us)
 }
 
 /// Returns the changes in `state` after `position` of the collections whose names begin with `prefix`, in feed order.
@@ -160,6 +170,8 @@ struct EmbeddedFeed {
     /// Where `batch` ends in each collection. `next_seqs` moves there only after the whole batch was read, so
     /// that the call after a failed read begins at the first event that was not returned.
     batch_ends: Vec<(CollectionId, u64)>,
+    /// Where a feed without an end has begun.
+    start_cursor: Option<String>,
     stopper: Stopper,
 }
 
@@ -175,6 +187,7 @@ impl EmbeddedFeed {
             next_seqs: HashMap::new(),
             batch: MergedChanges::default(),
             batch_ends: Vec::new(),
+            start_cursor: None,
             stopper: Stopper::new(move || env.state_published_signal.notify()),
         }
     }
@@ -317,6 +330,10 @@ struct FeedDeadline(u64);
 impl ChangeFeed for EmbeddedFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
         run_suspendable(|| self.wait_for_event(timeout))
+    }
+
+    fn start_cursor(&self) -> Option<String> {
+        self.start_cursor.clone()
     }
 
     fn stopper(&self) -> Stopper {

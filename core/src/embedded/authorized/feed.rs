@@ -36,6 +36,10 @@ impl ChangeFeed for AuthorizedFeed {
         self.guard.current_principal().map(|_| None)
     }
 
+    fn start_cursor(&self) -> Option<String> {
+        self.feed.start_cursor()
+    }
+
     fn stopper(&self) -> Stopper {
         self.feed.stopper()
     }

@@ -284,6 +284,14 @@ impl ChangeFeed for PrefixFeed {
         Ok(None)
     }
 
+    fn start_cursor(&self) -> Option<String> {
+        let start = self.fetched_until;
+        Some(match start == FeedPosition::at_time(start.time_us) {
+            true => Timestamp::from_micros(start.time_us).to_string(),
+            false => start.encode(),
+        })
+    }
+
     fn stopper(&self) -> Stopper {
         self.stopper.clone()
     }

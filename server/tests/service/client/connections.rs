@@ -224,7 +224,7 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     // Its client does not read on.
     let mut scan = remote.collection("events").scan(..).iter().unwrap();
     scan.next().unwrap().unwrap();
-    // A feed that has lost its server tries to reconnect until the timeout of its client.
+    // A wait with a timeout fails once the server has been away for the timeout of its client.
     let short_timeout_events = connect_with_timeout(&server.url, 1000).collection("events");
     let mut feed = repeat_after_timeouts(|| short_timeout_events.watch(None));
     let blocking_tx = db.begin(tx_options_without_timeouts()).unwrap();
@@ -256,5 +256,5 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
         stream.read_to_string(&mut response).unwrap();
         assert!(response.starts_with("HTTP/1.1 503") && response.contains(reason), "{response}");
     }
-    assert!(feed.next_within(wait::TIMEOUT).is_err());
+    wait::until("the feed fails", || feed.next_within(Duration::from_millis(100)).is_err());
 }

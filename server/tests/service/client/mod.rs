@@ -4,6 +4,7 @@
 mod call_streams;
 mod cancelling;
 mod connections;
+mod outages;
 mod outcomes;
 mod restarts;
 mod sequential_calls;

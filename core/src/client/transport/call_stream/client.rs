@@ -24,6 +24,7 @@ use super::{
     CALL_STREAM_HEADER, MessageReader, OFFER_HEADER_VALUE, OPEN_HEADER_VALUE, REQUEST_BYTES_MAX,
     STREAM_LIFETIME, StreamItem,
 };
+use crate::client::connections::socket_activity::Sockets;
 use crate::host::locks::Mutex;
 use crate::limits::MESSAGE_BYTES_MAX;
 
@@ -37,6 +38,8 @@ const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
 pub struct GrpcConnection {
     /// Carries both the ordinary calls and the call streams.
     channel: Channel,
+    /// The sockets that `channel` has opened over a network.
+    pub sockets: Arc<Sockets>,
     /// The methods whose last ordinary response has offered call streams.
     stream_offers: Mutex<Vec<StreamOffer>>,
 }
@@ -69,8 +72,8 @@ struct CallStream {
 
 impl GrpcConnection {
     /// Wraps `channel`.
-    pub fn new(channel: Channel) -> Self {
-        GrpcConnection { channel, stream_offers: Mutex::default() }
+    pub fn new(channel: Channel, sockets: Arc<Sockets>) -> Self {
+        GrpcConnection { channel, sockets, stream_offers: Mutex::default() }
     }
 
     /// Sends a request, and waits for the headers of its response. Must be called on a Tokio runtime.
@@ -127,7 +130,8 @@ impl GrpcConnection {
     }
 }
 
-async fn send_ordinary(
+/// Sends a request as an HTTP/2 stream of its own, and waits for the headers of its response.
+pub async fn send_ordinary(
     mut channel: Channel,
     request: Request<Body>,
 ) -> Result<Response<Body>, StdError> {

@@ -1,0 +1,83 @@
+//! Opens the stream of a feed: within the timeout of a call when the feed begins, and without a limit after an outage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb_proto::v1;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Streaming;
+
+use crate::client::routes::CallDestination;
+use crate::client::status::{error_from_grpc_status, is_server_error};
+use crate::client::transport::{
+    ClientTransport, RETRY_DELAY_MIN, RetryPolicy, grpc_call_fn, is_transient,
+    truncated_response_error,
+};
+use crate::error::{Code, Error, Result};
+use crate::host::backoff::Backoff;
+use crate::host::locks::Mutex;
+
+/// Pause before another attempt if a server ends a feed before its first message.
+const REOPEN_DELAY: Duration = Duration::from_millis(100);
+/// The pauses between the attempts during an outage.
+const OUTAGE_BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, Duration::from_millis(500));
+/// The lowest time limit of one such attempt. A node responds within 8 seconds, also if its cluster elects no leader.
+const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+/// The stream of a feed, and its next message. The message is `None` at the end of the stream.
+pub type StreamAndMessage = (Streaming<v1::Events>, Option<v1::Events>);
+
+/// Connects, and waits for the first message. For a live feed, the server sends it immediately. After that, no event
+/// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
+/// continues it. The first past event can take longer to find.
+pub async fn open_stream(
+    transport: &ClientTransport,
+    request: &v1::FeedRequest,
+    deadline: Instant,
+    retry: RetryPolicy,
+) -> Result<StreamAndMessage> {
+    let destination = CallDestination::any_node(transport.is_balancing_reads());
+    loop {
+        let send = grpc_call_fn!(feed, request.clone());
+        let mut stream = transport.call(deadline, retry, &destination, send).await?;
+        let first_message = match request.follow {
+            true => timeout_at(deadline, stream.message())
+                .await
+                .map_err(|_| transport.timeout_error())?,
+            false => stream.message().await,
+        };
+        let error = match first_message {
+            Ok(None) if request.follow => truncated_response_error("the beginning of the feed"),
+            Ok(message) => return Ok((stream, message)),
+            Err(status) if !request.follow && is_server_error(&status) => {
+                return Err(error_from_grpc_status(&status));
+            }
+            Err(status) => error_from_grpc_status(&status),
+        };
+        let is_retryable = retry == RetryPolicy::Idempotent
+            && is_transient(&error)
+            && error.code() != Code::RateLimited;
+        if !is_retryable || Instant::now() + REOPEN_DELAY >= deadline {
+            return Err(error);
+        }
+        sleep(REOPEN_DELAY).await;
+    }
+}
+
+/// Connects a live feed again, however long this takes. Stores each temporary error in `last_error`, and returns any other.
+pub async fn reopen_stream(
+    transport: &ClientTransport,
+    request: &v1::FeedRequest,
+    last_error: Arc<Mutex<Error>>,
+) -> Result<StreamAndMessage> {
+    let mut delay = OUTAGE_BACKOFF.next_delay(None);
+    loop {
+        let deadline = Instant::now() + transport.timeout().max(ATTEMPT_TIMEOUT_MIN);
+        match open_stream(transport, request, deadline, RetryPolicy::Never).await {
+            Err(error) if is_transient(&error) => *last_error.lock() = error,
+            result => return result,
+        }
+        sleep(delay).await;
+        delay = OUTAGE_BACKOFF.next_delay(Some(delay));
+    }
+}
