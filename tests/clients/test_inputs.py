@@ -67,6 +67,7 @@ REQUESTS: dict[str, list[Json]] = {
     "Begin": [{}],
     "Commit": [WITHIN],
     "CommitInParts": [WITHIN],
+    "FindCommit": [{"name": {"lane": "$L"}}],
     "Rollback": [WITHIN],
     "TransactionOutcome": [WITHIN],
     "Block": [NAMED],
@@ -91,7 +92,8 @@ WITHOUT_EFFECT = {
     r"Explain (fields|skip)": "the query reads the same records",
     r"FindPage query.limit": "the limit of the page replaces it, and the packages send both",
     r"Commit.* request.*": "the id of the transaction identifies a repeated commit",
-    r"InsertEach inserts.request.number": "any number is valid on a new lane",
+    r"(InsertEach inserts.request|FindCommit name).number": "any number is valid on a new lane",
+    r".*keep_seconds": "it only decides when a result is forgotten",
 }
 
 # Values for fields on which the usual value of their type has no effect.

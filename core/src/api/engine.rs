@@ -75,6 +75,17 @@ pub trait ChangeFeed: Send {
     /// Returns a handle that ends the feed from any thread. `next` then returns immediately, now and on later
     /// calls.
     fn stopper(&self) -> Stopper;
+    /// Returns the cursor after which the feed has begun. Only valid before the first call of `next`.
+    fn start_cursor(&self) -> Option<String> {
+        None
+    }
+    /// Like `next`, but returns early with a warning, and without an event, if the feed has one.
+    fn next_or_warning(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<(Option<Event>, Option<crate::Warning>)> {
+        Ok((self.next(timeout)?, None))
+    }
 }
 
 /// A database. Each operation is documented at the public method that calls it.
@@ -95,6 +106,15 @@ pub trait Engine: Debug + Send + Sync {
     /// Returns the result of the transaction that was committed under the id `request`. Returns `None` if no
     /// such result is stored.
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>>;
+    /// Like [`Engine::outcome`], for an id that may still be committed later. But the transaction `abandoned_id` cannot
+    /// commit afterwards.
+    fn find_commit(
+        &self,
+        request: &RequestId,
+        _abandoned_id: Option<&str>,
+    ) -> Result<Option<CommitInfo>> {
+        self.outcome(request)
+    }
     /// [`Db::changes`](crate::Db::changes), for all collections whose names begin with `prefix`
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events>;
     /// [`Db::watch`](crate::Db::watch)
@@ -289,6 +309,10 @@ pub trait TransactionSession: Debug + Send + Sync {
     /// Whether the database has ended the transaction without a commit, for a cause that another attempt can avoid: a
     /// conflict, a deadlock or the loss of its server.
     fn was_aborted(&self) -> bool {
+        false
+    }
+    /// Whether a commit was sent to a server, and has got no definite response.
+    fn is_commit_in_doubt(&self) -> bool {
         false
     }
     /// Begins a new attempt after an abort. It keeps the age of this transaction, so that it

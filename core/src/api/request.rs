@@ -9,7 +9,8 @@
 use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::error::{Error, Reason};
+use crate::error::{Code, Error, Reason, Result};
+use crate::limits::{REQUEST_NAME_BYTES_MAX, REQUEST_NAME_RETENTION_SECONDS};
 
 /// Identifies a request. Two requests with equal slot and number are the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,8 +32,19 @@ pub fn is_request_id_reused(error: &Error) -> bool {
     error.reason() == Some(Reason::RequestIdReused)
 }
 
-/// How long the response to a user-chosen id is stored.
-const NAMED_ID_RETENTION_SECONDS: u32 = 24 * 3600;
+/// Whether a write that has reached another process may have been executed, although it has failed with `error`. The
+/// code decides too, because earlier servers do not report the outcome.
+pub(crate) fn may_have_been_executed(error: &Error) -> bool {
+    use Code::{Internal, StorageFailed, Timeout, Unavailable};
+    let is_indefinite = matches!(error.code(), Unavailable | Timeout | StorageFailed | Internal);
+    // The archive is read before the commit.
+    error.outcome_unknown() || (is_indefinite && error.reason() != Some(Reason::ArchiveUnavailable))
+}
+
+/// Marks the outcome of a write that has reached another process as unknown, unless `error` is a refusal.
+pub(crate) fn unknown_unless_refused(error: Error) -> Error {
+    if may_have_been_executed(&error) { error.with_unknown_outcome() } else { error }
+}
 
 impl RequestId {
     /// Creates the id with number `number` on `lane`.
@@ -58,7 +70,19 @@ impl RequestId {
 
     /// The id for a user-chosen `name`, valid for `caller` only.
     pub fn named(caller: &str, name: &str) -> Self {
-        RequestId::new(derive_slot(caller, name.as_bytes()), 0, NAMED_ID_RETENTION_SECONDS)
+        RequestId::new(derive_slot(caller, name.as_bytes()), 0, REQUEST_NAME_RETENTION_SECONDS)
+    }
+
+    /// The id for a name that the program has chosen, such as the id of a payment. A server keeps the names of its users
+    /// apart. Errors: `invalid_argument` unless the name has 1 to 255 bytes.
+    pub fn from_name(name: &str) -> Result<Self> {
+        if name.is_empty() || name.len() > REQUEST_NAME_BYTES_MAX {
+            let length = name.len();
+            return Err(Error::invalid(format!(
+                "the request id has {length} bytes; use 1 to {REQUEST_NAME_BYTES_MAX}"
+            )));
+        }
+        Ok(RequestId::named("", name))
     }
 
     /// Restricts the id to one caller. No other caller gets its response, even with the same slot and number.

@@ -1,10 +1,12 @@
 //! Transactions of the public API. A caller begins and ends one explicitly, or passes a function, which runs
 //! again if its transaction was aborted.
 
+mod named;
 mod write_order;
 
 use serde::{Deserialize, Serialize};
 
+use self::named::TransactionName;
 use crate::api::db::Db;
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
@@ -24,6 +26,8 @@ use crate::transaction::{
     CommittedRecord, CommittedTransaction, TransactionOptions, TransactionState,
 };
 
+#[doc(hidden)]
+pub use named::already_committed_error;
 #[doc(hidden)]
 pub use write_order::WriteOrder;
 
@@ -60,6 +64,8 @@ pub struct Transaction {
     /// The order in which the collections were written, for sorting the records in the result of
     /// the commit. It is locked after a write has succeeded, and not during the write.
     write_order: Mutex<WriteOrder>,
+    /// The request id of [`Db::begin_once`].
+    name: Option<TransactionName>,
 }
 
 /// The result of a commit.
@@ -107,14 +113,6 @@ impl Db {
     /// Begins a transaction. End it with [`Transaction::commit`] or [`Transaction::rollback`].
     pub fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
         Ok(Transaction::from_session(self.engine.begin(options)?, options))
-    }
-
-    /// Returns the result of the commit with the request id `id` ([`Transaction::commit_once`],
-    /// [`Db::run_once`]), as long as it is stored. A server's client always gets `None`; it repeats the
-    /// commit instead. The records are grouped by collection.
-    pub fn committed(&self, id: &RequestId) -> Result<Option<CommitInfo>> {
-        // `outcome` looks up the stored result of the request.
-        self.engine.outcome(id)
     }
 
     /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`. A call through
@@ -213,11 +211,7 @@ impl Db {
         body: &mut impl FnMut(&Transaction) -> Result<T, E>,
         error_code: fn(&E) -> Option<Code>,
     ) -> Result<T, E> {
-        let attempt = |tx: &Transaction| {
-            let value = tx.run_as_body(|| body(tx))?;
-            tx.session.commit(false, None)?;
-            Ok(value)
-        };
+        let attempt = |tx: &Transaction| tx.run_and_commit(body);
         // The function must not run again because of a wait, so it blocks the thread.
         suspension::run_blocking(|| self.begin(options)?.retry_loop(attempt, error_code))
     }
@@ -238,11 +232,24 @@ impl Transaction {
     ) -> Self {
         // `pace` returns the clock and the random source for the pauses between attempts.
         let retries = RetryState::begin(session.pace(), options.timeout_ms);
-        Transaction::with_retries(session, retries)
+        Transaction { session, retries, write_order: Mutex::default(), name: None }
     }
 
-    fn with_retries(session: Box<dyn TransactionSession>, retries: RetryState) -> Self {
-        Transaction { session, retries, write_order: Mutex::default() }
+    /// Begins the next attempt, which keeps the age and the name of this one.
+    fn begin_again(&self, retries: RetryState) -> Result<Transaction> {
+        let session = self.session.again()?;
+        self.check_name_unused()?;
+        Ok(Transaction { session, retries, write_order: Mutex::default(), name: self.name.clone() })
+    }
+
+    /// Runs `body` as the transaction's function, and commits.
+    fn run_and_commit<T, E: From<Error>>(
+        &self,
+        body: &mut impl FnMut(&Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let value = self.run_as_body(|| body(self))?;
+        self.commit_session(false, None)?;
+        Ok(value)
     }
 
     /// The session that executes the calls.
@@ -280,19 +287,21 @@ impl Transaction {
 
     /// Like [`Transaction::retry`], after any error of the transaction's function. `code` is `None` if the error is not one
     /// of BlockDB. There is another attempt if the transaction was aborted, or if the function has asked for it with
-    /// `conflict` or `deadlock`. There is none after a commit.
+    /// `conflict` or `deadlock`. There is none after a commit. A transaction of [`Db::begin_once`] fails with
+    /// `already_committed` if another one has committed under its name.
     #[doc(hidden)]
     pub fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
         // These steps must not run again because of a wait.
         suspension::run_blocking(|| {
             self.rollback();
             let should_retry = self.session.was_aborted() || code.is_some_and(is_retryable_abort);
-            if !should_retry || self.state() == TransactionState::Committed {
+            if self.state() == TransactionState::Committed {
                 return Ok(None);
             }
-            let Some(retries) = self.retries.pause_after_abort() else { return Ok(None) };
-            // `again` begins a new session with the age of this one.
-            Ok(Some(Transaction::with_retries(self.session.again()?, retries)))
+            match should_retry.then(|| self.retries.pause_after_abort()).flatten() {
+                Some(retries) => self.begin_again(retries).map(Some),
+                None => self.check_name_after_failure(code).map(|()| None),
+            }
         })
     }
 
@@ -361,7 +370,8 @@ impl Transaction {
     }
 
     /// Commits all writes atomically. After the errors `conflict`, `deadlock`, `lock_timeout` and
-    /// `transaction_expired`, run the whole transaction again.
+    /// `transaction_expired`, run the whole transaction again. After an error with
+    /// [`outcome_unknown`](Error::outcome_unknown), this is safe only for a transaction of [`Db::begin_once`].
     pub fn commit(self) -> Result<CommitInfo> {
         self.commit_now()
     }
@@ -378,7 +388,7 @@ impl Transaction {
     }
 
     fn commit_with_id(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
-        let info = self.session.commit(true, request)?;
+        let info = self.commit_session(true, request)?;
         let info = info.expect("commit returns its info if it is asked to");
         // A client may have repeated the commit, and received the stored result.
         Ok(self.write_order.lock().reorder_records(info))
@@ -400,8 +410,7 @@ impl Transaction {
     /// it wins against younger ones.
     #[cfg_attr(doc, doc(hidden))]
     pub fn again(&self) -> Result<Transaction> {
-        let session = suspension::run_blocking(|| self.session.again())?;
-        Ok(Transaction::with_retries(session, self.retries.clone()))
+        suspension::run_blocking(|| self.begin_again(self.retries.clone()))
     }
 
     /// Rolls the transaction back. A second call does nothing.

@@ -27,13 +27,15 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
+use crate::api::request::{may_have_been_executed, unknown_unless_refused};
 use crate::client::routes::{GROUPS_MAX, insert_bounded};
-use crate::client::status::{decode_error, error_from_grpc_status, is_unknown_method};
+use crate::client::status::{decode_error, error_from_grpc_status, is_unknown_method, is_unsent};
+use crate::client::transport::writes::Verdicts;
 use crate::client::transport::{
     BoxedFuture, ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, grpc_call_fn,
     is_transient,
 };
-use crate::error::Result;
+use crate::error::{Code, Result};
 use crate::host::batch_delay;
 use crate::host::locks::Mutex;
 use crate::limits::RESPONSE_BYTES_MAX;
@@ -79,14 +81,19 @@ impl CallBatcher {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
         // Within the function of a transaction, the call needs a header of its own.
-        if EnclosingTransactions::current_remote_ids().is_empty()
-            && let Some(record) = self.inserts.submit(transport, group, &request, deadline).await?
-        {
-            return Ok(record);
+        let mut attempts = transport.begin_write(Verdicts::OF_REQUEST);
+        let reply = match EnclosingTransactions::current_remote_ids().is_empty() {
+            true => self.inserts.submit(transport, group, &request, deadline).await,
+            false => Reply::CallAlone { is_in_doubt: false },
+        };
+        match reply {
+            Reply::Answer(result) => return result.map_err(unknown_unless_refused),
+            Reply::CallAlone { is_in_doubt } => attempts.note_doubt(is_in_doubt),
         }
         let destination = transport.leader_destination(&request.collection);
+        let send = grpc_call_fn!(insert, request);
         transport
-            .call(deadline, RetryPolicy::Idempotent, &destination, grpc_call_fn!(insert, request))
+            .call_write(deadline, RetryPolicy::Idempotent, &destination, attempts, send)
             .await
     }
 
@@ -98,8 +105,8 @@ impl CallBatcher {
     ) -> Result<v1::GetResponse> {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
-        if let Some(response) = self.gets.submit(transport, group, &request, deadline).await? {
-            return Ok(response);
+        if let Reply::Answer(result) = self.gets.submit(transport, group, &request, deadline).await {
+            return result;
         }
         let destination = transport.read_destination(&request.collection);
         transport
@@ -116,9 +123,9 @@ impl CallBatcher {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
         if EnclosingTransactions::current_remote_ids().is_empty()
-            && let Some(receipt) = self.proofs.submit(transport, group, &request, deadline).await?
+            && let Reply::Answer(result) = self.proofs.submit(transport, group, &request, deadline).await
         {
-            return Ok(receipt);
+            return result;
         }
         let destination = transport.leader_destination(&request.collection);
         transport
@@ -139,8 +146,10 @@ fn send_insert_batch(
             Err(inserts) => inserts,
             Ok([insert]) => {
                 let send = |mut client: GrpcClient| async move { client.insert(insert).await };
-                let record = transport.call_once(&destination, send).await;
-                return Ok(vec![Some(record.map_err(|status| error_from_grpc_status(&status)))]);
+                return match transport.call_once(&destination, send).await {
+                    Err(status) if is_unsent(&status) => Err(status),
+                    record => Ok(vec![Some(record.map_err(|it| error_from_grpc_status(&it)))]),
+                };
             }
         };
         let request = v1::InsertEachRequest { inserts };
@@ -224,7 +233,7 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> GroupBatchers<Q, A> {
         group: Option<u32>,
         request: &Q,
         deadline: Instant,
-    ) -> Result<Option<A>> {
+    ) -> Reply<A> {
         let group_batcher = group.map(|group| self.for_group(group));
         group_batcher.as_ref().unwrap_or(&self.ungrouped).submit(transport, request, deadline).await
     }
@@ -265,8 +274,16 @@ struct RequestQueue<Q, A> {
     is_sending: bool,
 }
 
-/// Passes the response to a caller. If it is dropped instead, the caller makes the call itself.
-type ReplySender<A> = oneshot::Sender<Result<A>>;
+/// The end of a request in a shared call.
+#[derive(Debug)]
+enum Reply<A> {
+    Answer(Result<A>),
+    /// The caller has to make the call itself. It `is_in_doubt` if the server may have executed the shared one.
+    CallAlone { is_in_doubt: bool },
+}
+
+/// Passes the reply to a caller. If it is dropped instead, the caller makes the call itself, in doubt.
+type ReplySender<A> = oneshot::Sender<Reply<A>>;
 
 impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
     fn new(send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>) -> Arc<Self> {
@@ -283,20 +300,19 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         })
     }
 
-    /// Sends `request` in a shared call and waits for the response. Returns `None` if the caller has to make the
-    /// call itself.
+    /// Sends `request` in a shared call and waits for the reply.
     async fn submit(
         self: &Arc<Self>,
         transport: &Arc<ClientTransport>,
         request: &Q,
         deadline: Instant,
-    ) -> Result<Option<A>> {
-        transport.check_open()?;
-        if transport.runtime_driver.are_calls_sequential()
+    ) -> Reply<A> {
+        if transport.check_open().is_err()
+            || transport.runtime_driver.are_calls_sequential()
             || self.is_batching_unsupported.load(Ordering::Relaxed)
             || request.encoded_len() > REQUEST_BYTES_MAX
         {
-            return Ok(None);
+            return Reply::CallAlone { is_in_doubt: false };
         }
         let (reply, mut response) = oneshot::channel();
         let (request_number, mut sender_id) = self.enqueue(transport, (request.clone(), reply));
@@ -304,13 +320,18 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
         loop {
             let wake_at = if is_queued { Instant::now() + BATCH_WAIT_MAX } else { deadline };
             match timeout_at(deadline.min(wake_at), &mut response).await {
-                Ok(Ok(Err(error))) if is_transient(&error) => {
+                // The caller's own call also renews the token.
+                Ok(Ok(Reply::Answer(Err(error))))
+                    if is_transient(&error) || error.code() == Code::Unauthenticated =>
+                {
                     sleep(RETRY_DELAY_MIN).await;
-                    return Ok(None);
+                    return Reply::CallAlone { is_in_doubt: may_have_been_executed(&error) };
                 }
-                Ok(Ok(response)) => return response.map(Some),
-                Ok(Err(_)) => return Ok(None),
-                Err(_) if Instant::now() >= deadline => return Err(transport.timeout_error()),
+                Ok(Ok(reply)) => return reply,
+                Ok(Err(_)) => return Reply::CallAlone { is_in_doubt: true },
+                Err(_) if Instant::now() >= deadline => {
+                    return Reply::Answer(Err(transport.timeout_error()));
+                }
                 Err(_) => {
                     is_queued = self.bypass_slow_sender(transport, request_number, &mut sender_id)
                 }
@@ -376,14 +397,20 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
                     let pairs = replies.into_iter().zip(responses);
                     for (reply, response) in pairs.filter_map(|(reply, it)| Some((reply, it?))) {
                         // The caller may have stopped waiting.
-                        let _ = reply.send(response);
+                        let _ = reply.send(Reply::Answer(response));
                     }
                 }
-                Ok(Err(status)) if is_unknown_method(&status) => {
-                    self.is_batching_unsupported.store(true, Ordering::Relaxed);
-                }
                 // Each caller makes the call itself and gets its own error.
-                Ok(Err(_)) | Err(_) => {}
+                Ok(Err(status)) => {
+                    self.is_batching_unsupported.fetch_or(is_unknown_method(&status), Ordering::Relaxed);
+                    let is_in_doubt =
+                        !is_unsent(&status) && may_have_been_executed(&error_from_grpc_status(&status));
+                    for reply in replies {
+                        // The caller may have stopped waiting.
+                        let _ = reply.send(Reply::CallAlone { is_in_doubt });
+                    }
+                }
+                Err(_) => {}
             }
         }
     }
@@ -416,83 +443,4 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::client::security::ClientSecurity;
-
-    /// A request with this count makes its call last until [`END_OF_SLOW_CALL`] is notified.
-    const SLOW_REQUEST_MARKER: u64 = 7;
-    static END_OF_SLOW_CALL: tokio::sync::Notify = tokio::sync::Notify::const_new();
-
-    /// Answers each request with the number of requests in its call.
-    fn respond_with_batch_len(
-        _: Arc<ClientTransport>,
-        requests: Vec<v1::CountResponse>,
-    ) -> BatchFuture<usize> {
-        Box::pin(async move {
-            if requests.iter().any(|request| request.count == SLOW_REQUEST_MARKER) {
-                END_OF_SLOW_CALL.notified().await;
-            }
-            // The round trip, during which further requests arrive.
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            let count = requests.len();
-            Ok(requests.iter().map(|_| Some(Ok(count))).collect())
-        })
-    }
-
-    type CountingBatcher = Arc<RequestBatcher<v1::CountResponse, usize>>;
-
-    /// The transport is never used, so it opens no connection.
-    fn counting_fixture() -> (Arc<ClientTransport>, CountingBatcher) {
-        let timeout = Duration::from_secs(60);
-        let security = ClientSecurity::default();
-        let transport = ClientTransport::new("http://127.0.0.1:1", timeout, None, &security);
-        (Arc::new(transport.unwrap()), RequestBatcher::new(respond_with_batch_len))
-    }
-
-    fn submit_count(fixture: &(Arc<ClientTransport>, CountingBatcher), count: u64) -> usize {
-        let (transport, batcher) = fixture;
-        let request = v1::CountResponse { count, left_out: Vec::new() };
-        let batcher = batcher.clone();
-        let task_transport = transport.clone();
-        let submit_future = async move {
-            batcher.submit(&task_transport, &request, task_transport.deadline()).await
-        };
-        transport.block_on(submit_future).unwrap().unwrap()
-    }
-
-    #[test]
-    fn a_lone_request_is_sent_alone_and_those_that_arrive_meanwhile_together() {
-        let fixture = counting_fixture();
-        assert_eq!(submit_count(&fixture, 1), 1);
-        let largest_batch = std::thread::scope(|scope| {
-            let work = || (0..20).map(|_| submit_count(&fixture, 1)).max();
-            let threads: Vec<_> = (0..8).map(|_| scope.spawn(work)).collect();
-            threads.into_iter().filter_map(|thread| thread.join().unwrap()).max()
-        });
-        assert!(largest_batch > Some(1), "{largest_batch:?}");
-    }
-
-    #[test]
-    fn each_group_has_one_queue_of_its_own() {
-        let batcher = GroupBatchers::new(respond_with_batch_len);
-        assert!(Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(1)));
-        assert!(!Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(2)));
-    }
-
-    #[test]
-    fn others_do_not_wait_for_a_slow_call() {
-        let fixture = counting_fixture();
-        std::thread::scope(|scope| {
-            let slow_caller = scope.spawn(|| submit_count(&fixture, SLOW_REQUEST_MARKER));
-            while fixture.1.queue.lock().sent_count == 0 {
-                std::thread::yield_now();
-            }
-            for _ in 0..10 {
-                submit_count(&fixture, 1);
-            }
-            assert!(!slow_caller.is_finished());
-            END_OF_SLOW_CALL.notify_one();
-        });
-    }
-}
+mod tests;

@@ -52,10 +52,7 @@ impl ClientTransport {
         }
         if call.is_cancelled() {
             // Dropping the operation cancels it.
-            return Err(Error::new(
-                Code::Timeout,
-                "the call was cancelled; a write may have happened",
-            ));
+            return Err(Error::new(Code::Timeout, "the call was cancelled"));
         }
         let suspension_error = call.suspend(None);
         suspension::run_suspendable(|| suspension::keep_until_resumed(in_flight));

@@ -29,7 +29,8 @@ use crate::client::client::RemoteEngine;
 use crate::client::feed::{FeedCursor, RemoteFeed};
 use crate::client::session::RemoteSession;
 use crate::client::stream::resuming::RemainingRead;
-use crate::client::transport::{RetryPolicy, call_rpc, grpc_call_fn, read_rpc};
+use crate::client::transport::writes::Verdicts;
+use crate::client::transport::{ClientTransport, RetryPolicy, call_rpc, grpc_call_fn, read_rpc};
 use crate::client::{import, multipart, named_operations, verified, wire};
 use crate::collection::CollectionId;
 use crate::document::{Document, Object};
@@ -38,6 +39,22 @@ use crate::host::suspension;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 use crate::verify::{VerifyOptions, VerifyReport};
+
+impl RemoteEngine {
+    /// Runs a write, which the caller may have named by `request`.
+    fn run_write<T, F>(
+        &self,
+        request: Option<&RequestId>,
+        write: impl FnOnce(Arc<ClientTransport>) -> F,
+    ) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let result = self.transport.run_write(write);
+        result.map_err(|error| if request.is_some() { error.of_named_write() } else { error })
+    }
+}
 
 impl Engine for RemoteEngine {
     // Executes an operation that is named in the request, such as an administrative one.
@@ -66,7 +83,7 @@ impl Engine for RemoteEngine {
     ) -> Result<OperationResults> {
         let write_tracker = self.transport.write_tracker.clone();
         let id = request.copied();
-        let response = self.transport.run_operation(|transport| {
+        let response = self.run_write(request, |transport| {
             let operations = list.to_json();
             let options = Some(wire::encode_transaction_options(&options));
             async move {
@@ -94,9 +111,12 @@ impl Engine for RemoteEngine {
         })
     }
 
-    fn outcome(&self, _: &RequestId) -> Result<Option<CommitInfo>> {
-        // The caller can repeat the commit instead, and the server then returns the stored result.
-        Ok(None)
+    fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
+        let request = v1::FindCommitRequest { name: Some(wire::encode_request_id(request)) };
+        let v1::CommitResponse { transaction, timestamp, records } =
+            self.transport.run_operation(|transport| multipart::find_commit(transport, request))?;
+        let records = records.into_iter().map(wire::decode_written_record).collect();
+        Ok((!transaction.is_empty()).then_some(CommitInfo { transaction, timestamp, records }))
     }
 
     // The feed of all collections with this prefix. It ends at the present, while that of `watch_of` continues.
@@ -141,7 +161,7 @@ impl Engine for RemoteEngine {
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         let batcher = self.batcher.clone();
         let id = request.copied();
-        let record = self.transport.run_operation(|transport| {
+        let record = self.run_write(request, |transport| {
             let collection = name.to_owned();
             let item = Some(wire::encode_item(&item));
             async move {
@@ -166,7 +186,7 @@ impl Engine for RemoteEngine {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         let id = request.copied();
-        let record = self.transport.run_operation(|transport| {
+        let record = self.run_write(request, |transport| {
             let collection = name.to_owned();
             let key = key.to_owned();
             let destination = transport.leader_destination(name);
@@ -180,10 +200,11 @@ impl Engine for RemoteEngine {
                     let request = Some(id);
                     let put =
                         v1::PutRequest { collection, key, document, expect, transaction, request };
-                    transport.call(
+                    transport.call_write(
                         transport.deadline(),
                         RetryPolicy::Idempotent,
                         &destination,
+                        transport.begin_write(Verdicts::OF_REQUEST),
                         grpc_call_fn!(put, put),
                     )
                 };

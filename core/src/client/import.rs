@@ -9,12 +9,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::OnBatchCommitted;
+use crate::api::request::may_have_been_executed;
 use crate::api::results::BulkResult;
 use crate::client::client::RemoteEngine;
 use crate::client::status::error_from_grpc_status;
 use crate::client::transport::{GrpcClient, RetryPolicy, truncated_response_error};
 use crate::client::{enclosing_transactions, wire};
-use crate::error::{Error, Result};
+use crate::error::{BulkStop, Code, Error, Result};
 use crate::host::locks::Mutex;
 use crate::transaction::OnError;
 
@@ -44,6 +45,60 @@ pub fn insert_many(
     options: BulkInsertOptions,
     on_commit: OnBatchCommitted<'_>,
 ) -> Result<BulkResult> {
+    let mut progress = ImportProgress::default();
+    match send_items(remote, name, items, options, on_commit, &mut progress) {
+        Ok(()) => Ok(progress.result),
+        Err(error) => Err(progress.describe_end(error, options)),
+    }
+}
+
+/// How far a bulk insert has come, as far as the client knows.
+#[derive(Default)]
+struct ImportProgress {
+    /// The number of items that the server may have received.
+    sent_count: u64,
+    /// The number of items of the batches that the server has reported.
+    reported_count: u64,
+    /// The result of these batches.
+    result: BulkResult,
+}
+
+impl ImportProgress {
+    /// Adds to the error that has ended the call which items are stored, and which may be.
+    fn describe_end(&self, error: Error, options: BulkInsertOptions) -> Error {
+        let reported_inserted = self.result.inserted;
+        let can_skip = options.skip_policy.on_error == OnError::Skip
+            || options.skip_policy.should_skip_identical;
+        // The server counts the records itself, unless it has refused the whole call, or the call was cut off.
+        let final_count = match error.bulk_stop() {
+            _ if self.sent_count == 0 => Some(0),
+            _ if may_have_been_executed(&error) => None,
+            Some(stop) => Some(stop.inserted),
+            None => (self.reported_count == 0 && error.code() != Code::Unauthenticated).then_some(0),
+        };
+        let unknown_items = match final_count {
+            Some(count) if count == reported_inserted => self.reported_count..self.reported_count,
+            Some(count) if !can_skip => count..count,
+            _ => self.reported_count..self.sent_count,
+        };
+        let error = match error.bulk_stop() {
+            None if self.reported_count > 0 || !unknown_items.is_empty() => {
+                error.ending_bulk(BulkStop { item: None, inserted: reported_inserted })
+            }
+            _ => error,
+        };
+        error.with_definite_outcome().with_unknown_items(unknown_items)
+    }
+}
+
+fn send_items(
+    remote: &RemoteEngine,
+    name: &str,
+    items: &mut dyn Iterator<Item = BulkInput>,
+    options: BulkInsertOptions,
+    on_commit: OnBatchCommitted<'_>,
+    progress: &mut ImportProgress,
+) -> Result<()> {
     // Open the stream with a message that has only the options.
     let first_message = v1::InsertManyRequest {
         options: Some(v1::InsertManyOptions {
@@ -88,12 +143,13 @@ pub fn insert_many(
             }
         }
     });
-    let mut result = BulkResult::default();
+    let ImportProgress { sent_count, reported_count, result } = progress;
     let mut handle_response = |response: Result<v1::InsertManyResponse, tonic::Status>| {
         let response = response.map_err(|status| error_from_grpc_status(&status))?;
-        result = wire::decode_bulk_result(wire::required_field(response.result, "result")?);
+        *result = wire::decode_bulk_result(wire::required_field(response.result, "result")?);
         if response.items > 0 {
-            on_commit(response.items, &result);
+            *reported_count = response.items;
+            on_commit(response.items, result);
         }
         Ok::<bool, Error>(response.done)
     };
@@ -104,17 +160,19 @@ pub fn insert_many(
             handle_response(response)?;
         }
         let request_sender = request_sender.clone();
+        let item_count = message.items.len() as u64;
         // A closed channel means that the server has sent its final response, which is read below.
         if !remote.transport.block_on(async move { request_sender.send(message).await.is_ok() }) {
             break;
         }
+        *sent_count += item_count;
     }
     // End the request stream, and wait for the final response.
     drop(request_sender);
     for response in response_receiver {
         if handle_response(response)? {
             remote.refresh_cluster_log_position();
-            return Ok(result);
+            return Ok(());
         }
     }
     Err(truncated_response_error("the import"))

@@ -42,6 +42,7 @@ mod security;
 mod session;
 pub mod status;
 mod stream;
+mod token;
 mod transport;
 mod verified;
 pub mod wire;
@@ -148,7 +149,7 @@ impl ConnectOptions {
     /// Reads the token and the certificates that these options name.
     #[doc(hidden)]
     pub fn security(&self) -> Result<ClientSecurity> {
-        ClientSecurity::load(&self.security, &*self.local_options.host.vfs)
+        ClientSecurity::load(&self.security, &self.local_options.host.vfs)
     }
 
     /// [`Options::verifier_key`](crate::Options::verifier_key)

@@ -13,6 +13,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::record::Record;
 use crate::client::routes::CallDestination;
 use crate::client::status::is_unknown_method;
+use crate::client::transport::writes::{Verdicts, WriteAttempts};
 use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, grpc_call_fn};
 use crate::client::{enclosing_transactions, wire};
 use crate::error::{Code, Error, Result};
@@ -200,36 +201,28 @@ pub async fn collections(
     }
 }
 
-/// `call_multipart!(transport, method_in_parts, method, request, join)` makes a call whose response
+/// `write_multipart!(transport, method_in_parts, method, request, join, attempts)` makes a write whose response
 /// comes in several messages, which `join` puts together. A server of an earlier version only knows
 /// `method`, which returns a single message.
-macro_rules! call_multipart {
-    ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
-        let (transport, request) = ($transport, $request);
+macro_rules! write_multipart {
+    ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr, $attempts:expr) => {{
+        let transport = $transport;
+        let request = Arc::new($request);
         let deadline = Instant::now() + transport.timeout();
-        let request_copy = request.clone();
-        let joined_response = transport.call(
-            deadline,
-            RetryPolicy::Idempotent,
-            &CallDestination::CURRENT_NODE,
-            move |mut client: GrpcClient| {
-                let request = enclosing_transactions::new_request(request_copy.clone());
-                async move { join_parts(client.$method_in_parts(request).await, $join).await }
-            },
-        );
-        match joined_response.await? {
-            Some(joined_response) => Ok(joined_response),
-            None => {
-                transport
-                    .call(
-                        deadline,
-                        RetryPolicy::Idempotent,
-                        &CallDestination::CURRENT_NODE,
-                        grpc_call_fn!($method, request),
-                    )
-                    .await
+        let send = move |mut client: GrpcClient| {
+            let in_parts = enclosing_transactions::new_request((*request).clone());
+            let request = request.clone();
+            async move {
+                match client.$method_in_parts(in_parts).await {
+                    Err(status) if is_unknown_method(&status) => {
+                        client.$method(enclosing_transactions::new_request((*request).clone())).await
+                    }
+                    response => join_parts(response?, $join).await,
+                }
             }
-        }
+        };
+        let destination = CallDestination::CURRENT_NODE;
+        transport.call_write(deadline, RetryPolicy::Idempotent, &destination, $attempts, send).await
     }};
 }
 
@@ -241,30 +234,48 @@ pub async fn transact(
     let join = |combined: &mut v1::TransactResponse, part: v1::TransactResponse| {
         combined.results.extend(part.results);
     };
-    call_multipart!(transport, transact_in_parts, transact, request, join)
+    let attempts = transport.begin_write(Verdicts::OF_REQUEST);
+    write_multipart!(transport, transact_in_parts, transact, request, join, attempts)
 }
 
 /// Commits a transaction.
 pub async fn commit(
     transport: Arc<ClientTransport>,
     request: v1::CommitRequest,
+    attempts: WriteAttempts,
 ) -> Result<v1::CommitResponse> {
-    let join = |combined: &mut v1::CommitResponse, part: v1::CommitResponse| {
-        combined.records.extend(part.records);
-    };
-    call_multipart!(transport, commit_in_parts, commit, request, join)
+    write_multipart!(transport, commit_in_parts, commit, request, join_commits, attempts)
 }
 
-/// Joins the messages of a response. Returns `None` if the server has not executed the call, because it is of an
-/// earlier version that lacks the method.
-async fn join_parts<T>(
-    response: Result<Response<Streaming<T>>, Status>,
-    join: fn(&mut T, T),
-) -> Result<Response<Option<T>>, Status> {
-    let response = match response {
-        Err(status) if is_unknown_method(&status) => return Ok(Response::new(None)),
-        response => response?,
+/// Returns the stored result of a commit.
+pub async fn find_commit(
+    transport: Arc<ClientTransport>,
+    request: v1::FindCommitRequest,
+) -> Result<v1::CommitResponse> {
+    let send = move |mut client: GrpcClient| {
+        let request = enclosing_transactions::new_request(request.clone());
+        async move { join_parts(client.find_commit(request).await?, join_commits).await }
     };
+    let deadline = Instant::now() + transport.timeout();
+    let destination = CallDestination::CURRENT_NODE;
+    let response = transport.call(deadline, RetryPolicy::Idempotent, &destination, send).await;
+    response.map_err(|error| match error.code() {
+        Code::Unsupported => error.with_detail(
+            "the server is older than this client and cannot name a transaction; upgrade the server first",
+        ),
+        _ => error,
+    })
+}
+
+fn join_commits(combined: &mut v1::CommitResponse, part: v1::CommitResponse) {
+    combined.records.extend(part.records);
+}
+
+/// Joins the messages of a response.
+async fn join_parts<T>(
+    response: Response<Streaming<T>>,
+    join: fn(&mut T, T),
+) -> Result<Response<T>, Status> {
     let (metadata, mut parts, extensions) = response.into_parts();
     let Some(mut combined) = parts.message().await? else {
         return Err(Status::unavailable("the server ended its response without a result"));
@@ -272,7 +283,7 @@ async fn join_parts<T>(
     while let Some(part) = parts.message().await? {
         join(&mut combined, part);
     }
-    Ok(Response::from_parts(metadata, Some(combined), extensions))
+    Ok(Response::from_parts(metadata, combined, extensions))
 }
 
 #[cfg(test)]

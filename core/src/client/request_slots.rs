@@ -155,7 +155,7 @@ impl WriteTracker {
         .await;
         // The server does not store errors, so a put that has failed does not exclude the earlier one.
         write.should_keep_slot &= result.is_err();
-        if !result.as_ref().is_err_and(is_transient) {
+        if !result.as_ref().is_err_and(|error| is_transient(error) || error.outcome_unknown()) {
             write.complete();
         }
         result

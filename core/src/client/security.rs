@@ -9,21 +9,19 @@ use tonic::service::Interceptor;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
-use crate::access::has_token_format;
 use crate::api::trust::read_bounded;
 use crate::client::identity::DATABASE_HEADER_NAME;
 use crate::client::reads::ReadHeaders;
 use crate::client::request_slots::{CANCELLED_WRITES_HEADER, WriteTracker};
+use crate::client::token::ClientToken;
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
-use crate::text::{decode_pem, decode_text};
+use crate::text::decode_pem;
 
 /// Maximum size of a file. Tokens of identity providers have a few kilobytes, and certificate files rarely
 /// more than 300 KiB.
-const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Every JSON Web Token begins with this text, which is `{"` in base64.
-const JWT_PREFIX: &str = "eyJ";
+pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The values that the caller of [`ConnectOptions`](crate::ConnectOptions) has set.
 #[derive(Clone, Default)]
@@ -47,7 +45,7 @@ impl fmt::Debug for SecurityOptions {
 /// The headers of each call: the token, which is never displayed, and for reads how new the data must be.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    token: Option<MetadataValue<Ascii>>,
+    pub(super) token: Option<Arc<ClientToken>>,
     read_headers: Option<ReadHeaders>,
     database_id: Option<MetadataValue<Ascii>>,
     pub(super) write_tracker: Arc<WriteTracker>,
@@ -77,7 +75,7 @@ impl fmt::Debug for Credentials {
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.token {
-            request.metadata_mut().insert("authorization", token.clone());
+            request.metadata_mut().insert("authorization", token.header());
         }
         if let Some(database) = &self.database_id {
             request.metadata_mut().insert(DATABASE_HEADER_NAME, database.clone());
@@ -122,62 +120,28 @@ fn read_pem_file(vfs: &dyn Vfs, setting_name: &str, path: &str) -> Result<Vec<u8
     ))
 }
 
-/// Returns the token in `text`, or in the file that `text` names. Errors do not repeat the text, because it
-/// may be a mistyped token.
-fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
-    // A program may have read the text from a file with a byte-order mark.
-    let text = text.trim_start_matches('\u{FEFF}').trim();
-    if has_token_format(text) || text.starts_with(JWT_PREFIX) {
-        return Ok(text.to_owned());
-    }
-    let unknown_token_error = || {
-        Error::invalid(
-            "the given token is neither a token of BlockDB, nor a JSON Web Token, nor a file with one",
-        )
-    };
-    let bytes =
-        read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown_token_error())?;
-    let bytes = bytes.ok_or_else(unknown_token_error)?;
-    let content = decode_text(&bytes).map_err(|_| unknown_token_error())?;
-    let content = content.trim();
-    match has_token_format(content) || content.starts_with(JWT_PREFIX) {
-        true => Ok(content.to_owned()),
-        false => Err(Error::invalid("the file given as token contains no token")),
-    }
-}
-
 impl ClientSecurity {
     /// Reads the given values. Missing ones are read from the environment.
-    pub(super) fn load(options: &SecurityOptions, vfs: &dyn Vfs) -> Result<ClientSecurity> {
+    pub(super) fn load(options: &SecurityOptions, vfs: &Arc<dyn Vfs>) -> Result<ClientSecurity> {
         let token = options.token.clone().or_else(|| env_var("BLOCKDB_TOKEN"));
-        let token = token.map(|text| read_token(vfs, &text)).transpose()?;
-        let authorization_header = token.map(|token| {
-            let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
-                .parse()
-                .map_err(|_| Error::invalid("the token contains invalid characters"))?;
-            value.set_sensitive(true);
-            Ok::<_, Error>(value)
-        });
+        let token = token.map(|text| ClientToken::load(vfs, &text).map(Arc::new)).transpose()?;
         let authority = options.ca_pem_or_path.clone().or_else(|| env_var("BLOCKDB_CA"));
         let authority = authority.map(|text| match text.contains("-----BEGIN") {
             true => Ok(decode_pem(text.as_bytes())),
-            false => read_pem_file(vfs, "ca", &text),
+            false => read_pem_file(&**vfs, "ca", &text),
         });
         let certificate_from_env =
             || Some((env_var("BLOCKDB_CLIENT_CERTIFICATE")?, env_var("BLOCKDB_CLIENT_KEY")?));
         let identity =
             options.certificate.clone().or_else(certificate_from_env).map(|(certificate, key)| {
-                let certificate = read_pem_file(vfs, "client certificate", &certificate)?;
+                let certificate = read_pem_file(&**vfs, "client certificate", &certificate)?;
                 Ok::<_, Error>(Identity::from_pem(
                     certificate,
-                    read_pem_file(vfs, "client key", &key)?,
+                    read_pem_file(&**vfs, "client key", &key)?,
                 ))
             });
         Ok(ClientSecurity {
-            credentials: Credentials {
-                token: authorization_header.transpose()?,
-                ..Credentials::default()
-            },
+            credentials: Credentials { token, ..Credentials::default() },
             ca_certificate: authority.transpose()?.map(Certificate::from_pem),
             tls_identity: identity.transpose()?,
         })

@@ -19,8 +19,9 @@ use crate::api::transaction::CommitInfo;
 use crate::client::handshake::probe_request;
 use crate::client::request_slots::WriteTracker;
 use crate::client::routes::CallDestination;
-use crate::client::status::error_from_grpc_status;
+use crate::client::status::{error_from_grpc_status, is_server_error};
 use crate::client::stream::RecordStream;
+use crate::client::transport::writes::Verdicts;
 use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, call_rpc, grpc_call_fn};
 use crate::client::{enclosing_transactions, multipart, wire};
 use crate::document::{Document, Timestamp};
@@ -61,6 +62,8 @@ pub struct RemoteSession {
 struct AbortState {
     /// Whether the commit has begun.
     is_committing: AtomicBool,
+    /// Whether a commit may have been executed. It is set during the call, so that it stays if the call is cancelled.
+    is_commit_in_doubt: AtomicBool,
     /// The error with which the transaction was aborted. It has committed nothing, and all later calls return this error.
     abort_error: Mutex<Option<Error>>,
 }
@@ -76,8 +79,10 @@ impl AbortState {
     /// Before its commit, a transaction that has lost its server has written nothing. Once the commit has begun, only the
     /// server can say so, because a second attempt could write everything twice.
     fn record_error(&self, transport: &ClientTransport, error: Error) -> Error {
-        let is_lost = matches!(error.code(), Code::Unavailable | Code::NotLeader)
-            && !self.is_committing.load(Ordering::Acquire);
+        let is_committing = self.is_committing.load(Ordering::Acquire);
+        // A write within the transaction stores nothing, even if the server has executed it.
+        let error = if is_committing { error } else { error.with_definite_outcome() };
+        let is_lost = matches!(error.code(), Code::Unavailable | Code::NotLeader) && !is_committing;
         let error = match is_lost && transport.can_fail_over() {
             true => {
                 let detail = format!("the transaction has lost its server: {}", error.detail());
@@ -108,9 +113,16 @@ async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
         if transport.check_open().is_err() {
             return;
         }
-        let request = enclosing_transactions::request_in_transactions(&id, probe_request());
-        let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
-        let renewal_result = transport.call_once(&CallDestination::CURRENT_NODE, list).await;
+        let renew = || {
+            let request = enclosing_transactions::request_in_transactions(&id, probe_request());
+            let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
+            transport.call_once(&CallDestination::CURRENT_NODE, list)
+        };
+        let renewal_result = match renew().await {
+            // Only the connection may be lost, and the lease still lasts.
+            Err(status) if !is_server_error(&status) && !transport.can_fail_over() => renew().await,
+            renewal_result => renewal_result,
+        };
         // The next server does not know the transaction.
         if renewal_result
             .is_err_and(|status| error_from_grpc_status(&status).code() != Code::RateLimited)
@@ -118,6 +130,23 @@ async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
             return;
         }
     }
+}
+
+/// Commits a transaction. The server answers a repeated commit with the stored result.
+async fn send_commit(
+    transport: Arc<ClientTransport>,
+    request: v1::CommitRequest,
+    was_in_doubt: bool,
+) -> Result<v1::CommitResponse> {
+    let mut attempts = transport.begin_write(Verdicts::OF_COMMIT);
+    attempts.note_doubt(was_in_doubt);
+    if !request.without_records {
+        return multipart::commit(transport, request, attempts).await;
+    }
+    let deadline = Instant::now() + transport.timeout();
+    let destination = CallDestination::CURRENT_NODE;
+    let send = grpc_call_fn!(commit, request);
+    transport.call_write(deadline, RetryPolicy::Idempotent, &destination, attempts, send).await
 }
 
 impl RemoteSession {
@@ -334,14 +363,18 @@ impl TransactionSession for RemoteSession {
         self.abort_state.is_committing.store(true, Ordering::Release);
         let request = v1::CommitRequest {
             transaction: self.id.clone(),
-            request: request.map(wire::encode_request_id),
+            request: None,
             without_records: !wants_info,
+            name: request.map(wire::encode_request_id),
         };
-        // The server answers a repeated commit with the stored result.
-        let response = match wants_info {
-            true => self.transport.run_operation(|transport| multipart::commit(transport, request)),
-            false => call_rpc!(self.transport, RetryPolicy::Idempotent, commit, request),
-        };
+        let abort_state = self.abort_state.clone();
+        let response = self.transport.run_write(|transport| async move {
+            let was_in_doubt = abort_state.is_commit_in_doubt.swap(true, Ordering::AcqRel);
+            let response = send_commit(transport, request, was_in_doubt).await;
+            let is_in_doubt = response.as_ref().is_err_and(Error::outcome_unknown);
+            abort_state.is_commit_in_doubt.store(is_in_doubt, Ordering::Release);
+            response
+        });
         let response = self.track_errors(response)?;
         self.finish(TransactionState::Committed);
         let records = response.records.into_iter().map(wire::decode_written_record).collect();
@@ -367,6 +400,10 @@ impl TransactionSession for RemoteSession {
 
     fn was_aborted(&self) -> bool {
         self.abort_state.abort_error().is_some()
+    }
+
+    fn is_commit_in_doubt(&self) -> bool {
+        self.abort_state.is_commit_in_doubt.load(Ordering::Acquire)
     }
 
     // Begins a new attempt after an abort. It keeps the age of this transaction.

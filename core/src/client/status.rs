@@ -30,6 +30,8 @@ const REASON_KEY: &str = "reason";
 /// The metadata keys of a [`BulkStop`].
 const ITEM_KEY: &str = "item";
 const INSERTED_KEY: &str = "inserted";
+/// The metadata key that is present if the write may be stored.
+const OUTCOME_UNKNOWN_KEY: &str = "outcome_unknown";
 
 /// Converts an error to a status.
 pub fn status_from_error(error: &Error) -> Status {
@@ -46,9 +48,13 @@ pub fn status_from_error(error: &Error) -> Status {
         metadata.insert(INSERTED_KEY.to_owned(), inserted.to_string());
         metadata.extend(item.map(|item| (ITEM_KEY.to_owned(), item.to_string())));
     }
+    if error.outcome_unknown() {
+        metadata.insert(OUTCOME_UNKNOWN_KEY.to_owned(), "true".to_owned());
+    }
     let mut details = ErrorDetails::new();
     // The "place" of an error is the file and the byte offset of a storage fault.
-    let mut detail = truncate_message(&error.detail_with_place());
+    // The client counts the unknown items itself, because it has sent more than the server has read.
+    let mut detail = truncate_message(&error.again().without_unknown_items().detail_with_place());
     // `errors` lists the schema rules that a document violates.
     let violations = error.errors();
     if !violations.is_empty() {
@@ -132,7 +138,9 @@ pub fn error_from_grpc_status(status: &Status) -> Error {
             (legacy_messages::infer_reason(code, detail), legacy_messages::infer_bulk_stop(detail))
         }
     };
-    Error::new(code, detail).with_reason(reason).with_bulk_stop(bulk_stop).with_errors(violations)
+    let error =
+        Error::new(code, detail).with_reason(reason).with_bulk_stop(bulk_stop).with_errors(violations);
+    if info.metadata.contains_key(OUTCOME_UNKNOWN_KEY) { error.with_unknown_outcome() } else { error }
 }
 
 /// Encodes an error as a `google.rpc.Status`, for responses with several results.
@@ -175,7 +183,7 @@ fn status_text(status: &Status) -> String {
         message => message.to_owned(),
     };
     let mut source = std::error::Error::source(status);
-    while let Some(cause) = source {
+    while let Some(cause) = source.filter(|cause| !cause.is::<UnsentMarker>()) {
         let cause_text = cause.to_string();
         if !text.contains(&cause_text) {
             text += &format!(": {cause_text}");
@@ -187,8 +195,14 @@ fn status_text(status: &Status) -> String {
 
 /// The status of a request to `url` that failed without a response. [`is_permanent_failure`] tells whether waiting can help.
 pub fn connection_failure_status(url: &str, error: StdError) -> Status {
+    let is_unsent = std::iter::successors(Some(&*error as &dyn std::error::Error), |it| it.source())
+        .any(|cause| cause.is::<tonic::ConnectError>());
     let (code, text) = describe_connection_failure(url, &Status::from_error(error));
-    Status::new(code, text)
+    let mut status = Status::new(code, text);
+    if is_unsent {
+        status.set_source(Arc::new(UnsentMarker));
+    }
+    status
 }
 
 /// The source of a status if the request was not sent.
@@ -203,7 +217,7 @@ impl fmt::Display for UnsentMarker {
 
 impl std::error::Error for UnsentMarker {}
 
-/// Whether a request to the owner of a shared folder was not sent, because no connection could be opened.
+/// Whether a request was not sent, because no connection could be opened.
 pub fn is_unsent(status: &Status) -> bool {
     std::error::Error::source(status).is_some_and(|source| source.is::<UnsentMarker>())
 }
@@ -228,7 +242,7 @@ pub fn local_connection_failure_status(error: &(dyn std::error::Error + 'static)
 pub fn describe_connection_failure(url: &str, status: &Status) -> (tonic::Code, String) {
     let mut cause = status.message().to_owned();
     let mut source = std::error::Error::source(status);
-    while let Some(inner) = source {
+    while let Some(inner) = source.filter(|inner| !inner.is::<UnsentMarker>()) {
         cause = inner.to_string();
         source = inner.source();
     }

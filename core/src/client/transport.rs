@@ -8,6 +8,7 @@ pub(super) mod driver;
 #[cfg(not(schedule_exploration))]
 mod tests;
 pub(super) mod write_coalescing;
+pub(super) mod writes;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -30,6 +31,7 @@ use crate::client::request_slots::WriteTracker;
 use crate::client::routes::{CallDestination, RouteCache};
 use crate::client::security::{ClientSecurity, Credentials};
 use crate::client::status::error_from_grpc_status;
+use crate::client::token::ClientToken;
 use crate::error::{Code, Error, Result};
 use crate::host::backoff::Backoff;
 use crate::host::locks::Mutex;
@@ -98,6 +100,8 @@ const ID_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 pub enum RetryPolicy {
     /// The call has one effect, even if the server receives it several times.
     Idempotent,
+    /// Like `Idempotent`, but the response may take any time. Pings notice a server that does not respond.
+    IdempotentNoDeadline,
     /// The call may be repeated as long as no connection could be opened to send it. After that it is like `Never`. Clients of
     /// a shared folder need this while another process takes it over.
     UntilSent,
@@ -105,6 +109,12 @@ pub enum RetryPolicy {
     UntilSentNoDeadline,
     /// The server may have executed the call, and a repetition would have another effect.
     Never,
+}
+
+impl RetryPolicy {
+    fn is_idempotent(self) -> bool {
+        matches!(self, RetryPolicy::Idempotent | RetryPolicy::IdempotentNoDeadline)
+    }
 }
 
 /// The connections to one server, or to several nodes of one cluster.
@@ -135,6 +145,8 @@ pub struct ClientTransport {
     local_server: Option<Arc<dyn LocalConnector>>,
     /// Tracks the writes in flight. Each call sends the numbers of the cancelled ones to the server.
     pub(super) write_tracker: Arc<WriteTracker>,
+    /// The token that all gRPC clients send.
+    token: Option<Arc<ClientToken>>,
 }
 
 impl ClientTransport {
@@ -149,7 +161,7 @@ impl ClientTransport {
         let has_other_nodes = urls.contains(',');
         let identity = Arc::new(DatabaseIdentity::new(has_other_nodes, expected_id));
         let connect = |url: &str| {
-            NodeConnections::new(url.trim(), timeout, has_other_nodes, security, identity.clone())
+            NodeConnections::new(url.trim(), has_other_nodes, security, identity.clone())
         };
         let connections = urls.split(',').map(connect).collect::<Result<Vec<_>>>()?;
         let balancer = ReadBalancer::new(urls);
@@ -201,6 +213,7 @@ impl ClientTransport {
         let read_clients = read_headers
             .map(|read_headers| build_clients(credentials.clone().with_read_headers(read_headers)));
         let write_tracker = credentials.write_tracker.clone();
+        let token = credentials.token.clone();
         let clients = build_clients(credentials);
         Ok(ClientTransport {
             runtime_driver: RuntimeDriver::start()?,
@@ -215,6 +228,7 @@ impl ClientTransport {
             closed: watch::Sender::new(false),
             local_server: server,
             write_tracker,
+            token,
         })
     }
 
@@ -381,11 +395,7 @@ impl ClientTransport {
 
     /// The error for a call without a response at its deadline.
     pub fn timeout_error(&self) -> Error {
-        let detail = format!(
-            "no response within {} ms; the server may have executed the call",
-            self.timeout.as_millis()
-        );
-        Error::new(Code::Timeout, detail)
+        Error::new(Code::Timeout, format!("no response within {} ms", self.timeout.as_millis()))
     }
 }
 

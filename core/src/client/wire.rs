@@ -15,6 +15,7 @@ use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
+use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
 use crate::host::supervision;
 use crate::legacy_messages;
 use crate::proof::Hash;
@@ -152,10 +153,10 @@ pub fn decode_log_bound(position: Option<v1::Place>) -> Result<LogBound> {
 
 /// Converts a request id.
 pub fn encode_request_id(id: &RequestId) -> v1::RequestId {
-    v1::RequestId { lane: Bytes::copy_from_slice(&id.lane), number: id.number }
+    v1::RequestId { lane: Bytes::copy_from_slice(&id.lane), number: id.number, keep_seconds: id.keep_seconds }
 }
 
-/// Reads a request id, whose response is stored for `keep_seconds`.
+/// Reads a request id, whose response is stored for at least `keep_seconds`.
 pub fn decode_request_id(
     id: Option<v1::RequestId>,
     keep_seconds: u32,
@@ -163,6 +164,7 @@ pub fn decode_request_id(
     let Some(id) = id else { return Ok(None) };
     let slot_id = <[u8; 16]>::try_from(&id.lane[..])
         .map_err(|_| Error::invalid("the lane of a request id must have 16 bytes"))?;
+    let keep_seconds = id.keep_seconds.min(REQUEST_NAME_RETENTION_SECONDS).max(keep_seconds);
     Ok(Some(RequestId::new(slot_id, id.number, keep_seconds)))
 }
 

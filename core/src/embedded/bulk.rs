@@ -65,27 +65,14 @@ pub fn insert_many(
     // Some iterators return further items after their end. These do not belong to the call.
     let items = &mut items.fuse();
     let mut bulk = BulkInsert::new(target, view, options);
-    let can_use_threads = target.database.shard.env.host.background_mode == BackgroundMode::Threads;
-    while let Some(first) = bulk.read_batch(items) {
-        // Threads are only worth their start if the second batch follows at once.
-        if can_use_threads
-            && !first.1.ends_in_pause
-            && let Some(second) = bulk.read_batch(items)
-        {
-            let mut first_batches = [first, second].into_iter();
-            bulk.insert_pipelined(&mut first_batches, items, on_commit)?;
-            return Ok(bulk.result);
-        }
-        let (batch, meta) = first;
-        if meta.item_count > 0 {
-            supervision::check_caller_rights()
-                .map_err(|error| error.note(bulk.progress_so_far()))?;
-            let outcome = bulk.commit(batch);
-            bulk.record_outcome(meta, outcome)?;
-            on_commit(bulk.items_done, &bulk.result);
+    match bulk.insert_all(items, on_commit) {
+        Ok(()) => Ok(bulk.result),
+        Err(error) => {
+            let is_in_doubt = error.outcome_unknown() || bulk.has_partial_batch;
+            let first_unstored = if is_in_doubt { bulk.items_read } else { bulk.items_done };
+            Err(error.with_unknown_items(bulk.items_done..first_unstored))
         }
     }
-    Ok(bulk.result)
 }
 
 /// The result of a batch.
@@ -122,6 +109,8 @@ struct BulkInsert<'a> {
     result: BulkResult,
     /// Number of items processed.
     items_done: u64,
+    /// Whether the batch that has ended the call has stored some of its items.
+    has_partial_batch: bool,
 }
 
 impl<'a> BulkInsert<'a> {
@@ -134,7 +123,36 @@ impl<'a> BulkInsert<'a> {
             items_read: 0,
             result: BulkResult::default(),
             items_done: 0,
+            has_partial_batch: false,
         }
+    }
+
+    /// Inserts all `items`, or those before the batch that fails.
+    fn insert_all(
+        &mut self,
+        items: &mut dyn Iterator<Item = BulkInput>,
+        on_commit: OnBatchCommitted<'_>,
+    ) -> Result<()> {
+        let host = &self.target.database.shard.env.host;
+        let can_use_threads = host.background_mode == BackgroundMode::Threads;
+        while let Some(first) = self.read_batch(items) {
+            // Threads are only worth their start if the second batch follows at once.
+            if can_use_threads
+                && !first.1.ends_in_pause
+                && let Some(second) = self.read_batch(items)
+            {
+                return self.insert_pipelined(&mut [first, second].into_iter(), items, on_commit);
+            }
+            let (batch, meta) = first;
+            if meta.item_count > 0 {
+                supervision::check_caller_rights()
+                    .map_err(|error| error.ending_bulk(self.progress_so_far()))?;
+                let outcome = self.commit(batch);
+                self.record_outcome(meta, outcome)?;
+                on_commit(self.items_done, &self.result);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the next batch, determines its keys, and does all work that needs no lock. A batch ends after
@@ -213,7 +231,7 @@ impl<'a> BulkInsert<'a> {
         let mut rejections: Vec<(u64, Error)> = rejected.chain(meta.rejections).collect();
         rejections.size_optimized_sort_by_key(|(index, _)| *index);
         for (index, error) in rejections {
-            self.record_rejection(index, error)?;
+            self.record_rejection(index, error).inspect_err(|_| self.has_partial_batch = count > 0)?;
         }
         self.items_done += meta.item_count;
         Ok(())

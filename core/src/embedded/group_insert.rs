@@ -86,6 +86,11 @@ impl InsertGroup {
         let operation_counters = &view.collection.operation_counters;
         let clock = &*database.shard.env.host.clock;
         for GroupedInsertResult { index, result } in insert_results {
+            let is_named = matches!(
+                &self.results[index],
+                InsertOutcome::Alone(InsertWithRequestId { request: Some(_), .. })
+            );
+            let result = result.map_err(|error| if is_named { error.of_named_write() } else { error });
             self.results[index] =
                 InsertOutcome::Done(result.map(|written| target.written_record(written)));
             let sampled_start_us =

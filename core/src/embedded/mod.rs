@@ -147,6 +147,15 @@ impl Engine for EmbeddedEngine {
             .transpose()
     }
 
+    // This engine has no other node on which an abandoned transaction could still commit.
+    fn find_commit(&self, request: &RequestId, _: Option<&str>) -> Result<Option<CommitInfo>> {
+        let commit = self.outcome(request)?;
+        if commit.is_none() {
+            idempotency::idempotency_key(request, &[]).warn_if_forgotten_early(&self.database.shard);
+        }
+        Ok(commit)
+    }
+
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
         change_feed::changes_by_prefix(&self.database, prefix, cursor)
     }

@@ -23,6 +23,7 @@ pub mod suspension;
 pub mod sync;
 pub mod threads;
 pub mod trusted_clock;
+pub mod warnings;
 
 use std::fmt::Debug;
 use std::sync::Arc;

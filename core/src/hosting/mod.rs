@@ -97,6 +97,7 @@ pub mod local_clients {
 /// The limits that hosts check before they call the engine.
 pub mod limits {
     pub use crate::limits::{
+        REQUEST_NAME_BYTES_MAX,
         BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
         DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT, KEY_BYTES_MAX,
         MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_WAIT_MS_MAX,
@@ -136,5 +137,6 @@ pub mod system {
     pub use crate::host::real::{RealClock, set_temporary_folder};
     pub use crate::host::signing_command::SigningCommand;
     pub use crate::host::threads::spawn_error;
+    pub use crate::host::warnings::set_warning_handler;
     pub use crate::host::{BackgroundMode, Clock, Host, Random, ThreadSpawner};
 }

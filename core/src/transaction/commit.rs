@@ -119,7 +119,9 @@ impl TransactionSession {
                 let error = self.handle_error(&mut inner, error);
                 if inner.state == TransactionState::Active && !suspension::is_suspended() {
                     self.end(&mut inner, SessionOutcome::Failed);
-                    return Err(error.note("the transaction was rolled back"));
+                    if !error.outcome_unknown() {
+                        return Err(error.note("the transaction was rolled back"));
+                    }
                 }
                 Err(error)
             }

@@ -353,10 +353,10 @@ impl OutboxInner {
                 ));
             }
             // Opening again replaces a dead connection, reads the file of the token, and recovers from a failed disk.
-            if self.target.db_kind == LogDbKind::Server || !error.retryable() {
+            if self.target.db_kind == LogDbKind::Server || !error.code().retryable() {
                 writer.close();
             }
-            pause = if error.retryable() { RETRY_DELAY } else { RETRY_DELAY_MAX.min(2 * pause) };
+            pause = if error.code().retryable() { RETRY_DELAY } else { RETRY_DELAY_MAX.min(2 * pause) };
 
             let mut state = self.lock();
             state.is_failing = true;

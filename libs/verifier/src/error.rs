@@ -4,11 +4,16 @@
 //! No code decides by the sentence. To pass an error on in other words, use [`Error::with_detail`], [`Error::within`] or
 //! [`Error::with_code`], which keep everything else.
 
+mod outcome;
+
 use std::fmt;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use self::outcome::WriteOutcome;
 
 /// The result of every fallible call of the engine.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -42,7 +47,7 @@ macro_rules! define_codes {
                 match self { $(Code::$variant => $exit,)* }
             }
 
-            /// Whether the same call, or the whole transaction, can succeed if it is repeated.
+            /// Whether the cause is temporary. [`Error::retryable`] also considers whether a repetition could write twice.
             pub fn retryable(self) -> bool {
                 match self { $(Code::$variant => $retry,)* }
             }
@@ -146,6 +151,7 @@ define_reasons! {
     IdenticalDocument "identical_document" DuplicateKey "The key exists with the same document.";
     KeyErased "key_erased" DuplicateKey "The key belongs to an erased record.";
     UniqueValue "unique_value" DuplicateKey "Another key has the same values in a unique index.";
+    AlreadyCommitted "already_committed" DuplicateKey "A transaction with this request id was committed before. This one has written nothing.";
     DeclarationDiffers "declaration_differs" CollectionExists "The collection lacks the declared schema or a declared index, and the call may not change it.";
     TransactionLost "transaction_lost" TransactionExpired "The server does not know the transaction, for example after a restart. Nothing was committed.";
     TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
@@ -229,6 +235,8 @@ struct ErrorInner {
     /// The texts that [`Error::note`] has added to `detail`.
     remarks: Vec<String>,
     bulk_stop: Option<BulkStop>,
+    outcome: WriteOutcome,
+    unknown_items: Option<Range<u64>>,
     violations: Vec<Violation>,
     /// The file of a storage fault, and the byte offset if it is known.
     location: Option<(PathBuf, Option<u64>)>,
@@ -248,6 +256,8 @@ impl Error {
             detail: detail.into(),
             remarks: Vec::new(),
             bulk_stop: None,
+            outcome: WriteOutcome::NotStored,
+            unknown_items: None,
             violations: Vec::new(),
             location: None,
             source: None,
@@ -307,6 +317,8 @@ impl Error {
             detail: _,
             remarks,
             bulk_stop,
+            outcome,
+            unknown_items,
             violations,
             location,
             source: _,
@@ -317,6 +329,8 @@ impl Error {
             detail: detail.into(),
             remarks: remarks.clone(),
             bulk_stop: *bulk_stop,
+            outcome: *outcome,
+            unknown_items: unknown_items.clone(),
             violations: violations.clone(),
             location: location.clone(),
             source: None,
@@ -353,15 +367,21 @@ impl Error {
         self
     }
 
-    /// Undoes [`Error::ending_bulk`], for a caller that counts the items of several inserts.
+    /// Undoes [`Error::ending_bulk`] and removes [`Error::unknown_items`], for a caller that counts the items of several
+    /// inserts. An unknown outcome stays.
     pub fn without_bulk_stop(mut self) -> Self {
-        if let Some(remark) = self.0.bulk_stop.take().map(|stop| stop.to_string()) {
-            if let Some((before, after)) = self.0.detail.rsplit_once(&format!("; {remark}")) {
-                self.0.detail = format!("{before}{after}");
-            }
-            self.0.remarks.retain(|existing| *existing != remark);
+        if let Some(stop) = self.0.bulk_stop.take() {
+            self.remove_remark(&stop.to_string());
         }
-        self
+        self.without_unknown_items()
+    }
+
+    /// Undoes [`Error::note`], also that of a server.
+    fn remove_remark(&mut self, remark: &str) {
+        if let Some((before, after)) = self.0.detail.rsplit_once(&format!("; {remark}")) {
+            self.0.detail = format!("{before}{after}");
+        }
+        self.0.remarks.retain(|existing| existing != remark);
     }
 
     /// Adds the rule violations that explain the error.
@@ -390,10 +410,12 @@ impl Error {
         self.0.detail.contains(value)
     }
 
-    /// Keeps only the code, the remarks and the progress of a bulk insert. The reason would reveal what the detail did.
+    /// Keeps only the code, the remarks, the outcome and the progress of a bulk insert. The reason would reveal what the detail did.
     #[doc(hidden)]
     pub fn reduced_to(&self, detail: &str) -> Self {
-        let reduced = Error::new(self.code(), detail).with_bulk_stop(self.bulk_stop());
+        let mut reduced = Error::new(self.code(), detail).with_bulk_stop(self.bulk_stop());
+        reduced.0.outcome = self.0.outcome;
+        reduced.0.unknown_items = self.unknown_items();
         self.remarks().iter().fold(reduced, Error::note)
     }
 
@@ -425,11 +447,6 @@ impl Error {
     /// How far the bulk insert has come that this error has ended.
     pub fn bulk_stop(&self) -> Option<BulkStop> {
         self.0.bulk_stop
-    }
-
-    /// Whether the same call can succeed if it is repeated.
-    pub fn retryable(&self) -> bool {
-        self.0.code.retryable()
     }
 
     /// The violated rules, if the error is about a schema, a filter, a document or a unique index.

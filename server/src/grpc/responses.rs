@@ -81,8 +81,18 @@ pub fn register_request_id(app: &App, id: Option<v1::RequestId>) -> Result<Optio
     let id = wire::decode_request_id(id, RESPONSE_RETENTION_SECONDS)?;
     // The `lane` of an id is its request slot.
     id.iter().try_for_each(|id| app.register_write(client_id_from_slot(id.lane), id.number))?;
-    // `by` restricts the id to one caller, so that no other caller gets its stored response.
-    Ok(if app.caller.is_some() { id.map(|id| id.by(app.caller_name())) } else { id })
+    Ok(id.map(|id| restrict_to_caller(app, id)))
+}
+
+/// Decodes the name of a commit.
+pub fn decode_request_id(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
+    let id = wire::decode_request_id(id, RESPONSE_RETENTION_SECONDS)?;
+    Ok(id.map(|id| restrict_to_caller(app, id)))
+}
+
+/// No other caller gets the stored response of the returned id.
+fn restrict_to_caller(app: &App, id: RequestId) -> RequestId {
+    if app.caller.is_some() { id.by(app.caller_name()) } else { id }
 }
 
 /// Runs `work` on a thread for blocking work and returns its result as a response.

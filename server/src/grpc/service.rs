@@ -115,6 +115,7 @@ service! {
         FeedStream: Events,
         TransactInPartsStream: TransactResponse,
         CommitInPartsStream: CommitResponse,
+        FindCommitStream: CommitResponse,
         ProveRangeStream: ProvenLeaves,
         VerifierKeyInPartsStream: VerifierKeyResponse,
         VerifyStream: VerifyResponse,
@@ -157,6 +158,7 @@ service! {
         begin: BeginRequest => v1::BeginResponse,
         commit: CommitRequest => v1::CommitResponse,
         commit_in_parts: CommitRequest => Self::CommitInPartsStream,
+        find_commit: FindCommitRequest => Self::FindCommitStream,
         rollback: TransactionRequest => v1::Empty,
         transaction_outcome: TransactionRequest => v1::Outcome,
     }

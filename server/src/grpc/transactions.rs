@@ -9,7 +9,7 @@ use blockdb_proto::{Message, v1};
 use crate::app::App;
 use crate::grpc::message_limits::{MessageBatcher, split_list, take_fitting_items};
 use crate::grpc::responses::{
-    DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, register_request_id, run_call,
+    DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, decode_request_id, register_request_id, run_call,
     run_call_bypassing_queue, run_with_streamed_results, stream_from_vec,
 };
 
@@ -89,7 +89,7 @@ fn collect_for_single_message<T: Message>(
         ),
         _ => error,
     });
-    results.map(|(results, _)| results)
+    results.map(|(results, _)| results).map_err(Error::with_unknown_outcome)
 }
 
 pub async fn begin(grpc_request: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::BeginResponse> {
@@ -112,10 +112,10 @@ pub async fn commit(
 ) -> GrpcResult<v1::CommitResponse> {
     let GrpcRequest { app, request, .. } = grpc_request;
     run_call_bypassing_queue(&app, move |app| {
-        let response = commit_transaction(app, &request)?;
-        let records =
-            collect_for_single_message(response.records.into_iter().map(Ok), "CommitInParts")?;
-        Ok(v1::CommitResponse { timestamp: response.timestamp, records })
+        let mut response = commit_transaction(app, &request)?;
+        let records = std::mem::take(&mut response.records).into_iter().map(Ok);
+        let records = collect_for_single_message(records, "CommitInParts")?;
+        Ok(v1::CommitResponse { records, ..response })
     })
     .await
 }
@@ -124,27 +124,42 @@ pub async fn commit_in_parts(
     grpc_request: GrpcRequest<v1::CommitRequest>,
 ) -> GrpcResult<ResponseStream<v1::CommitResponse>> {
     let GrpcRequest { app, request, .. } = grpc_request;
-    let parts = run_call_bypassing_queue(&app, move |app| {
-        let v1::CommitResponse { timestamp, records } = commit_transaction(app, &request)?;
-        let part = |records: Vec<v1::Written>| v1::CommitResponse {
-            timestamp: timestamp.clone(),
-            records,
-        };
-        Ok(split_list(records)?.into_iter().map(part).collect::<Vec<_>>())
+    let parts =
+        run_call_bypassing_queue(&app, move |app| split_commit(commit_transaction(app, &request)?));
+    Ok(parts.await?.map(stream_from_vec))
+}
+
+pub async fn find_commit(
+    grpc_request: GrpcRequest<v1::FindCommitRequest>,
+) -> GrpcResult<ResponseStream<v1::CommitResponse>> {
+    let GrpcRequest { app, request, .. } = grpc_request;
+    let parts = run_call(&app, move |app| {
+        let name = decode_request_id(app, request.name)?;
+        let name = name.ok_or_else(|| Error::invalid("the request has no `name`"))?;
+        split_commit(app.db.find_commit(&name, None)?.map(encode_commit).unwrap_or_default())
     });
     Ok(parts.await?.map(stream_from_vec))
 }
 
 fn commit_transaction(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitResponse> {
-    let commit_info = match request.without_records {
-        true => CommitInfo {
-            records: Vec::new(),
-            ..app.transactions.commit_without_records(&request.transaction)?
-        },
-        false => app.transactions.commit(&request.transaction)?,
-    };
-    let records = commit_info.records.into_iter().map(wire::encode_written_record).collect();
-    Ok(v1::CommitResponse { timestamp: commit_info.timestamp, records })
+    let name = decode_request_id(app, request.name.clone())?;
+    let needs_records = !request.without_records;
+    let mut commit =
+        app.transactions.commit_named(&request.transaction, name.as_ref(), needs_records)?;
+    commit.records.retain(|_| needs_records);
+    Ok(encode_commit(commit))
+}
+
+fn encode_commit(commit: CommitInfo) -> v1::CommitResponse {
+    let CommitInfo { transaction, timestamp, records } = commit;
+    let records = records.into_iter().map(wire::encode_written_record).collect();
+    v1::CommitResponse { transaction, timestamp, records }
+}
+
+/// Distributes the records of a commit over several messages.
+fn split_commit(mut commit: v1::CommitResponse) -> Result<Vec<v1::CommitResponse>> {
+    let parts = split_list(std::mem::take(&mut commit.records))?;
+    Ok(parts.into_iter().map(|records| v1::CommitResponse { records, ..commit.clone() }).collect())
 }
 
 pub async fn rollback(grpc_request: GrpcRequest<v1::TransactionRequest>) -> GrpcResult<v1::Empty> {

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::remote::status::error_from_grpc_status;
 use blockdb::document::mistake::explain;
-use blockdb::hosting::limits::PAGE_RECORDS_MAX;
+use blockdb::hosting::limits::{PAGE_RECORDS_MAX, REQUEST_NAME_BYTES_MAX};
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
 use blockdb::{Code, Document, Error, LogBound, Object, Record, RequestId, Result};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ const PAGE_RECORDS_DEFAULT: u64 = 100;
 /// draft about this header demands.
 const DUPLICATE_WAIT_MS_MAX: u64 = 2000;
 /// The maximum length of an `Idempotency-Key`.
-pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = REQUEST_NAME_BYTES_MAX;
 
 /// A request.
 pub struct HttpCall {

@@ -219,7 +219,7 @@ fn log_refusal(collection: &str, error: &Error) {
         Code::InvalidArgument => "the request is malformed; the response names the location",
         _ => error.detail(),
     };
-    if !error.retryable() {
+    if !error.code().retryable() {
         tracing::warn!(collection, code = error.code().as_str(), reason, "{REFUSAL_MESSAGE}");
     }
 }

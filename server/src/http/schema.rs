@@ -323,6 +323,11 @@ fn record_components() -> Value {
                 "description": "The cause, where a code has several, such as `unique_value`. Later releases can add reasons.",
             },
             "retryable": bool_schema(),
+            "outcome_unknown?": {
+                "type": "boolean",
+                "description": "The write may be stored. Repeat it only with the same `Idempotency-Key`.",
+            },
+            "unknown_items?": object_schema(json!({ "start": count_schema(), "end": count_schema() })),
             "errors?": array_of(schema_ref("Violation")),
             "inserted?": { "type": "integer", "description": "The number of records that a failed import has stored." },
             "item?": { "type": "integer", "description": "The item that has ended an import, from 0. Empty lines do not count." },

@@ -4,6 +4,7 @@
 #[cfg(feature = "otel")]
 pub mod traces;
 
+use blockdb::hosting::system::set_warning_handler;
 use blockdb::{Error, Result};
 use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::reload::{self, Handle};
@@ -45,6 +46,7 @@ impl LogHandle {
             .with(layers)
             .try_init()
             .map_err(|_| Error::invalid("this process already has a log"))?;
+        set_warning_handler(|message| tracing::warn!("{message}"));
         // Log panics too, in the format of the log.
         std::panic::set_hook(Box::new(|panic| {
             let place = panic.location().map(ToString::to_string);

@@ -20,7 +20,7 @@ use crate::node::cluster::{self, ClusterAdminService, ClusterNode};
 use crate::node::groups::GroupManager;
 use crate::requests::console;
 use crate::requests::database_id::{self, AddressedDatabase, ServedDatabaseId};
-use crate::requests::middleware::{self, Protocol, RequestRouter, error_response};
+use crate::requests::middleware::{RequestEffect, self, Protocol, RequestRouter, error_response};
 use crate::{grpc, health, http};
 
 /// How long a node that stops waits for the leader's response to a forwarded request.
@@ -139,6 +139,7 @@ impl Dispatcher {
         let requires_tokens = self.server.app.authenticator.is_required();
         let handle_locally =
             |request: Request<Body>| self.dispatch_locally(request, protocol, addressed_database);
+        let effect = RequestEffect::of(&request);
         let response_future = cluster::serve_or_forward(
             cluster,
             groups,
@@ -151,7 +152,9 @@ impl Dispatcher {
             // A request that is answered at once does not register for the end of the server.
             biased;
             response = response_future => response,
-            error = wait_for_shutdown(&self.server, groups) => error_response(protocol, &error),
+            error = wait_for_shutdown(&self.server, groups) => {
+                error_response(protocol, &effect.in_doubt(error))
+            }
         }
     }
 

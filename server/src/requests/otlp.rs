@@ -141,7 +141,7 @@ fn adapt_exporter_error(error: Error) -> Error {
 fn grpc_status(error: &Error) -> Status {
     let plain_status = status_from_error(error);
     let mut details = plain_status.get_error_details();
-    if error.retryable() {
+    if error.code().retryable() {
         details.set_retry_info(Some(RETRY_DELAY));
     }
     // Exporters would repeat a request after these two codes. Without `RetryInfo`, they do not after their
@@ -169,7 +169,7 @@ async fn convert_http_refusal(encoding: Encoding, response: Response<Body>) -> R
     // The response to HEAD has no body.
     let error =
         adapt_exporter_error(problem.unwrap_or_else(|| Error::invalid(parts.status.to_string())));
-    if error.retryable() {
+    if error.code().retryable() {
         parts.status = match error.code() {
             Code::RateLimited => StatusCode::TOO_MANY_REQUESTS,
             Code::Timeout => StatusCode::GATEWAY_TIMEOUT,

@@ -70,8 +70,14 @@ impl HttpProblem {
             "status": self.status.as_u16(),
             "detail": self.error.detail(),
             "code": code,
-            "retryable": code.retryable(),
+            "retryable": self.error.retryable(),
         });
+        if self.error.outcome_unknown() {
+            document["outcome_unknown"] = json!(true);
+        }
+        if let Some(items) = self.error.unknown_items().filter(|items| !items.is_empty()) {
+            document["unknown_items"] = json!({ "start": items.start, "end": items.end });
+        }
         if let Some(reason) = self.error.reason() {
             document["reason"] = json!(reason);
         }

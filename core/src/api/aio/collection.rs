@@ -181,7 +181,7 @@ impl Collection {
     where
         F: Future<Output = Result<Document>>,
     {
-        self.update_with_default(key, None, change).await
+        self.run_update(key, None, None, change).await
     }
 
     /// Like [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
@@ -194,21 +194,43 @@ impl Collection {
     where
         F: Future<Output = Result<Document>>,
     {
-        self.update_with_default(key, Some(default), change).await
+        self.run_update(key, Some(default), None, change).await
     }
 
-    async fn update_with_default<F>(
+    /// An update with a request id, so that a repetition has no second effect ([`crate::Collection::update_once`]).
+    pub async fn update_once<F>(
         &self,
         key: &str,
         default: Option<Document>,
+        id: &RequestId,
+        change: impl FnMut(Document) -> F,
+    ) -> Result<Record>
+    where
+        F: Future<Output = Result<Document>>,
+    {
+        match self.run_update(key, default, Some(*id), change).await {
+            Err(error) if error.reason() == Some(crate::Reason::AlreadyCommitted) => {
+                let collection = self.0.clone();
+                let key = key.to_owned();
+                let id = *id;
+                offload_resumable(move || collection.record_of_update(&key, &id)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn run_update<F>(
+        &self,
+        key: &str,
+        default: Option<Document>,
+        id: Option<RequestId>,
         mut change: impl FnMut(Document) -> F,
     ) -> Result<Record>
     where
         F: Future<Output = Result<Document>>,
     {
-        let engine = self.0.engine.clone();
-        let options = TransactionOptions::default();
-        let begin = move || Ok(api::Transaction::from_session(engine.begin(options)?, options));
+        let collection = self.0.clone();
+        let begin = move || collection.begin_update(id.as_ref());
         let mut tx = Transaction::from(offload_resumable(begin).await?);
         loop {
             let attempt = tx.attempt_update(self.name(), key, default.as_ref(), &mut change);

@@ -58,7 +58,7 @@ use crate::database::proofs::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
 use crate::erasure::expire::ExpiryReport;
 use crate::erasure::subjects::{SubjectExport, SubjectReport};
-use crate::error::{Code, Error, Result};
+use crate::error::{Error, Result};
 use crate::transaction::TransactionOptions;
 use crate::verify::{VerifyOptions, VerifyReport};
 use crate::{
@@ -125,6 +125,18 @@ impl Db {
         offload_resumable(move || blocking_db.create_collection(&name, options.clone()))
             .await
             .map(Collection::from)
+    }
+
+    /// [`Db::create_collection`], which returns the description of the collection and the warnings of the declaration
+    /// ([`crate::Db::declare_collection`]).
+    pub async fn declare_collection(
+        &self,
+        name: &str,
+        options: CollectionOptions,
+    ) -> Result<crate::DeclaredCollection> {
+        let blocking_db = self.0.clone();
+        let name = name.to_owned();
+        offload_resumable(move || blocking_db.declare_collection(&name, options.clone())).await
     }
 
     /// Returns a handle to a collection, without I/O ([`crate::Db::collection`]).
@@ -235,6 +247,30 @@ impl Db {
         offload_resumable(move || blocking_db.begin(options)).await.map(Transaction::from)
     }
 
+    /// Begins a transaction with a request id, under which only one can commit ([`crate::Db::begin_once`]).
+    pub async fn begin_once(
+        &self,
+        options: TransactionOptions,
+        id: &RequestId,
+    ) -> Result<Transaction> {
+        let blocking_db = self.0.clone();
+        let id = *id;
+        offload_resumable(move || blocking_db.begin_once(options, &id)).await.map(Transaction::from)
+    }
+
+    /// [`Db::transaction`] with a request id, so that it is safe to repeat ([`crate::Db::transaction_once`]).
+    pub async fn transaction_once<T, F>(
+        &self,
+        id: &RequestId,
+        body: impl FnMut(Transaction) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let tx = self.begin_once(TransactionOptions::default(), id).await?;
+        tx.run_with_retries(body, |error: &Error| Some(error.code())).await
+    }
+
     /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`, and must have no other effects,
     /// because it runs again if the transaction is aborted ([`crate::Db::transaction`]). If the future is dropped before the
     /// commit, the transaction is rolled back.
@@ -271,7 +307,7 @@ impl Db {
     where
         F: Future<Output = Result<T>>,
     {
-        self.run_with_retries(options, body, |error: &Error| Some(error.code())).await
+        self.begin(options).await?.run_with_retries(body, |error: &Error| Some(error.code())).await
     }
 
     /// Like [`Db::transaction`], for a function that returns the program's own type of error. The function runs again only
@@ -316,31 +352,7 @@ impl Db {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        self.run_with_retries(options, body, |_| None).await
-    }
-
-    /// Runs `body` in transactions until one commits or its error is final. `error_code_of` returns the code of an error of
-    /// BlockDB.
-    async fn run_with_retries<T, E, F>(
-        &self,
-        options: TransactionOptions,
-        mut body: impl FnMut(Transaction) -> F,
-        error_code_of: fn(&E) -> Option<Code>,
-    ) -> Result<T, E>
-    where
-        E: From<Error>,
-        F: Future<Output = Result<T, E>>,
-    {
-        let mut tx = self.begin(options).await?;
-        loop {
-            let error = match tx.run_and_commit(&mut body).await {
-                Ok(value) => return Ok(value),
-                Err(error) => error,
-            };
-            let code = error_code_of(&error);
-            let Some(next_tx) = tx.next_attempt(code).await? else { return Err(error) };
-            tx = next_tx;
-        }
+        self.begin(options).await?.run_with_retries(body, |_| None).await
     }
 
     /// Returns the changes up to the present of the collections whose names begin with `prefix`, after the cursor `after`

@@ -99,8 +99,31 @@ impl Transaction {
         .await
     }
 
+    /// Runs `body` in this transaction and its successors, until one commits or its error is final. `error_code_of` returns the code of an error of
+    /// BlockDB.
+    pub(super) async fn run_with_retries<T, E, F>(
+        self,
+        mut body: impl FnMut(Transaction) -> F,
+        error_code_of: fn(&E) -> Option<Code>,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        let mut tx = self;
+        loop {
+            let error = match tx.run_and_commit(&mut body).await {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            let code = error_code_of(&error);
+            let Some(next_tx) = tx.next_attempt(code).await? else { return Err(error) };
+            tx = next_tx;
+        }
+    }
+
     /// Runs `body` and commits the transaction.
-    pub(super) async fn run_and_commit<T, E, F>(
+    async fn run_and_commit<T, E, F>(
         &self,
         body: &mut impl FnMut(Transaction) -> F,
     ) -> Result<T, E>

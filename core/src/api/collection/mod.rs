@@ -117,7 +117,8 @@ impl Collection {
     /// item ends the call with an error, and nothing of its batch is written. Earlier batches remain.
     ///
     /// A [`Model`](crate::Model) that no document can hold ends the call too, after all items before it were written.
-    /// [`Error::bulk_stop`] returns the index of the item and the number of records.
+    /// [`Error::bulk_stop`] returns the index of the item and the number of records, and [`Error::unknown_items`] says
+    /// which items are stored.
     pub fn insert_many<I>(&self, items: I) -> Result<BulkResult>
     where
         I: IntoIterator,

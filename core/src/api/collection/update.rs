@@ -4,10 +4,12 @@
 use crate::api::collection::Collection;
 use crate::api::find::IntoFilter;
 use crate::api::record::Record;
+use crate::api::request::RequestId;
 use crate::api::transaction::Transaction;
 use crate::document::{Document, Timestamp};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
+use crate::shard::entry::idempotency::request_id_reused_error;
 use crate::transaction::TransactionOptions;
 
 impl Collection {
@@ -35,7 +37,7 @@ impl Collection {
         key: &str,
         change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
-        self.update_with_default(key, None, change)
+        self.run_update(key, None, None, change)
     }
 
     /// [`Collection::update`], but if the key does not exist, `change` gets the document `default`.
@@ -45,17 +47,61 @@ impl Collection {
         default: Document,
         change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
-        self.update_with_default(key, Some(default), change)
+        self.run_update(key, Some(default), None, change)
     }
 
-    fn update_with_default(
+    /// [`Collection::update`] or [`Collection::update_or`] with the request id `id`. If the request is repeated, `change`
+    /// does not run, and the result is the first one. Errors: `invalid_argument` if the id was used for another key.
+    pub fn update_once(
         &self,
         key: &str,
         default: Option<Document>,
+        id: &RequestId,
+        change: impl FnMut(Document) -> Result<Document>,
+    ) -> Result<Record> {
+        match self.run_update(key, default, Some(id), change) {
+            Err(error) if error.reason() == Some(Reason::AlreadyCommitted) => {
+                self.record_of_update(key, id)
+            }
+            result => result,
+        }
+    }
+
+    /// Returns the revision of `key` that the committed update with the request id `id` has written.
+    #[doc(hidden)]
+    pub fn record_of_update(&self, key: &str, id: &RequestId) -> Result<Record> {
+        // These calls must not run again because of a wait, so they block the thread.
+        suspension::run_blocking(|| {
+            let records = self.engine.find_commit(id, None)?.map(|commit| commit.records);
+            let written = records.iter().flatten().rfind(|it| it.collection == self.name() && it.key == key);
+            let written = written.ok_or_else(|| request_id_reused_error("it wrote other records"))?;
+            let record = self.get_revision(key, written.revision)?;
+            record.ok_or_else(|| key_not_found_error(self.name(), key))
+        })
+        // The failure of these reads must not look as if the update were not stored.
+        .map_err(|error| match error.reason() {
+            Some(Reason::RequestIdReused) => error,
+            _ => error.with_unknown_outcome().of_named_write(),
+        })
+    }
+
+    /// Begins the transaction of an update.
+    pub(in crate::api) fn begin_update(&self, id: Option<&RequestId>) -> Result<Transaction> {
+        let options = TransactionOptions::default();
+        match id {
+            Some(id) => self.db().begin_once(options, id),
+            None => Ok(Transaction::from_session(self.engine.begin(options)?, options)),
+        }
+    }
+
+    fn run_update(
+        &self,
+        key: &str,
+        default: Option<Document>,
+        id: Option<&RequestId>,
         mut change: impl FnMut(Document) -> Result<Document>,
     ) -> Result<Record> {
         let name = self.name();
-        let options = TransactionOptions::default();
         let attempt = |tx: &Transaction| {
             let collection_in_tx = tx.collection(name);
             let existing = collection_in_tx.get_for_update(key)?.map(|record| record.document);
@@ -69,8 +115,7 @@ impl Collection {
         };
         // The function must not run again because of a wait, so it blocks the thread.
         suspension::run_blocking(|| {
-            Transaction::from_session(self.engine.begin(options)?, options)
-                .retry_loop(attempt, |error| Some(error.code()))
+            self.begin_update(id)?.retry_loop(attempt, |error| Some(error.code()))
         })
     }
 

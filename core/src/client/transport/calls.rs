@@ -3,17 +3,25 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
+use super::writes::WriteAttempts;
 use super::{BoxedFuture, ClientTransport, GrpcClient, RETRY_BACKOFF, RetryPolicy, is_transient};
+use crate::api::request::may_have_been_executed;
 use crate::client::reads::{GROUP_HEADER, GROUP_LEADER_HEADER, LEADER_ADDRESS_HEADER};
 use crate::client::routes::CallDestination;
 use crate::client::status::{error_from_grpc_status, is_unsent};
-use crate::error::{Error, Reason, Result};
+use crate::client::token::TokenHeader;
+use crate::error::{Code, Error, Reason, Result};
 use crate::host::locks::Mutex;
+
+/// No attempt begins later than this before the deadline. It could time out before its connection is refused, and so make
+/// the outcome of a write unknown.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(100);
 
 impl ClientTransport {
     /// Makes a call that has to end at `deadline`, and waits for its response as [`ClientTransport::run_operation`]
@@ -47,8 +55,26 @@ impl ClientTransport {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
+        let result = self.call_noting_doubt(deadline, retry, destination, None, send).await;
+        // A server can report an unknown outcome for an operation that is safe to repeat.
+        result.map_err(|error| if retry.is_idempotent() { error.of_named_write() } else { error })
+    }
+
+    /// [`ClientTransport::call`], which notes in `write` if an attempt gets no definite response.
+    pub(super) async fn call_noting_doubt<T, F>(
+        &self,
+        deadline: Instant,
+        retry: RetryPolicy,
+        destination: &CallDestination,
+        write: Option<&mut WriteAttempts>,
+        send: impl Fn(GrpcClient) -> F + Send + Sync,
+    ) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+    {
         let response = Arc::new(Mutex::new(None));
-        self.call_with_retries(deadline, retry, destination, &|client| {
+        self.call_with_retries(deadline, retry, destination, write, &|client| {
             let response_future = send(client);
             let response = response.clone();
             Box::pin(async move {
@@ -68,36 +94,34 @@ impl ClientTransport {
         deadline: Instant,
         retry: RetryPolicy,
         destination: &CallDestination,
+        mut write: Option<&mut WriteAttempts>,
         send: &(dyn Fn(GrpcClient) -> BoxedFuture<Result<MetadataMap, Status>> + Send + Sync),
     ) -> Result<()> {
+        use RetryPolicy::{IdempotentNoDeadline, UntilSent, UntilSentNoDeadline};
         self.check_open()?;
+        let is_idempotent = retry.is_idempotent();
+        // A local call may take as long as with an embedded database. Pings notice a process that does not respond.
+        let has_deadline =
+            !self.is_local() && !matches!(retry, IdempotentNoDeadline | UntilSentNoDeadline);
         let mut retry_delay = RETRY_BACKOFF.next_delay(None);
         let mut previous_error: Option<Error> = None;
         loop {
             let (node, client) = self.choose_node(destination, Instant::now());
+            let sent_token = self.token_header();
+            write.iter_mut().try_for_each(|write| write.begin_attempt(&sent_token))?;
             let response_future = send(client.clone());
-            let outcome = match self.is_local() || retry == RetryPolicy::UntilSentNoDeadline {
-                // A local call may take as long as with an embedded database. Pings notice a process that does not
-                // respond.
-                true => Ok(response_future.await),
-                false => timeout_at(deadline, response_future).await,
+            let outcome = match has_deadline {
+                true => timeout_at(deadline, response_future).await,
+                false => Ok(response_future.await),
             };
-            let (error, was_sent) = match outcome {
+            let status = match outcome {
                 Ok(Ok(headers)) => {
                     self.record_headers(destination, &headers);
                     return Ok(());
                 }
-                Ok(Err(status)) => {
-                    let error = error_from_grpc_status(&status);
-                    // All nodes share an archive, and its outage outlasts a call.
-                    if !is_transient(&error) || error.reason() == Some(Reason::ArchiveUnavailable) {
-                        // A refusal such as `duplicate_key` depends on data that later reads must see.
-                        self.record_headers(destination, status.metadata());
-                        return Err(error);
-                    }
-                    (error, !is_unsent(&status))
-                }
+                Ok(Err(status)) => status,
                 Err(_) => {
+                    write.iter_mut().for_each(|write| write.note_doubt(true));
                     self.mark_failed(node, destination, Instant::now());
                     let error = self.timeout_error();
                     return Err(match previous_error {
@@ -108,24 +132,50 @@ impl ClientTransport {
                     });
                 }
             };
+            let error = error_from_grpc_status(&status);
+            let was_sent = !is_unsent(&status);
+            let is_in_doubt = was_sent && may_have_been_executed(&error);
+            write.iter_mut().for_each(|write| write.note_doubt(is_in_doubt));
+            if error.code() == Code::Unauthenticated {
+                match self.renew_token(sent_token.as_ref()) {
+                    Ok(true) if is_idempotent || !is_in_doubt => continue,
+                    Ok(_) => return Err(error),
+                    Err(cause) => return Err(error.note(format!("cannot read it again: {cause}"))),
+                }
+            }
+            // All nodes share an archive, and its outage outlasts a call.
+            if !is_transient(&error) || error.reason() == Some(Reason::ArchiveUnavailable) {
+                // A refusal such as `duplicate_key` depends on data that later reads must see.
+                self.record_headers(destination, status.metadata());
+                return Err(error);
+            }
             // The error is temporary. Back off and try another node, if the policy allows it.
             self.mark_failed(node, destination, Instant::now());
-            match retry {
-                RetryPolicy::Idempotent => {}
-                // `UntilSent` allows a retry only as long as the request has not been sent.
-                RetryPolicy::UntilSent | RetryPolicy::UntilSentNoDeadline if !was_sent => {}
-                _ => return Err(error),
+            let may_repeat =
+                is_idempotent || (matches!(retry, UntilSent | UntilSentNoDeadline) && !was_sent);
+            if !may_repeat {
+                return Err(error);
             }
-            let retry_at = Instant::now() + retry_delay;
             sleep(retry_delay).await;
             // After `close`, a call that is repeated could not succeed any more.
             self.check_open()?;
-            if retry_at >= deadline {
+            if Instant::now() + ATTEMPT_TIME_MIN.min(self.timeout / 4) >= deadline {
+                sleep_until(deadline).await;
                 return Err(error.note(format!("tried again for {} ms", self.timeout.as_millis())));
             }
             retry_delay = RETRY_BACKOFF.next_delay(Some(retry_delay));
             previous_error = Some(error);
         }
+    }
+
+    /// The token that the next attempt sends.
+    pub(super) fn token_header(&self) -> Option<TokenHeader> {
+        self.token.as_ref().map(|token| token.header())
+    }
+
+    /// Reads the token's file again, after the server has refused `refused`. Returns whether it has another token.
+    fn renew_token(&self, refused: Option<&TokenHeader>) -> Result<bool> {
+        self.token.as_ref().zip(refused).map_or(Ok(false), |(token, refused)| token.renew(refused))
     }
 
     /// Makes one attempt of a call. Only for tasks of this transport's runtime.

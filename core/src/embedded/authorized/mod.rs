@@ -170,6 +170,15 @@ impl Engine for AuthorizedEngine {
         self.engine.outcome(request)
     }
 
+    fn find_commit(
+        &self,
+        request: &RequestId,
+        abandoned_id: Option<&str>,
+    ) -> Result<Option<CommitInfo>> {
+        self.guard.check("begin", required_permission!(Database, "begin"), None)?;
+        self.engine.find_commit(request, abandoned_id)
+    }
+
     // `changes_of` and `watch_of` read all collections whose names begin with `prefix`.
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
         self.guard.check("changes", required_permission!(Database, "changes"), None)?;

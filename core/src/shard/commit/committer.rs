@@ -204,7 +204,7 @@ impl Shard {
                 TicketMessage::Done(result) => {
                     let committed_permit = ticket.permit.filter(|_| result.is_ok());
                     committed_permit.into_iter().for_each(call_write_tracker::record_commit);
-                    return result;
+                    return result.map_err(|error| self.with_outcome(ticket, error));
                 }
                 // This writer has become the committer of the group with this number.
                 TicketMessage::Lead(group_number) => role = WriterRole::WaitForGroup(group_number),
@@ -212,6 +212,16 @@ impl Shard {
                     unreachable!("the ticket of a collector has no work")
                 }
             }
+        }
+    }
+
+    /// Marks the outcome of a write as unknown if its entry may be in the log. This is so after a proposal without a
+    /// result, and after any failure that has disabled writes.
+    fn with_outcome(&self, ticket: &WriteTicket, error: Error) -> Error {
+        let is_write = ticket.permit.is_some();
+        match is_write && (error.code() == Code::Timeout || self.env.check_healthy().is_err()) {
+            true => error.with_unknown_outcome(),
+            false => error,
         }
     }
 

@@ -183,6 +183,19 @@ impl RequestResults {
         if self.results.len() <= STORED_REQUEST_RESULTS_MAX {
             return None;
         }
+        self.oldest(time_us)
+    }
+
+    /// Returns how far back from `time_us` the results reach, if a further one would displace the oldest.
+    pub(in crate::shard) fn retention_if_full_us(&self, time_us: i64) -> Option<i64> {
+        let is_full = self.results.len() >= STORED_REQUEST_RESULTS_MAX;
+        let (_, request_slot) = is_full.then(|| self.oldest(time_us))??;
+        Some(time_us - self.results.get(&request_slot)?.time_us)
+    }
+
+    /// Returns the entry of `by_expiry` for the oldest result.
+    fn oldest(&self, time_us: i64) -> Option<(i64, [u8; 16])> {
+        let first = self.by_expiry.get_min()?;
         // If all others are kept for a day, the one that expires first is the one that was just stored.
         let long_lived = self.by_expiry.get_next(&(time_us + SHORT_TTL_US, [0; 16]));
         let candidates = std::iter::once(first).chain(long_lived);
@@ -374,6 +387,8 @@ mod tests {
         for request_slot in 0..STORED_REQUEST_RESULTS_MAX {
             requests.store(&long_lived_key(request_slot), request_slot as i64, None, Arc::new([]));
         }
+        assert_eq!(RequestResults::default().retention_if_full_us(60_000_000), None);
+        assert_eq!(requests.retention_if_full_us(60_000_000), Some(60_000_000));
         let newest = key(STORED_REQUEST_RESULTS_MAX, 3600);
         requests.store(&newest, 60_000_000, None, Arc::new([]));
         let is_stored = |key: IdempotencyKey| requests.find(&key).unwrap().is_some();

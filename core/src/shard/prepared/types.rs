@@ -25,6 +25,11 @@ impl TxnId {
         TxnId(*id.as_bytes())
     }
 
+    /// Reads the text that `Display` writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        uuid::Uuid::try_parse(text).ok().map(|id| TxnId(id.into_bytes()))
+    }
+
     /// Returns the start time, in milliseconds since the epoch.
     pub fn started_ms(self) -> u64 {
         self.0[..6].iter().fold(0, |millis, byte| millis << 8 | u64::from(*byte))

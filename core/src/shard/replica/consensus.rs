@@ -320,9 +320,7 @@ impl Shard {
             Err(error) if error.code() == Code::NotLeader => error,
             Err(error) => Error::new(
                 Code::Timeout,
-                format!(
-                    "the write may have been applied; repeat the same request to find out: {error}"
-                ),
+                format!("the cluster has not confirmed the write, and may still apply it: {error}"),
             ),
         })
     }

@@ -29,7 +29,7 @@ use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
-use crate::api::request::RequestId;
+use crate::api::request::{RequestId, unknown_unless_refused};
 use crate::api::results::BulkResult;
 use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::{CommitInfo, Transaction};
@@ -40,6 +40,7 @@ use crate::document::{Document, Object};
 use crate::erasure::expire::ExpiryReport;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
+use crate::shard::prepared::TxnId;
 use crate::shard::read::KeyRange;
 use crate::sharding::rpc::router::GroupRouter;
 use crate::sharding::transactions::coordinator::TxnCoordinator;
@@ -166,6 +167,8 @@ impl Engine for ClusterEngine {
     ) -> Result<OperationResults> {
         let router = &self.router;
         let actor = &self.actor;
+        let with_name =
+            |error: Error| if request.is_some() { error.of_named_write() } else { error };
         let directory = router.directory();
         let groups: BTreeSet<u32> =
             list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
@@ -183,6 +186,7 @@ impl Engine for ClusterEngine {
             match router.call(groups.first().copied().unwrap_or(0), &run) {
                 // Nothing was written. A coordinator finds out where the collection is.
                 Err(error) if error.code() == Code::CollectionNotFound => {}
+                Err(error) => return Err(with_name(unknown_unless_refused(error))),
                 result => return result,
             }
         }
@@ -204,12 +208,25 @@ impl Engine for ClusterEngine {
         // Most requests are new, and groups refuse a second commit. So the result is only looked up after a failure.
         list.run_or_recover(begin, Some(&request), |error| match error.code() {
             Code::Unavailable => Ok(None),
+            _ if error.outcome_unknown() => Ok(None),
             _ => stored_result(),
         })
+        .map_err(with_name)
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         RequestOutcomeCall { request: *request, should_fence: true, branch_to_end: None }
+            .gather_from_groups(&self.router, None)
+    }
+
+    fn find_commit(
+        &self,
+        request: &RequestId,
+        abandoned_id: Option<&str>,
+    ) -> Result<Option<CommitInfo>> {
+        // A fence would also refuse the next transaction with this name.
+        let branch_to_end = abandoned_id.and_then(TxnId::parse);
+        RequestOutcomeCall { request: *request, should_fence: false, branch_to_end }
             .gather_from_groups(&self.router, None)
     }
 

@@ -19,7 +19,7 @@ use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
-use crate::api::request::RequestId;
+use crate::api::request::{RequestId, unknown_unless_refused};
 use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::client::wire;
@@ -324,10 +324,11 @@ impl TxnCoordinator {
         // `decide` takes the steps of two-phase commit up to the decision. `finish` then commits the other branches.
         let decided = match self.run_to_commit_point(&mut progress, request.copied()) {
             Ok(decided) => decided,
-            Err(error) => return Err(self.fail(&mut progress, error)),
+            Err(error) => return Err(self.fail(&mut progress, unknown_unless_refused(error))),
         };
         self.end(&mut progress, TransactionState::Committed);
         self.finish(decided, needs_records.then_some(&progress.write_groups))
+            .map_err(Error::with_unknown_outcome)
     }
 
     fn write(

@@ -142,7 +142,7 @@ impl Copier<'_> {
             if let Err(error) = session {
                 self.postpone(
                     error.detail(),
-                    if error.retryable() { RETRY_DELAY_US } else { FAILURE_DELAY_US },
+                    if error.code().retryable() { RETRY_DELAY_US } else { FAILURE_DELAY_US },
                 );
             }
         }

@@ -94,7 +94,7 @@ impl<'a> FollowerContext<'a> {
             };
             // The next session names the remedy for a dropped collection.
             let is_dropped = error.code() == Code::CollectionNotFound && self.was_following();
-            if !error.retryable() && !is_dropped {
+            if !error.code().retryable() && !is_dropped {
                 return Err(error);
             }
             delay_ms = if self.was_following() {

@@ -343,7 +343,7 @@ impl<'a> Journal<'a> {
                 writes.put(&self.name, &key, Document::from_serialize(cursor)?, None);
             }
             let error = match self.commit(writes, position) {
-                Err(error) if !error.retryable() => error,
+                Err(error) if !error.code().retryable() => error,
                 outcome => return outcome,
             };
             let mut has_replaced = false;

@@ -165,7 +165,7 @@ impl WitnessStatus {
             reason: error.detail().to_owned(),
             since: log.failure.as_ref().map_or(now, |failure| failure.since),
             refused_checkpoint: (!is_unreachable).then(|| (head, now + REFUSAL_RETRY_DELAY)),
-            is_permanent: !error.retryable(),
+            is_permanent: !error.code().retryable(),
             is_fork: error.code() == Code::IntegrityViolation,
         });
     }

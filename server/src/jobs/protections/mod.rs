@@ -221,7 +221,7 @@ fn check_protections(server: &ServerContext) -> Result<CheckedProtections> {
             required_protections_record.as_ref(),
             &mut required,
             declarations,
-        ) && !error.retryable()
+        ) && !error.code().retryable()
         {
             shortfalls.push(format!("the settings cannot be recorded: {error}"));
         }

@@ -30,7 +30,7 @@ use super::follower_reads::{self, ReadConsistency};
 use super::{ClusterNode, LeaderLocation};
 use crate::node::groups::{self, GroupManager, RerouteReason};
 use crate::requests::forwarded::ForwardedFor;
-use crate::requests::middleware::{Endpoint, Protocol, RequestOutcome, error_response};
+use crate::requests::middleware::{RequestEffect, Endpoint, Protocol, RequestOutcome, error_response};
 use crate::requests::problem::body_incomplete_error;
 use crate::requests::{console, write_tracking};
 
@@ -200,6 +200,7 @@ pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
             }
             // The operator may have asked this node to transfer the leadership.
             let is_admin_request = request.uri().path().starts_with(ADMIN_PATH_PREFIX);
+            let effect = RequestEffect::of(&request);
             let (response, write_permit) = write_tracking::track_writes(handler(request)).await;
             // A failure contains no data. After a write without a majority, it reports an unknown outcome.
             let has_failed =
@@ -217,7 +218,7 @@ pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
                         "the leader may have changed; the request may have been carried out: {}",
                         error.detail()
                     );
-                    error_response(protocol, &Error::new(Code::Unavailable, detail))
+                    error_response(protocol, &effect.in_doubt(Error::new(Code::Unavailable, detail)))
                 }
             }
         }
@@ -303,7 +304,9 @@ async fn send_to_node(
     // This is a pair of the TLS configuration and the `ForwardingPool` that uses it.
     let forwarding = cluster_node.forwarding_pool();
     let (client, permit) = forwarding.1.0.acquire(traffic_class(&parts, is_small_body))?;
-    match client.request(Request::from_parts(parts, body)).await {
+    let request = Request::from_parts(parts, body);
+    let effect = RequestEffect::of(&request);
+    match client.request(request).await {
         Ok(response) => Ok(response.map(|body| Body::new(PermitBody::new(body, permit)))),
         Err(error) if error.is_connect() || can_repeat => {
             Err(Error::new(Code::NotLeader, format!("the node at {address} cannot be reached")))
@@ -311,7 +314,7 @@ async fn send_to_node(
         Err(error) => {
             let detail =
                 format!("the leader failed; the request may have been carried out: {error}");
-            Err(Error::new(Code::Unavailable, detail))
+            Err(effect.in_doubt(Error::new(Code::Unavailable, detail)))
         }
     }
 }

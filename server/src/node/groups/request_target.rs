@@ -219,6 +219,7 @@ fn target_of_message(method: &str, message: Bytes) -> Option<RequestTarget> {
         },
         "Begin" => decode_request!(BeginRequest).again.map_or(AllGroups, Transaction),
         "Commit" | "CommitInParts" => Transaction(decode_request!(CommitRequest).transaction),
+        "FindCommit" => AllGroups,
         "Rollback" | "TransactionOutcome" => {
             Transaction(decode_request!(TransactionRequest).transaction)
         }

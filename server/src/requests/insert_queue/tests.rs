@@ -136,7 +136,7 @@ fn spawn_grpc_insert_each(app: &App, names: &[String]) -> JoinHandle<()> {
         collection: name.clone(),
         item: Some(wire::encode_item(&Keyed { key: None, document: doc! {} })),
         transaction: None,
-        request: Some(v1::RequestId { lane: vec![slot; 16].into(), number: 1 }),
+        request: Some(v1::RequestId { lane: vec![slot; 16].into(), number: 1, keep_seconds: 0 }),
     };
     let request = v1::InsertEachRequest { inserts: (1..).zip(names).map(insert).collect() };
     let mut client = BlockDbClient::new(grpc::routes(app.clone(), &Default::default(), None));

@@ -7,6 +7,7 @@ mod client;
 pub mod deadline;
 mod endpoint;
 mod idle_timeout;
+mod request_effect;
 pub mod request_limits;
 mod response_body;
 mod shutdown;
@@ -49,6 +50,7 @@ pub use client::RequestClient;
 pub use endpoint::Endpoint;
 pub use idle_timeout::BodyIdleError;
 use idle_timeout::IdleTimeoutBody;
+pub use request_effect::RequestEffect;
 use response_body::AbortStyle;
 pub use response_body::GuardedBody;
 use shutdown::ShutdownAwareBody;
@@ -109,6 +111,7 @@ impl RequestHandler for Middleware {
         let started_at = Instant::now();
         let class =
             RequestClass::classify(request.method(), request.uri().path(), request.headers());
+        let effect = RequestEffect::of_class(&class, &request);
         let id = self.request_id(request.headers());
         request.headers_mut().insert(REQUEST_ID, id.clone());
         let method = request.method().clone();
@@ -140,14 +143,15 @@ impl RequestHandler for Middleware {
             tokio::select! {
                 biased;
                 response = handler => response,
-                error = revocation => error_response(class.protocol, &error),
+                error = revocation => error_response(class.protocol, &effect.in_doubt(error)),
             }
         };
         let mut response = match deadline {
             None => handler.await,
             Some(deadline) => deadline::run_until(deadline, handler).await.unwrap_or_else(|| {
                 client_guard.0.mark_client_gone();
-                error_response(class.protocol, &Error::new(Code::Timeout, DEADLINE_MESSAGE))
+                let error = Error::new(Code::Timeout, DEADLINE_MESSAGE);
+                error_response(class.protocol, &effect.in_doubt(error))
             }),
         };
         #[cfg(feature = "otlp")]

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::api::transaction::already_committed_error;
 use blockdb::hosting::access::AccessGuard;
 use blockdb::hosting::node::raft::EpochWritePermit;
 use blockdb::hosting::system::Mutex;
@@ -220,39 +221,56 @@ impl OpenTransactions {
 
     /// Commits a transaction. The result is stored, so that a client that got no response can repeat the call.
     pub fn commit(&self, id: &str) -> Result<CommitInfo> {
-        self.commit_with(id, Transaction::commit_once)
+        self.commit_named(id, None, true)
     }
 
-    /// Like [`OpenTransactions::commit`], but the result may lack the records.
-    pub fn commit_without_records(&self, id: &str) -> Result<CommitInfo> {
-        // `commit_briefly` commits once like `commit_once`, but may omit the records from its result.
-        self.commit_with(id, Transaction::commit_briefly)
-    }
-
-    fn commit_with(
+    /// Like [`OpenTransactions::commit`]. With a `name`, the result is stored under it, and no other transaction commits
+    /// with it. Unless the caller `needs_records`, the result may lack them.
+    pub fn commit_named(
         &self,
         id: &str,
-        commit: fn(&Transaction, &RequestId) -> Result<CommitInfo>,
+        name: Option<&RequestId>,
+        needs_records: bool,
     ) -> Result<CommitInfo> {
-        let request_id = self.commit_request_id(id);
+        let db = &self.registry.db;
+        let request_id = name.copied().unwrap_or_else(|| self.commit_request_id(id));
+        // Without a result, the transaction `id` can never commit afterwards.
+        let stored_commit = |error: Error| {
+            let commit = match name {
+                Some(name) => db.find_commit(name, Some(id))?,
+                None => db.committed(&request_id)?,
+            };
+            match commit {
+                Some(commit) if commit.transaction != id => Err(already_committed_error(&commit)),
+                commit => commit.ok_or(error),
+            }
+        };
         let in_use = match self.acquire(id) {
             Ok(in_use) => in_use,
             Err(error) => {
-                // `committed` looks up the stored result of the commit with this request id.
-                let stored_commit = self.registry.db.committed(&request_id)?.ok_or(error)?;
-                return Ok(self
-                    .recent_outcome(id)
-                    .map(|it| it.write_order)
-                    .unwrap_or_default()
-                    .reorder_records(stored_commit));
+                let write_order = self.recent_outcome(id).map(|it| it.write_order);
+                return Ok(write_order.unwrap_or_default().reorder_records(stored_commit(error)?));
             }
         };
-        let commit_result = match commit(&in_use, &request_id) {
+        // The transaction may have read the writes of its twin, and then have written nothing, or to another group.
+        let twin = name.map(|name| db.find_commit(name, None)).transpose()?.flatten();
+        if let Some(twin) = twin.filter(|twin| twin.transaction != id) {
+            in_use.rollback();
+            self.remove_if_ended(&in_use);
+            return Err(already_committed_error(&twin));
+        }
+        let commit_result = match needs_records {
+            true => in_use.commit_once(&request_id),
+            false => in_use.commit_briefly(&request_id),
+        };
+        let commit_result = match commit_result {
             // An earlier call of the same commit has succeeded meanwhile.
             Err(error) if in_use.state() == TransactionState::Committed => {
-                let stored_commit = self.registry.db.committed(&request_id)?.ok_or(error);
-                stored_commit
-                    .map(|stored_commit| in_use.write_order().reorder_records(stored_commit))
+                stored_commit(error).map(|commit| in_use.write_order().reorder_records(commit))
+            }
+            // The server's own id does not make it safe to run the whole transaction again.
+            Err(error) if error.outcome_unknown() && name.is_none() => {
+                Err(error.with_unknown_outcome())
             }
             commit_result => commit_result,
         };
@@ -314,7 +332,7 @@ impl OpenTransactions {
             None => {}
         }
         let detail =
-            format!("transaction {id} is not open, and it committed nothing in the last 24 hours");
+            format!("transaction {id} is not open, and no commit of the last 24 hours is stored under its id");
         Err(Error::new(Code::NotFound, detail))
     }
 
