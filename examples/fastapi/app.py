@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any
 
 import uvicorn
-from fastapi import Depends, FastAPI, Header, Query, Request, Response
+from fastapi import Depends, FastAPI, Header, HTTPException, Query, Request, Response
 from fastapi.responses import JSONResponse
 from fastapi.sse import EventSourceResponse, ServerSentEvent
 from pydantic import BaseModel, Field
@@ -26,6 +26,11 @@ class Transfer(BaseModel):
     payer: str
     payee: str
     cents: int = Field(gt=0)
+
+
+class TransferOrder(Transfer):
+    id: str = Field(pattern=r"^[A-Za-z0-9_-]{1,100}$")
+    """The client chooses it, and sends it again with each repeat of the request."""
 
 
 class MissingFunds(Exception):
@@ -91,7 +96,9 @@ async def read_account(name: str, ledger: CurrentLedger) -> Account:
 
 
 @app.post("/transfers", status_code=201)
-async def create_transfer(transfer: Transfer, ledger: CurrentLedger) -> dict[str, Any]:
+async def create_transfer(order: TransferOrder, ledger: CurrentLedger) -> dict[str, Any]:
+    transfer = Transfer(payer=order.payer, payee=order.payee, cents=order.cents)
+
     def withdraw(account: Account) -> None:
         if account.cents < transfer.cents:
             raise MissingFunds(f"{account.name} has only {account.cents} cents")
@@ -100,13 +107,19 @@ async def create_transfer(transfer: Transfer, ledger: CurrentLedger) -> dict[str
     def deposit(account: Account) -> None:
         account.cents += transfer.cents
 
-    async def move(tx: aio.Transaction) -> str:
+    async def move(tx: aio.Transaction) -> None:
+        await tx[ledger.transfers].insert(transfer, key=order.id)
         await tx[ledger.accounts].update(transfer.payer, withdraw)
         await tx[ledger.accounts].update(transfer.payee, deposit)
-        return await tx[ledger.transfers].insert(transfer)
 
-    key = await ledger.db.transaction(move)
-    return {"key": key, **transfer.model_dump()}
+    try:
+        await ledger.db.transaction(move, request_id=f"transfer/{order.id}")
+    except blockdb.DuplicateKey:
+        # This is `AlreadyCommitted`, or the key's own error after the request id has expired.
+        first = await ledger.transfers.get(order.id)
+        if first is None or first.document != transfer:
+            raise HTTPException(409, "another transfer has this id") from None
+    return {"key": order.id, **transfer.model_dump()}
 
 
 @app.get("/transfers")
@@ -156,8 +169,17 @@ async def not_found(_: Request, error: Exception) -> Response:
 @app.exception_handler(MissingFunds)
 @app.exception_handler(blockdb.InvalidArgument)
 @app.exception_handler(blockdb.PreconditionFailed)
+@app.exception_handler(blockdb.TooLarge)
 async def refused(_: Request, error: Exception) -> Response:
     return JSONResponse({"detail": str(error)}, 422)
+
+
+@app.exception_handler(blockdb.Error)
+async def failed(_: Request, error: blockdb.Error) -> Response:
+    if not (error.retryable or error.outcome_unknown):
+        raise error
+    told = {"retryable": error.retryable, "outcome_unknown": error.outcome_unknown}
+    return JSONResponse({"detail": "the database has not completed the request", **told}, 503)
 
 
 if __name__ == "__main__":

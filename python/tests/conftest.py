@@ -25,6 +25,7 @@ CHECKOUT = Path(__file__).parents[2]
 collect_ignore = (
     [] if find_spec("pydantic") else ["test_declarations.py", "test_pydantic.py", "test_records.py"]
 )
+collect_ignore += [] if find_spec("pydantic") else ["test_unchanged.py"]
 collect_ignore += [] if find_spec("django") else ["test_who.py"]
 
 

@@ -43,8 +43,9 @@ class Play:
         try:
             value = self.wait(self.call(command))
         except blockdb.Error as error:
-            if command.fields == ["code"]:
-                return [f"! {error.code}"]
+            if command.fields[:1] == ["code"]:
+                shown = {name: getattr(error, name) for name in command.fields[1:]}
+                return [f"! {error.code}", *([f"> {json.dumps(shown)}"] if shown else [])]
             broken = [json.dumps(each._asdict()) for each in error.errors]
             kind = f"{error.code}/{error.reason}" if error.reason else error.code
             return [f"! {kind} {error.detail}", *(f"> {each}" for each in broken)]

@@ -79,9 +79,13 @@ def test_the_ledger_transfers_pages_follows_and_proves(url: str, place: str) -> 
     for name, email, field in (("ada", "new", "name"), ("eve", "bo@example.org", "email")):
         status, refusal = ask(f"{url}/accounts", name=name, email=email, cents=0)
         assert (status, refusal["field"]) == (409, field)
+    assert ask(f"{url}/accounts", name="eve", email="e" * 2000, cents=0)[0] == 422
+
+    def pay(id: str, cents: int, payee: str = "bo") -> tuple[int, Any]:
+        return ask(f"{url}/transfers", id=id, payer="ada", payee=payee, cents=cents)
 
     with urlopen(f"{url}/feed", timeout=TIMEOUT) as feed:
-        made = [ask(f"{url}/transfers", payer="ada", payee="bo", cents=n)[1] for n in (1, 2, 3)]
+        made = [pay(f"t-{n}", n)[1] for n in (1, 2, 3)]
         first = next_event(feed)
     assert json.loads(first["data"]) == made[0]
     by_header = Request(f"{url}/feed", headers={"Last-Event-ID": first["id"]})
@@ -90,8 +94,10 @@ def test_the_ledger_transfers_pages_follows_and_proves(url: str, place: str) -> 
             assert json.loads(next_event(feed)["data"]) == made[1]
     assert ask(f"{url}/feed?after=yesterday")[0] == 422
 
-    assert ask(f"{url}/transfers", payer="ada", payee="bo", cents=5)[0] == 422
-    assert ask(f"{url}/transfers", payer="ada", payee="eve", cents=1)[0] == 404
+    assert pay("t-3", 3) == (201, made[2])
+    assert pay("t-3", 1)[0] == 409
+    assert pay("t-4", 5)[0] == 422
+    assert pay("t-4", 1, payee="eve")[0] == 404
     assert [ask(f"{url}/accounts/{name}")[1]["cents"] for name in ("ada", "bo")] == [4, 16]
     assert ask(f"{url}/transfers?page=2&size=2")[1] == {"total": 3, "transfers": made[:1]}
 

@@ -12,7 +12,7 @@
 use std::path::PathBuf;
 
 use blockdb::hosting::collections::FieldPath;
-use blockdb::{Document, LogBound, LogPosition, Timestamp};
+use blockdb::{Document, LogBound, LogPosition, RequestId, Timestamp};
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -82,6 +82,22 @@ where
         let key = value::to_stored_text(&argument)?;
         let converted: T = convert(None, key.as_borrowed())?;
         Ok(KeyArg(converted))
+    }
+}
+
+/// The name that a program has given to a write. Like a key, it can be a UUID.
+pub struct RequestIdArg(pub Option<RequestId>);
+
+impl<'a, 'py> FromPyObject<'a, 'py> for RequestIdArg {
+    type Error = PyErr;
+
+    fn extract(argument: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
+        if argument.is_none() {
+            return Ok(RequestIdArg(None));
+        }
+        let text = value::to_stored_text(&argument)?;
+        let name: String = convert(None, text.as_borrowed())?;
+        Ok(RequestIdArg(Some(RequestId::from_name(&name).or_raise(argument.py())?)))
     }
 }
 

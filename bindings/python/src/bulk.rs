@@ -164,8 +164,12 @@ impl BulkInsertCall {
         let result = await_result(py, result_receiver, None)?.expect("waited for without a limit");
         match (producer_result, result) {
             // The error of the writing thread concerns earlier items.
-            (_, Err(error)) => Err(to_py_err(py, &error)),
+            (_, Err(error)) => Err(to_py_err(py, &producer.rejected.renumber(error))),
             (Err(StopReason::Raised(error)), Ok(result)) => {
+                // The iterator can itself raise an error of BlockDB, for example if it is a query.
+                let arguments =
+                    (error.value(py), result.inserted, producer.rejected.end_of(&result));
+                py.import("blockdb.errors")?.call_method1("end_bulk_insert", arguments)?;
                 // Before Python 3.11, exceptions have no notes.
                 if error.value(py).hasattr("add_note")? {
                     // `BulkStop` tells how far the insert had come: the failed item, and the number of inserted ones.
@@ -176,7 +180,8 @@ impl BulkInsertCall {
             }
             (Err(StopReason::InvalidItem(error)), Ok(result)) => {
                 let stop = BulkStop { item: Some(producer.next_index), inserted: result.inserted };
-                Err(to_py_err(py, &error.ending_bulk(stop)))
+                let end = producer.rejected.end_of(&result);
+                Err(to_py_err(py, &error.ending_bulk(stop).with_unknown_items(end..end)))
             }
             (Ok(()), Ok(result)) => to_json(&producer.rejected.merge(result)).or_raise(py),
         }
@@ -346,24 +351,42 @@ fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed>
 #[derive(Default)]
 struct RejectedItems {
     result: BulkResult,
+    /// The indexes of all of them, in ascending order. `result` has only the first ones.
+    indexes: Vec<u64>,
 }
 
 impl RejectedItems {
     fn add(&mut self, index: u64, error: &Error) {
+        self.indexes.push(index);
         self.result.add_rejected(error.code().as_str(), 1);
         if self.result.errors.len() < ERRORS_MAX {
             self.result.errors.push(BulkError::new(index, error));
         }
     }
 
+    /// Converts the index of an item that the engine has received to its index in the caller's sequence.
+    fn callers_index(&self, engine_index: u64) -> u64 {
+        let shift = |index: u64, rejected: &u64| index + u64::from(*rejected <= index);
+        self.indexes.iter().fold(engine_index, shift)
+    }
+
+    /// The caller's index of the first item that the engine has not received before it returned `result`.
+    fn end_of(&self, result: &BulkResult) -> u64 {
+        self.callers_index(result.inserted + result.rejected)
+    }
+
+    /// Makes the unknown items of an error of the engine refer to the caller's sequence.
+    fn renumber(&self, error: Error) -> Error {
+        let Some(items) = error.unknown_items() else { return error };
+        let start = self.callers_index(items.start);
+        let end = if items.is_empty() { start } else { self.callers_index(items.end - 1) + 1 };
+        error.with_unknown_items(start..end)
+    }
+
     /// Adds these items to the engine's result. All indexes then refer to the caller's sequence of items.
     fn merge(self, mut result: BulkResult) -> BulkResult {
         for error in &mut result.errors {
-            for rejected in &self.result.errors {
-                if rejected.index <= error.index {
-                    error.index += 1;
-                }
-            }
+            error.index = self.callers_index(error.index);
         }
         for cause in &self.result.causes {
             result.add_rejected(&cause.cause, cause.count);

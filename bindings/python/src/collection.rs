@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use blockdb::api::calls::run_blocking;
 use blockdb::{
     Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, KeyRange,
     Keyed, ProveFindOptions, ProveOptions, QueryWarnings,
@@ -12,7 +13,7 @@ use blockdb_transfer::files::check_output_path;
 use pyo3::prelude::*;
 
 use crate::answers;
-use crate::argument::{Arg, KeyArg, parse_log_bound};
+use crate::argument::{Arg, KeyArg, RequestIdArg, parse_log_bound};
 use crate::bulk::BulkInsertCall;
 use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json, to_py_err};
@@ -22,6 +23,7 @@ use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
 // `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
 use crate::scan::{Answer, min_limit};
+use crate::timeout::{CallTimeout, Effect};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
 use crate::warning::WithWarnings;
@@ -103,12 +105,19 @@ impl Collection {
         document: &Bound<'_, PyAny>,
         key: KeyArg<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
+        request_id: RequestIdArg,
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
         let item = Keyed { key: key.0, document: handle.model.to_document(document)? };
         let database = handle.database.clone();
-        let insert = move || Ok(handle.model.wrap_record(handle.insert(item.clone())?));
-        database.write(py, timeout_ms.0, insert)
+        let request_id = request_id.0;
+        database.write(py, timeout_ms.0, request_id.is_some(), move || {
+            let record = match &request_id {
+                Some(id) => handle.insert_once(item.clone(), id)?,
+                None => handle.insert(item.clone())?,
+            };
+            Ok(handle.model.wrap_record(record))
+        })
     }
 
     fn put(
@@ -118,15 +127,39 @@ impl Collection {
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
         timeout_ms: Arg<Option<u64>>,
+        request_id: RequestIdArg,
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
         let document = handle.model.to_document(document)?;
         let database = handle.database.clone();
-        let put = move || {
-            let record = handle.put(&key.0, document.clone(), expect.0)?;
+        let request_id = request_id.0;
+        database.write(py, timeout_ms.0, request_id.is_some(), move || {
+            let record = match &request_id {
+                Some(id) => handle.put_once(&key.0, document.clone(), expect.0, id)?,
+                None => handle.put(&key.0, document.clone(), expect.0)?,
+            };
             Ok(handle.model.wrap_record(record))
-        };
-        database.write(py, timeout_ms.0, put)
+        })
+    }
+
+    /// Returns the record that the committed update with this request id has written.
+    fn record_of_update(
+        &self,
+        py: Python<'_>,
+        key: KeyArg<String>,
+        timeout_ms: Arg<Option<u64>>,
+        request_id: RequestIdArg,
+    ) -> CallResult {
+        let handle = self.0.get().or_raise(py)?.clone();
+        let missing_id_error = || blockdb::Error::invalid("request_id must be a str, got None");
+        let id = request_id.0.ok_or_else(missing_id_error).or_raise(py)?;
+        // The update is stored, so its timeout must not report the opposite.
+        let timeout = CallTimeout::new(timeout_ms.0, handle.database.write_effect(true));
+        let mode = handle.database.call_mode;
+        mode.call_within(py, timeout, move || {
+            let record = run_blocking(|| handle.record_of_update(&key.0, &id))?;
+            Ok(handle.model.wrap_record(record))
+        })
     }
 
     fn insert_many(
@@ -147,18 +180,19 @@ impl Collection {
         bulk.insert(py, handle.database.call_mode)
     }
 
-    #[pyo3(signature = (key, revision, as_of=None))]
+    #[pyo3(signature = (key, revision, as_of=None, timeout_ms=Arg(None)))]
     fn get(
         &self,
         py: Python<'_>,
         key: KeyArg<String>,
         revision: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
+        timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let as_of = parse_log_bound("as_of", as_of)?;
         // `LogBound::Open` means that no moment is given, so the present is read.
         if as_of != blockdb::LogBound::Open {
-            return self.call(py, None, move |collection| {
+            return self.call(py, timeout_ms.0, move |collection| {
                 // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
                 let warnings = collection.warnings_at(as_of)?;
                 // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
@@ -181,7 +215,7 @@ impl Collection {
         let database = &handle.database;
         let handle = handle.clone();
         let key = key.0;
-        database.read(py, move || {
+        database.read(py, CallTimeout::new(timeout_ms.0, Effect::Nothing), move || {
             let found = handle.collection.get_given(&key, revision.0, as_of)?;
             Ok(found.map(|record| handle.model.wrap_record(record)))
         })
@@ -326,19 +360,20 @@ impl Collection {
         })
     }
 
-    #[pyo3(signature = (filter, as_of=None, all_revisions=Arg(false)))]
+    #[pyo3(signature = (filter, as_of=None, all_revisions=Arg(false), timeout_ms=Arg(None)))]
     fn count(
         &self,
         py: Python<'_>,
         filter: Option<&Bound<'_, PyAny>>,
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
+        timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let query = build_query(filter, &[], &[], None)
             .or_raise(py)?
             .as_of(parse_log_bound("as_of", as_of)?)
             .all_revisions(all_revisions.0);
-        self.call(py, None, move |collection| {
+        self.call(py, timeout_ms.0, move |collection| {
             let warning_sink = QueryWarnings::default();
             Ok(WithWarnings(
                 collection.find_as(query.clone()).tallying(&warning_sink).count()?,
@@ -380,12 +415,13 @@ impl Collection {
         py: Python<'_>,
         after: Option<&Bound<'_, PyAny>>,
         filter: Option<&Bound<'_, PyAny>>,
+        timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let mode = self.0.get().or_raise(py)?.database.call_mode;
         let after = parse_log_bound("after", after)?;
         let filter =
             filter.map(|filter| value::to_filter("filter", filter)).transpose().or_raise(py)?;
-        self.call(py, None, move |collection| {
+        self.call(py, timeout_ms.0, move |collection| {
             let watch = match &filter {
                 Some(filter) => collection.watch_matching(after, filter.clone())?,
                 None => collection.watch(after)?,

@@ -3,8 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use blockdb::api::calls::current_cancellation_flag;
+use blockdb::hosting::limits::TRANSACTION_MS_MAX;
 use blockdb::{
     ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult, Options,
     TransactionOptions, VerifyOptions,
@@ -14,7 +16,7 @@ use blockdb_transfer::files::check_output_path;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-use crate::argument::{Arg, parse_time, to_iterator};
+use crate::argument::{Arg, RequestIdArg, parse_time, to_iterator};
 use crate::collection::Collection;
 use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
@@ -22,6 +24,7 @@ use crate::fork::ProcessLocal;
 use crate::record::{DocumentModel, Record};
 use crate::reopen_after_fork::{Reopener, absolute_if_file, absolute_path};
 use crate::scan::Answer;
+use crate::timeout::{CallTimeout, Effect, TransactionTimeout};
 use crate::transaction::Transaction;
 use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
 use crate::{transfer, value};
@@ -37,7 +40,7 @@ pub struct DatabaseHandle {
     /// How the calls of its handles return their results.
     pub call_mode: CallMode,
     /// The database is on a server or in another process, so every call may block.
-    is_remote: bool,
+    pub is_remote: bool,
     /// Writes wait until the disk is synced.
     syncs_writes: bool,
     /// Number of open transactions. A write may have to wait for their locks.
@@ -73,14 +76,20 @@ impl DatabaseHandle {
     pub fn read<T: CallOutput>(
         &self,
         py: Python<'_>,
+        timeout: Option<CallTimeout>,
         operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         if self.is_remote {
             // `call_lightweight` is for calls that do little work, but can wait for a lock or a server.
-            self.call_mode.call_lightweight(py, operation)
+            self.call_mode.call_lightweight(py, timeout, operation)
         } else {
             self.call_mode.call_non_blocking(py, operation)
         }
+    }
+
+    /// The effect of a write or a commit, which `is_named` if it has a request id.
+    pub fn write_effect(&self, is_named: bool) -> Effect {
+        Effect::Write { is_repeatable: is_named, is_embedded: !self.is_remote }
     }
 
     /// Writes one record.
@@ -88,14 +97,16 @@ impl DatabaseHandle {
         &self,
         py: Python<'_>,
         timeout_ms: Option<u64>,
+        is_named: bool,
         operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let may_wait = self.is_remote
             || self.syncs_writes
             || self.open_transactions.load(Ordering::Relaxed) > 0;
-        match timeout_ms {
-            Some(_) => self.call_mode.call(py, timeout_ms, operation),
-            None if may_wait => self.call_mode.call_lightweight(py, operation),
+        let timeout = CallTimeout::new(timeout_ms, self.write_effect(is_named));
+        match timeout {
+            Some(_) => self.call_mode.call_within(py, timeout, operation),
+            None if may_wait => self.call_mode.call_lightweight(py, None, operation),
             None => self.call_mode.call_non_blocking(py, operation),
         }
     }
@@ -325,9 +336,11 @@ impl Database {
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?.clone();
         let arguments = value::to_document(arguments).or_raise(py)?;
-        database
-            .call_mode
-            .call(py, timeout_ms.0, move || database.db.perform_named(&operation, &arguments))
+        // The operations with a timeout seal, sign or build an index. None of them does harm twice.
+        let effect = Effect::Write { is_repeatable: true, is_embedded: false };
+        let timeout = CallTimeout::new(timeout_ms.0, effect);
+        let mode = database.call_mode;
+        mode.call_within(py, timeout, move || database.db.perform_named(&operation, &arguments))
     }
 
     fn import_files(
@@ -377,19 +390,40 @@ impl Database {
         &self,
         py: Python<'_>,
         read_only: Arg<bool>,
-        timeout_ms: Arg<u64>,
+        timeout_ms: Arg<Option<u64>>,
         lock_timeout_ms: Arg<u64>,
+        request_id: RequestIdArg,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?;
         let options = TransactionOptions {
             read_only: read_only.0,
-            timeout_ms: timeout_ms.0,
+            timeout_ms: timeout_ms.0.unwrap_or(TransactionOptions::default().timeout_ms),
             lock_timeout_ms: lock_timeout_ms.0,
         };
-        let shared_database = database.clone();
-        database.read(py, move || {
-            Ok(Transaction::new(shared_database.clone(), shared_database.db.begin(options)?))
-        })
+        // An embedded engine ends each call of an attempt in time by itself.
+        let timeout = match timeout_ms.0.filter(|_| database.is_remote) {
+            Some(timeout_ms) => {
+                TransactionTimeout::PerAttempt { timeout_ms, started: Instant::now() }
+            }
+            None => TransactionTimeout::Unset,
+        };
+        Transaction::begin(py, database, options, timeout, request_id.0)
+    }
+
+    /// Begins the transaction of `update`, whose `timeout_ms` covers all attempts.
+    fn begin_update(
+        &self,
+        py: Python<'_>,
+        timeout_ms: Arg<Option<u64>>,
+        request_id: RequestIdArg,
+    ) -> CallResult {
+        let mut options = TransactionOptions::default();
+        let mut timeout = TransactionTimeout::Unset;
+        if let Some(timeout_ms) = timeout_ms.0 {
+            options.timeout_ms = timeout_ms.clamp(options.timeout_ms, TRANSACTION_MS_MAX);
+            timeout = TransactionTimeout::Total { timeout_ms, started: Instant::now() };
+        }
+        Transaction::begin(py, self.0.get().or_raise(py)?, options, timeout, request_id.0)
     }
 
     fn run(
@@ -397,13 +431,27 @@ impl Database {
         py: Python<'_>,
         operations: &Bound<'_, PyAny>,
         read_only: Arg<bool>,
-        timeout_ms: Arg<u64>,
+        timeout_ms: Arg<Option<u64>>,
+        request_id: RequestIdArg,
     ) -> CallResult {
         let operations_json = operations_to_json(operations)?;
-        let options = TransactionOptions { read_only: read_only.0, ..Default::default() }
-            .timeout_ms(timeout_ms.0);
-        self.call(py, move |db| {
-            let outcome = db.run(&OperationList::from_json(&operations_json)?, options)?;
+        let database = self.0.get().or_raise(py)?.clone();
+        let mut options = TransactionOptions { read_only: read_only.0, ..Default::default() };
+        options.timeout_ms = timeout_ms.0.unwrap_or(options.timeout_ms);
+        let request_id = request_id.0;
+        let effect = match read_only.0 {
+            true => Effect::Nothing,
+            false => database.write_effect(request_id.is_some()),
+        };
+        let timeout = timeout_ms.0.filter(|_| database.is_remote);
+        let timeout = timeout.map(|timeout_ms| CallTimeout::after_server(timeout_ms, effect));
+        let mode = database.call_mode;
+        mode.call_within(py, timeout, move || {
+            let list = OperationList::from_json(&operations_json)?;
+            let outcome = match &request_id {
+                Some(id) => database.db.run_once(&list, options, id)?,
+                None => database.db.run(&list, options)?,
+            };
             let results = outcome.results.into_iter().map(|result| match result {
                 OperationResult::Written(written) => {
                     to_json(&written).map(PyOperationResult::Written)
@@ -429,10 +477,19 @@ impl Database {
         Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
-    fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> CallResult {
-        let mode = self.0.get().or_raise(py)?.call_mode;
-        let watch = move |db: &Db| db.watch(&prefix.0, after.0.as_deref());
-        self.call(py, move |db| Ok(Feed::new(mode, DocumentModel::default(), watch(db)?)))
+    fn watch(
+        &self,
+        py: Python<'_>,
+        prefix: Arg<String>,
+        after: Arg<Option<String>>,
+        timeout_ms: Arg<Option<u64>>,
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
+        let mode = database.call_mode;
+        mode.call(py, timeout_ms.0, move || {
+            let watch = database.db.watch(&prefix.0, after.0.as_deref())?;
+            Ok(Feed::new(mode, DocumentModel::default(), watch))
+        })
     }
 
     fn verify(

@@ -13,13 +13,23 @@ pub fn to_py_err(py: Python<'_>, error: &Error) -> PyErr {
             error.errors().iter().map(|e| (&*e.path, &*e.rule, &*e.found)).collect();
         let code = error.code().as_str();
         let reason = error.reason().map(Reason::as_str);
-        Ok(PyErr::from_value(exception_factory.call1((
+        let exception = exception_factory.call1((
             code,
             // The detail, followed by the file and the offset of a storage fault.
             error.detail_with_place(),
             violations,
             reason,
-        ))?))
+        ))?;
+        exception.setattr("retryable", error.retryable())?;
+        exception.setattr("outcome_unknown", error.outcome_unknown())?;
+        if let Some(stop) = error.bulk_stop() {
+            exception.setattr("inserted", stop.inserted)?;
+        }
+        if let Some(items) = error.unknown_items() {
+            let range = py.import("builtins")?.getattr("range")?;
+            exception.setattr("unknown_items", range.call1((items.start, items.end))?)?;
+        }
+        Ok(PyErr::from_value(exception))
     };
     make_exception().unwrap_or_else(|failure| failure)
 }

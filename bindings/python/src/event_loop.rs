@@ -15,7 +15,8 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-use crate::error::OrRaise;
+use crate::error::{OrRaise, to_py_err};
+use crate::timeout::{CallTimeout, run_with_timeout};
 use crate::wait::{CallOutput, CallResult, must_not_block_long};
 use crate::{fork, shutdown};
 
@@ -48,8 +49,8 @@ struct FinishedCall {
 pub fn start<T: CallOutput>(
     py: Python<'_>,
     is_brief: bool,
-    timeout_ms: Option<u64>,
-    operation: impl FnMut() -> Result<T> + Send + 'static,
+    timeout: Option<CallTimeout>,
+    mut operation: impl FnMut() -> Result<T> + Send + 'static,
 ) -> CallResult {
     static FUTURE_CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     // The loops of other threads get no more results when the program ends.
@@ -58,8 +59,14 @@ pub fn start<T: CallOutput>(
     }
     let inbox = LoopInbox::current(py)?;
     let future = FUTURE_CLASS.import(py, "blockdb._calls", "CallFuture")?;
-    let future = future.call1((&inbox.event_loop, timeout_ms, is_brief))?.unbind();
+    let future = future.call1((&inbox.event_loop, is_brief))?.unbind();
+    if let Some(timeout) = timeout {
+        let error = timeout.error().map(|error| to_py_err(py, &error).into_value(py));
+        let arguments = (timeout.after_ms, timeout.outcome_wait_ms(), error);
+        future.call_method1(py, "set_timeout", arguments)?;
+    }
     let pending_future = future.clone_ref(py);
+    let operation = move || run_with_timeout(&mut operation);
     let call = fork::call_pool().start(operation, move |result| {
         let convert = Box::new(move |py: Python<'_>| result.or_raise(py)?.into_py_any(py));
         inbox.push(FinishedCall { future: pending_future, convert });

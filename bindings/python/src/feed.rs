@@ -17,6 +17,9 @@ use crate::wait::{CallMode, CallResult};
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Feed {
     watch: ProcessLocal<Mutex<Watch>>,
+    /// The position at which the feed has begun.
+    #[pyo3(get)]
+    start_cursor: Option<String>,
     stopper: Option<Stopper>,
     closed: Arc<AtomicBool>,
     style: CallMode,
@@ -26,9 +29,11 @@ pub struct Feed {
 impl Feed {
     pub fn new(mode: CallMode, model: DocumentModel, watch: Watch) -> Self {
         let stopper = watch.stopper();
+        let start_cursor = watch.cursor().map(str::to_owned);
         let is_closed = Arc::default();
         Feed {
             watch: ProcessLocal::new(Mutex::new(watch)),
+            start_cursor,
             stopper,
             closed: is_closed,
             style: mode,
@@ -39,7 +44,8 @@ impl Feed {
 
 #[pymethods]
 impl Feed {
-    /// Returns the next records. The result is empty if the time is over, or if the feed or its database was closed.
+    /// Returns the next records, or the code and the message of a warning. It returns neither if the time is over, or if
+    /// the feed or its database was closed.
     fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> CallResult {
         let watch = self.watch.get().or_raise(py)?.clone();
         let is_closed = self.closed.clone();
@@ -47,16 +53,17 @@ impl Feed {
         let model = self.model.clone();
         self.style.call(py, None, move || {
             if is_closed.load(Ordering::Relaxed) {
-                return Ok(Vec::new());
+                return Ok((Vec::new(), None));
             }
-            // `page` waits for the next event, and returns it with the following ones that are available.
-            match watch.lock().unwrap_or_else(PoisonError::into_inner).page(timeout) {
-                Ok(events) => {
-                    Ok(events.into_iter().map(|event| model.wrap_event(event)).collect::<Vec<_>>())
+            // A page waits for the next event, and returns it with the following ones that are available.
+            match watch.lock().unwrap_or_else(PoisonError::into_inner).page_or_warning(timeout) {
+                Ok((events, warning)) => {
+                    let records = events.into_iter().map(|event| model.wrap_event(event));
+                    Ok((records.collect::<Vec<_>>(), warning.map(|it| (it.code, it.message))))
                 }
                 Err(error) if error.code() == Code::Closed => {
                     is_closed.store(true, Ordering::Relaxed);
-                    Ok(Vec::new())
+                    Ok((Vec::new(), None))
                 }
                 Err(error) => Err(error),
             }

@@ -34,6 +34,7 @@ mod record;
 mod reopen_after_fork;
 mod scan;
 mod shutdown;
+mod timeout;
 mod transaction;
 mod transfer;
 mod value;

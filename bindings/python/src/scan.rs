@@ -252,7 +252,7 @@ impl Pages {
         }
         // The empty page after the end takes no work, and a server does the work for a first one.
         if is_exhausted || is_embedded == Some(false) {
-            self.style.call_lightweight(py, read_page)
+            self.style.call_lightweight(py, None, read_page)
         } else {
             self.style.call(py, None, read_page)
         }

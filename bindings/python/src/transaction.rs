@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::{Code, KeyRange, Keyed, TransactionState};
+use blockdb::{Code, KeyRange, Keyed, RequestId, TransactionOptions, TransactionState, doc};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
@@ -12,9 +12,10 @@ use crate::argument::{Arg, KeyArg};
 use crate::collection::{build_query, parse_aggregate};
 use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json};
-use crate::fork::ProcessLocal;
+use crate::fork::{ProcessLocal, call_pool};
 use crate::record::DocumentModel;
 use crate::scan::{Answer, min_limit};
+use crate::timeout::{Effect, TransactionTimeout};
 use crate::value;
 use crate::wait::{CallOutput, CallResult, NoneResult};
 
@@ -25,12 +26,21 @@ struct TransactionHandle {
     /// The database, whose counter `open_transactions` includes this one until `mark_ended`.
     database: Arc<DatabaseHandle>,
     /// The transaction of the engine. `drop` rolls it back if it is still open.
-    transaction: blockdb::Transaction,
+    transaction: Arc<blockdb::Transaction>,
+    /// Limits each call, so that an absent server does not delay it.
+    timeout: TransactionTimeout,
+    /// Whether the transaction has a request id.
+    is_named: bool,
     /// Set by the first `mark_ended`, so that the counter is decremented only once.
     has_ended: AtomicBool,
 }
 
 impl TransactionHandle {
+    /// Wraps the next attempt of this transaction.
+    fn following(&self, next: blockdb::Transaction) -> Transaction {
+        Transaction::new(self.database.clone(), next, self.timeout, self.is_named)
+    }
+
     /// Marks the locks as released, so that other writes need not expect to wait for them.
     fn mark_ended(&self) {
         if !self.has_ended.swap(true, Ordering::Relaxed) {
@@ -41,7 +51,19 @@ impl TransactionHandle {
 
 impl Drop for TransactionHandle {
     fn drop(&mut self) {
-        self.transaction.rollback();
+        let has_timeout = !matches!(self.timeout, TransactionTimeout::Unset);
+        let is_active = self.transaction.state() == TransactionState::Active;
+        if has_timeout && is_active && self.database.is_remote {
+            // The server may be stalled. If this fails, it rolls back when the lease ends.
+            let transaction = self.transaction.clone();
+            let rollback = move || {
+                transaction.rollback();
+                Ok(())
+            };
+            call_pool().start(rollback, drop);
+        } else {
+            self.transaction.rollback();
+        }
         self.mark_ended();
     }
 }
@@ -75,13 +97,44 @@ pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions>
 }
 
 impl Transaction {
-    pub fn new(database: Arc<DatabaseHandle>, txn: blockdb::Transaction) -> Self {
+    fn new(
+        database: Arc<DatabaseHandle>,
+        txn: blockdb::Transaction,
+        timeout: TransactionTimeout,
+        is_named: bool,
+    ) -> Self {
         database.open_transactions.fetch_add(1, Ordering::Relaxed);
         Transaction(ProcessLocal::new(TransactionHandle {
             database,
-            transaction: txn,
+            transaction: Arc::new(txn),
+            timeout: timeout.for_new_attempt(),
+            is_named,
             has_ended: AtomicBool::new(false),
         }))
+    }
+
+    /// Begins the first attempt.
+    pub fn begin(
+        py: Python<'_>,
+        database: &Arc<DatabaseHandle>,
+        options: TransactionOptions,
+        timeout: TransactionTimeout,
+        request_id: Option<RequestId>,
+    ) -> CallResult {
+        let call_timeout = timeout.for_begin_or_commit(Effect::Nothing).or_raise(py)?;
+        let shared_database = database.clone();
+        let begin = move || {
+            let txn = match &request_id {
+                Some(id) => shared_database.db.begin_once(options, id)?,
+                None => shared_database.db.begin(options)?,
+            };
+            Ok(Transaction::new(shared_database.clone(), txn, timeout, request_id.is_some()))
+        };
+        match request_id {
+            // Looking up the name blocks the thread.
+            Some(_) => database.call_mode.call_within(py, call_timeout, begin),
+            None => database.read(py, call_timeout, begin),
+        }
     }
 
     fn call<T: CallOutput>(
@@ -90,8 +143,9 @@ impl Transaction {
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
+        let timeout = txn.timeout.for_call(Effect::Nothing).or_raise(py)?;
         // The call mode decides how the result reaches Python. The operation can be run again after a wait.
-        txn.database.call_mode.call(py, None, move || operation(&txn.transaction))
+        txn.database.call_mode.call_within(py, timeout, move || operation(&txn.transaction))
     }
 
     /// Makes a call on one record.
@@ -101,21 +155,35 @@ impl Transaction {
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        txn.database.call_mode.call_lightweight(py, move || operation(&txn.transaction))
+        let timeout = txn.timeout.for_call(Effect::Nothing).or_raise(py)?;
+        txn.database.call_mode.call_lightweight(py, timeout, move || operation(&txn.transaction))
     }
 
-    /// Makes a call that ends the transaction if it succeeds.
-    fn call_and_end<T: CallOutput>(
+    /// Makes a call that commits the transaction.
+    fn call_commit<T: CallOutput>(
         &self,
         py: Python<'_>,
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        txn.database.call_mode.call_lightweight(py, move || {
+        let effect = txn.database.write_effect(txn.is_named);
+        let timeout = txn.timeout.for_begin_or_commit(effect).or_raise(py)?;
+        txn.database.call_mode.call_lightweight(py, timeout, move || {
             let result = operation(&txn.transaction)?;
             txn.mark_ended();
             Ok(result)
         })
+    }
+
+    /// Makes a call that begins another attempt.
+    fn call_begin<T: CallOutput>(
+        &self,
+        py: Python<'_>,
+        mut operation: impl FnMut(&TransactionHandle) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let txn = self.0.get().or_raise(py)?.clone();
+        let timeout = txn.timeout.for_begin_or_commit(Effect::Nothing).or_raise(py)?;
+        txn.database.call_mode.call_within(py, timeout, move || operation(&txn))
     }
 }
 
@@ -251,9 +319,16 @@ impl Transaction {
         })
     }
 
+    /// Describes a collection as JSON text, within the transaction's timeout.
+    fn describe(&self, py: Python<'_>, collection: Arg<String>) -> CallResult {
+        let database = self.0.get().or_raise(py)?.database.clone();
+        let arguments = doc! { "collection": collection.0 };
+        self.call(py, move |_| database.db.perform_named("collection.describe", &arguments))
+    }
+
     fn commit(&self, py: Python<'_>) -> CallResult {
         // `commit_now` is the commit for callers that only borrow the transaction.
-        self.call_and_end(py, |txn| to_json(&txn.commit_now()?))
+        self.call_commit(py, |txn| to_json(&txn.commit_now()?))
     }
 
     /// Commits, and returns the record that the transaction has written last under `key`.
@@ -265,14 +340,18 @@ impl Transaction {
         model: Option<Py<PyAny>>,
     ) -> CallResult {
         let model = DocumentModel::new(model);
-        self.call_and_end(py, move |txn| {
+        self.call_commit(py, move |txn| {
             Ok(model.wrap_record(txn.commit_record(&collection.0, &key.0)?))
         })
     }
 
     fn rollback(&self, py: Python<'_>) -> CallResult {
-        self.call_and_end(py, |txn| {
-            txn.rollback();
+        let txn = self.0.get().or_raise(py)?.clone();
+        let timeout = txn.timeout.for_call(Effect::Rollback).or_raise(py)?;
+        let timeout = timeout.filter(|_| txn.database.is_remote);
+        txn.database.call_mode.call_lightweight(py, timeout, move || {
+            txn.transaction.rollback();
+            txn.mark_ended();
             Ok(NoneResult)
         })
     }
@@ -292,19 +371,17 @@ impl Transaction {
     /// Returns a new transaction for the next attempt, or `None` if the error is final. `code` is `None` after an
     /// exception that is not one of BlockDB.
     fn next_attempt(&self, py: Python<'_>, code: Option<&str>) -> CallResult {
-        let handle = self.0.get().or_raise(py)?.clone();
         let code = code.and_then(Code::parse);
         // This can pause before the next attempt.
-        self.call(py, move |txn| {
-            let next = txn.next_attempt(code)?;
-            handle.mark_ended();
-            Ok(next.map(|next| Transaction::new(handle.database.clone(), next)))
+        self.call_begin(py, move |txn| {
+            let next = txn.transaction.next_attempt(code)?;
+            txn.mark_ended();
+            Ok(next.map(|next| txn.following(next)))
         })
     }
 
     /// Starts the transaction again after it was aborted in favour of another one.
     fn again(&self, py: Python<'_>) -> CallResult {
-        let database = self.0.get().or_raise(py)?.database.clone();
-        self.call(py, move |txn| Ok(Transaction::new(database.clone(), txn.again()?)))
+        self.call_begin(py, |txn| Ok(txn.following(txn.transaction.again()?)))
     }
 }

@@ -24,15 +24,13 @@ use pyo3::{IntoPyObjectExt, intern};
 use crate::error::{OrRaise, to_py_err};
 use crate::event_loop;
 use crate::fork::{call_pool, fork_generation};
+use crate::timeout::{CallTimeout, Effect, run_with_timeout};
 use crate::transaction::enclosing_transactions;
 
 /// Interval at which the main thread checks for signals.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long a wait blocks the other greenlets of its thread. Most calls end within this time.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The detail of the error for a call that reached its timeout.
-pub const TIMEOUT_MESSAGE: &str = "no response in time; a write may or may not have taken effect";
 
 /// The result of a call, or a future with the result.
 pub type CallResult = PyResult<Py<PyAny>>;
@@ -69,18 +67,28 @@ impl CallMode {
         if is_async { CallMode::Async } else { CallMode::Blocking }
     }
 
-    /// Makes a call that may block, for at most `timeout_ms`. `operation` runs again from its beginning if the call has to
-    /// wait.
+    /// Makes a call that may block, for at most `timeout_ms`. It stores no records. `operation` runs again from its
+    /// beginning if the call has to wait.
     pub fn call<T: CallOutput>(
         self,
         py: Python<'_>,
         timeout_ms: Option<u64>,
         operation: impl FnMut() -> Result<T> + Send + 'static,
     ) -> CallResult {
+        self.call_within(py, CallTimeout::new(timeout_ms, Effect::Nothing), operation)
+    }
+
+    /// Like [`CallMode::call`], for a call with any effect.
+    pub fn call_within<T: CallOutput>(
+        self,
+        py: Python<'_>,
+        timeout: Option<CallTimeout>,
+        operation: impl FnMut() -> Result<T> + Send + 'static,
+    ) -> CallResult {
         match self {
-            CallMode::Blocking => run_interruptible(py, timeout_ms, operation)?.into_py_any(py),
+            CallMode::Blocking => run_interruptible(py, timeout, operation),
             // The second argument of `start` says whether the call ends soon after it is cancelled.
-            CallMode::Async => event_loop::start(py, false, timeout_ms, operation),
+            CallMode::Async => event_loop::start(py, false, timeout, operation),
         }
     }
 
@@ -88,11 +96,13 @@ impl CallMode {
     pub fn call_lightweight<T: CallOutput>(
         self,
         py: Python<'_>,
+        timeout: Option<CallTimeout>,
         operation: impl FnMut() -> Result<T> + Send + 'static,
     ) -> CallResult {
         match self {
+            CallMode::Blocking if timeout.is_some() => run_interruptible(py, timeout, operation),
             CallMode::Blocking => run_inline(py, operation)?.into_py_any(py),
-            CallMode::Async => event_loop::start(py, true, None, operation),
+            CallMode::Async => event_loop::start(py, true, timeout, operation),
         }
     }
 
@@ -157,33 +167,51 @@ fn blocking_limit(py: Python<'_>) -> PyResult<BlockingLimit> {
     Ok(if has_greenlets { BlockingLimit::Short } else { BlockingLimit::Long })
 }
 
-/// Runs an operation that may work for long, for at most `timeout_ms`.
-fn run_interruptible<T: Send + 'static>(
+/// Runs an operation that may work for long.
+fn run_interruptible<T: CallOutput>(
     py: Python<'_>,
-    timeout_ms: Option<u64>,
-    operation: impl FnMut() -> Result<T> + Send + 'static,
-) -> PyResult<T> {
-    if timeout_ms.is_none() && !must_not_block_long(py)? {
-        return run_inline(py, operation);
+    timeout: Option<CallTimeout>,
+    mut operation: impl FnMut() -> Result<T> + Send + 'static,
+) -> CallResult {
+    if timeout.is_none() && !must_not_block_long(py)? {
+        return run_inline(py, operation)?.into_py_any(py);
     }
-    let (sender, receiver) = channel();
+    let (sender, mut receiver) = channel();
+    let operation = move || run_with_timeout(&mut operation);
     // After a timeout or a signal, nothing receives the result.
     let call = enclosing_transactions(py)?
         .run_within(|| call_pool().start(operation, move |result| drop(sender.send(result))));
-    let result = await_result(py, receiver, timeout_ms);
+    let mut result = receive(py, &mut receiver, timeout.map(|timeout| timeout.after_ms));
     if !matches!(result, Ok(Some(_))) {
         call.cancel();
     }
+    if let Some(wait_ms) = timeout.and_then(CallTimeout::outcome_wait_ms)
+        && matches!(result, Ok(None))
+    {
+        result = receive(py, &mut receiver, Some(wait_ms));
+    }
     match result? {
-        Some(result) => result.or_raise(py),
-        None => Err(to_py_err(py, &Error::new(Code::Timeout, TIMEOUT_MESSAGE))),
+        Some(result) => result.or_raise(py)?.into_py_any(py),
+        None => match timeout.and_then(CallTimeout::error) {
+            Some(error) => Err(to_py_err(py, &error)),
+            None => Ok(py.None()),
+        },
     }
 }
 
 /// Waits for the result of another thread. Returns `None` after the timeout.
 pub fn await_result<T: Send>(
     py: Python<'_>,
-    receiver: Receiver<Result<T>>,
+    mut receiver: Receiver<Result<T>>,
+    timeout_ms: Option<u64>,
+) -> PyResult<Option<Result<T>>> {
+    receive(py, &mut receiver, timeout_ms)
+}
+
+/// [`await_result`] for a receiver that is used again.
+fn receive<T: Send>(
+    py: Python<'_>,
+    receiver: &mut Receiver<Result<T>>,
     timeout_ms: Option<u64>,
 ) -> PyResult<Option<Result<T>>> {
     poll_until(py, timeout_ms.map(Duration::from_millis), move |poll_timeout| {
@@ -191,7 +219,8 @@ pub fn await_result<T: Send>(
             Ok(result) => Some(result),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
-                Some(Err(Error::new(Code::Internal, "the call ended by a panic")))
+                let error = Error::new(Code::Internal, "the call ended by a panic");
+                Some(Err(error.with_unknown_outcome()))
             }
         }
     })

@@ -19,9 +19,11 @@ from collections.abc import Mapping as _Mapping
 
 from blockdb import _native, _reloading
 from blockdb._native import Record
+from blockdb._warnings import DeclarationWarning, FeedWarning
 from blockdb.collection import Collection
 from blockdb.database import BackupWarning, Database
 from blockdb.errors import (
+    AlreadyCommitted,
     Closed,
     CollectionExists,
     CollectionNotFound,
@@ -71,6 +73,7 @@ from blockdb.transfer import ExportOptions, ImportOptions
 __version__ = _native.VERSION
 
 __all__ = [
+    "AlreadyCommitted",
     "BackupWarning",
     "Closed",
     "Collection",
@@ -80,10 +83,12 @@ __all__ = [
     "Corrupt",
     "Database",
     "Deadlock",
+    "DeclarationWarning",
     "DuplicateKey",
     "Erased",
     "Error",
     "ExportOptions",
+    "FeedWarning",
     "Filter",
     "Find",
     "ImportOptions",

@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import threading
+import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast
-
-from blockdb.errors import Timeout
 
 if TYPE_CHECKING:
     from blockdb import _native
@@ -48,17 +47,22 @@ class CallFuture(asyncio.Future[Any]):
 
     call: _native.Call
 
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, timeout_ms: int | None, is_brief: bool
-    ) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, is_brief: bool) -> None:
         super().__init__(loop=loop)
         self._is_brief = is_brief
         self._ended: asyncio.Future[None] | None = None
         if is_brief:
             _thread.brief.add(self)
-        if timeout_ms is not None:
-            timer = loop.call_later(timeout_ms / 1000, self._expire)
-            self.add_done_callback(lambda _: timer.cancel())
+
+    def set_timeout(
+        self, timeout_ms: int, outcome_wait_ms: int | None, error: BaseException | None
+    ) -> None:
+        """Cancels the call after `timeout_ms`, and ends with `error` or else with `None`.
+
+        With `outcome_wait_ms`, the cancelled call gets this time to end with its own result.
+        """
+        timer = self.get_loop().call_later(timeout_ms / 1000, self._expire, outcome_wait_ms, error)
+        self.add_done_callback(lambda _: timer.cancel())
 
     def __await__(self) -> Generator[Any, None, Any]:
         try:
@@ -80,11 +84,16 @@ class CallFuture(asyncio.Future[Any]):
             self._ended = self.get_loop().create_future() if self._is_brief else None
         return is_cancelled
 
-    def _expire(self) -> None:
-        if not self.done():
-            detail = "no response in time; a write may or may not have taken effect"
-            self.set_exception(Timeout(detail))
-            self.call.cancel()
+    def _expire(self, outcome_wait_ms: int | None, error: BaseException | None) -> None:
+        if self.done():
+            return
+        self.call.cancel()
+        if outcome_wait_ms is not None:
+            self.set_timeout(outcome_wait_ms, None, error)
+        elif error is None:
+            self.set_result(None)
+        else:
+            self.set_exception(error)
 
 
 async def finish_started() -> None:
@@ -109,6 +118,12 @@ async def whole(call: Awaitable[_T]) -> _T:
         # The caller has gone, and gets no error either.
         await asyncio.gather(running, return_exceptions=True)
         raise
+
+
+def remaining_ms(timeout_ms: int | None, started_s: float) -> int | None:
+    """Returns the rest of a timeout that began at the monotonic time `started_s`."""
+    elapsed_ms = int((time.monotonic() - started_s) * 1000)
+    return None if timeout_ms is None else max(timeout_ms - elapsed_ms, 0)
 
 
 def then(given: _T, read: Callable[[_T], _U]) -> _U:

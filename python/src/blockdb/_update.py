@@ -11,13 +11,14 @@ from typing import Any, Generic, TypeVar
 
 from blockdb import results
 from blockdb._calls import then
-from blockdb._native import Database, Record, as_stored
+from blockdb._native import Record, Transaction, as_stored
 from blockdb._types import D, Key
 from blockdb.errors import InvalidArgument
 from blockdb.models import before_update
 from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_names
+from blockdb.models.unchanged import UnchangedValues
 from blockdb.models.unknown import UnknownFields
 from blockdb.models.writing import refuse_part
 
@@ -75,12 +76,14 @@ class Update(Generic[D]):
         self._read = read
         self._name = name
         self._unknown: UnknownFields | None = None
+        self._unchanged: UnchangedValues | None = None
         if read is not None and found is not None:
             self._unknown = UnknownFields(read, self.document, found.stored)
+            self._unchanged = UnchangedValues(read, self.document, found.stored)
         self.needs_schema = bool(self._unknown) and found is not None and found.schema is None
         """Whether the caller must call `look_up_schema`, because the record does not name one."""
 
-    def look_up_schema(self, database: Database) -> None:
+    def look_up_schema(self, transaction: Transaction) -> None:
         """Drops the unknown fields unless the collection has a schema.
 
         With a schema, they belong to another version of the model.
@@ -90,8 +93,7 @@ class Update(Generic[D]):
             if results.read(results.CollectionInfo, answer).schema is None:
                 self._unknown = None
 
-        answer = database.perform("collection.describe", {"collection": self._name}, None)
-        return then(answer, decide)
+        return then(transaction.describe(self._name), decide)
 
     def call(self, function: Callable[[D], _T]) -> _T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
@@ -114,7 +116,7 @@ class Update(Generic[D]):
         written = as_stored(document, self._read)
         if self._unknown is not None:
             self._unknown.add_to(written, document)
-        return written
+        return written if self._unchanged is None else self._unchanged.put_into(written, document)
 
     def _changed(self, returned: Any) -> Any:
         if returned is None or returned is self.document:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 import warnings
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from datetime import date, datetime
@@ -10,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
 from blockdb import _native, results
 from blockdb._answers import discard, read_field
-from blockdb._calls import in_steps, then
+from blockdb._calls import in_steps, remaining_ms, then
 from blockdb._native import Record, flag, mapping, operands, text, texts, whole
 from blockdb._types import D, Key
 from blockdb._update import Update
-from blockdb.errors import DuplicateKey, Erased, NotFound
+from blockdb.errors import AlreadyCommitted, DuplicateKey, Erased, NotFound
 from blockdb.filters import Filter
 from blockdb.groups import Groups, described
 from blockdb.indexes import stored_fields
@@ -73,15 +74,26 @@ class Collection(Generic[D]):
         key: Key | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record: ...
 
     @overload
     def insert(
-        self, document: D | Record[Any], key: Key | None = ..., *, timeout_ms: int | None = ...
+        self,
+        document: D | Record[Any],
+        key: Key | None = ...,
+        *,
+        timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record[D]: ...
 
     def insert(
-        self, document: Any, key: Key | None = None, *, timeout_ms: int | None = None
+        self,
+        document: Any,
+        key: Key | None = None,
+        *,
+        timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[Any]:
         """Inserts a document under a new key.
 
@@ -90,8 +102,15 @@ class Collection(Generic[D]):
 
         >>> events.insert({"user": "u3"}).key == events.insert({"user": "u3"}).key
         False
+
+        `request_id` names the write, so that it is safe to repeat, also from another process. For
+        24 hours, a repeat stores nothing and returns the first result.
+
+        >>> first = events.insert({"user": "u3"}, request_id="signup-17")
+        >>> events.insert({"user": "u3"}, request_id="signup-17") == first
+        True
         """
-        return self._native.insert(document, key, timeout_ms)
+        return self._native.insert(document, key, timeout_ms, request_id)
 
     @overload
     def put(
@@ -101,6 +120,7 @@ class Collection(Generic[D]):
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record: ...
 
     @overload
@@ -111,6 +131,7 @@ class Collection(Generic[D]):
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record[D]: ...
 
     def put(
@@ -120,11 +141,13 @@ class Collection(Generic[D]):
         expect: int | None = None,
         *,
         timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[Any]:
         """Appends the next revision of a key, or revision 1 of a new one.
 
         The collection needs the setting `revisions`. If `expect` is given and is not the number of
         the newest revision, `PreconditionFailed` is raised. 0 means that the key must not exist.
+        `request_id` names the write, as in `insert`.
 
         >>> notes = db.create_collection("notes", revisions=True)
         >>> notes.put("n-1", {"text": "hi"}, expect=0).revision
@@ -133,7 +156,7 @@ class Collection(Generic[D]):
         2
         """
         refuse_part(document)
-        return self._native.put(key, document, expect, timeout_ms)
+        return self._native.put(key, document, expect, timeout_ms, request_id)
 
     @overload
     def insert_many(
@@ -167,6 +190,8 @@ class Collection(Generic[D]):
         result. A batch has `batch` items. Without this argument it has 1,000, or fewer if a
         generator is slow, so that each item is stored within a second.
 
+        If the call is interrupted, the error's `inserted` and `unknown_items` show how far it came.
+
         >>> events.insert_many({"user": f"u{n}"} for n in range(10_000)).inserted
         10000
         >>> events.insert_many([("e-1", {}), ("e-9", {})], on_error="skip").rejected
@@ -184,6 +209,7 @@ class Collection(Generic[D]):
         *,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
+        timeout_ms: int | None = None,
     ) -> Record[D] | None:
         """Returns the newest revision of a key, or the given one; `None` if it does not exist.
 
@@ -196,8 +222,8 @@ class Collection(Generic[D]):
         """
         # Calling `moment` would make an ordinary read a tenth slower.
         if as_of is None and as_of_seq is None:
-            return self._native.get(key, revision)
-        return self._native.get(key, revision, moment(as_of, as_of_seq))
+            return self._native.get(key, revision, None, timeout_ms)
+        return self._native.get(key, revision, moment(as_of, as_of_seq), timeout_ms)
 
     def __getitem__(self, key: Key) -> Record[D]:
         record = self._native.get(key, None)
@@ -270,7 +296,13 @@ class Collection(Generic[D]):
         return [change_of(each) for each in changes]
 
     def update(
-        self, key: Key, function: Callable[[D], D | None], default: D | None = None
+        self,
+        key: Key,
+        function: Callable[[D], D | None],
+        default: D | None = None,
+        *,
+        timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[D]:
         """Changes a record: calls `function` with its document, and appends the result.
 
@@ -280,6 +312,9 @@ class Collection(Generic[D]):
         Concurrent updates of a key take turns, so none is lost. If the key does not exist, the
         function gets `default`; without it, `NotFound` is raised. After an abort the function
         runs again, as in `Database.transaction`. The collection needs the setting `revisions`.
+
+        `timeout_ms` covers all attempts, but does not interrupt the function. If an update with
+        this `request_id` was committed, the function does not run, and its record is returned.
 
         >>> counters = db.create_collection("counters", revisions=True)
         >>> for _ in range(3):
@@ -292,15 +327,21 @@ class Collection(Generic[D]):
             found = tx._native.get(self.name, key, True, self._model)
             update = Update(found, default, key, self.name, self._model)
             if update.needs_schema:
-                update.look_up_schema(self._database)
+                update.look_up_schema(tx._native)
             changed = update.result(update.call(function))
             tx._native.put(self.name, key, changed, None, None)
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:
-            return Transaction(self._database.begin(False, 30_000, 30_000), self._database)
+            return Transaction(self._database.begin_update(timeout_ms, request_id), self._database)
 
-        return transact(begin, change)
+        started_s = time.monotonic()
+        try:
+            return transact(begin, change)
+        except AlreadyCommitted:
+            if request_id is None:
+                raise
+        return self._native.record_of_update(key, remaining_ms(timeout_ms, started_s), request_id)
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document.
@@ -312,7 +353,7 @@ class Collection(Generic[D]):
         if found is not None:
             return found
         try:
-            return self._native.insert(document, key, None)
+            return self._native.insert(document, key, None, None)
         except DuplicateKey:
             # Another caller was faster. Without a record, the error is about a unique index.
             found = self.get(key)
@@ -406,6 +447,7 @@ class Collection(Generic[D]):
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
         all_revisions: bool = False,
+        timeout_ms: int | None = None,
     ) -> int:
         """Returns the number of keys, or of records that match a filter.
 
@@ -413,7 +455,7 @@ class Collection(Generic[D]):
         (2, 1)
         """
         warn_of_aliases(self._kind, filter)
-        return self._native.count(filter, moment(as_of, as_of_seq), all_revisions)
+        return self._native.count(filter, moment(as_of, as_of_seq), all_revisions, timeout_ms)
 
     def aggregate(
         self, filter: Filter | None = None, **groups: Unpack[Groups]
@@ -451,13 +493,16 @@ class Collection(Generic[D]):
         self,
         after: int | datetime | str | None = None,
         filter: Filter | None = None,
+        *,
+        timeout_ms: int | None = None,
     ) -> Watch[D]:
         """Returns records as they are committed, from now on or after `after`, without end.
 
-        To continue later, pass the `cursor` of the last record.
+        To continue later, pass the `cursor` of the last record. `timeout_ms` limits the start, and
+        the wait for each record. Without it, the watch outlasts any outage of a server.
         """
         warn_of_aliases(self._kind, filter)
-        return then(self._native.watch(after, filter), Watch)
+        return then(self._native.watch(after, filter, timeout_ms), lambda it: Watch(it, timeout_ms))
 
     def seal(self, *, timeout_ms: int | None = None) -> results.BlockInfo | None:
         """Seals pending records into the ledger, and returns the newest block."""

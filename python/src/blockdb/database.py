@@ -12,7 +12,8 @@ from blockdb import _folders, _native, results
 from blockdb._answers import read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
-from blockdb._types import D
+from blockdb._types import D, Key
+from blockdb._warnings import DeclarationWarning, warn
 from blockdb.collection import Collection
 from blockdb.errors import InvalidArgument
 from blockdb.indexes import Indexes, declarations
@@ -90,7 +91,8 @@ class Database(Transfers):
 
         With `if_not_exists`, call it at each start. An existing collection must have the settings
         that the call names. It gets a new schema, if `set_schema` accepts it, and the indexes that
-        it lacks. A schema that it had earlier leaves the current one in place.
+        it lacks. A schema that it had earlier leaves the current one in place. A
+        `DeclarationWarning` reports each part of the declaration that is not applied.
 
         `model` is the type of its documents, as in `collection`. The names in the schema, the
         indexes and the settings are checked against its fields. `indexes` has the fields of each
@@ -110,7 +112,13 @@ class Database(Transfers):
             indexes=declarations(model, indexes),
             model_fields=stored_paths(model),
         )
-        return then(created, lambda _: self.collection(name, model))
+
+        def declared(answer: str) -> Collection[Any]:
+            for warning in json.loads(answer).get("warnings", ()):
+                warn(DeclarationWarning, warning["code"], warning["message"])
+            return self.collection(name, model)
+
+        return then(created, declared)
 
     @overload
     def collection(self, name: str = ..., model: None = None) -> Collection: ...
@@ -225,11 +233,15 @@ class Database(Transfers):
         self,
         *,
         read_only: bool = False,
-        timeout_ms: int = 30_000,
+        timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
+        request_id: Key | None = None,
     ) -> Transaction:
-        """Begins a transaction. With `read_only`, it reads from a snapshot without locks."""
-        begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms)
+        """Begins a transaction. With `read_only`, it reads from a snapshot without locks.
+
+        The other arguments are those of `transaction`.
+        """
+        begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms, request_id)
         return then(begun, lambda native: Transaction(native, self._native))
 
     @overload
@@ -238,8 +250,9 @@ class Database(Transfers):
         function: None = None,
         *,
         read_only: bool = ...,
-        timeout_ms: int = ...,
+        timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
+        request_id: Key | None = ...,
     ) -> Transaction: ...
 
     @overload
@@ -248,8 +261,9 @@ class Database(Transfers):
         function: Callable[[Transaction], _T],
         *,
         read_only: bool = ...,
-        timeout_ms: int = ...,
+        timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
+        request_id: Key | None = ...,
     ) -> _T: ...
 
     def transaction(
@@ -257,8 +271,9 @@ class Database(Transfers):
         function: Callable[[Transaction], _T] | None = None,
         *,
         read_only: bool = False,
-        timeout_ms: int = 30_000,
+        timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
+        request_id: Key | None = None,
     ) -> Transaction | _T:
         """A transaction for the `with` statement, or one that runs a function.
 
@@ -266,6 +281,12 @@ class Database(Transfers):
         runs again, whichever exception it has raised. This continues until `timeout_ms` has passed
         since the first attempt, but at least six times. The function must not have side effects
         outside the transaction.
+
+        `timeout_ms` is the time for each attempt, by default 30,000. If you pass it, it also limits
+        the wait for a server. Otherwise the `timeout_ms` of `connect` does.
+
+        `request_id` names the transaction, so that it is safe to repeat. If a transaction with this
+        name was committed in the last 24 hours, `AlreadyCommitted` is raised.
 
         If the function returns an iterator that can use `tx`, up to 10,000 items are read before
         the commit. An unfinished awaitable or a query of `tx` is refused.
@@ -276,7 +297,10 @@ class Database(Transfers):
 
         def begin() -> Transaction:
             return self.begin(
-                read_only=read_only, timeout_ms=timeout_ms, lock_timeout_ms=lock_timeout_ms
+                read_only=read_only,
+                timeout_ms=timeout_ms,
+                lock_timeout_ms=lock_timeout_ms,
+                request_id=request_id,
             )
 
         return begin() if function is None else transact(begin, function)
@@ -286,9 +310,13 @@ class Database(Transfers):
         operations: Iterable[Mapping[str, Any]],
         *,
         read_only: bool = False,
-        timeout_ms: int = 30_000,
+        timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> results.RunResult:
         """Runs a list of operations as one transaction. A server receives them in one request.
+
+        `timeout_ms` is as in `transaction`, and limits the whole wait for a server. A repeat with
+        the same `request_id` returns the first results of the writes, and reads again.
 
         >>> done = db.run([
         ...     {"op": "insert", "collection": "events", "key": "e-3", "document": {"user": "u1"}},
@@ -297,7 +325,7 @@ class Database(Transfers):
         >>> done.results[0].seq, done.results[1].document["user"]
         (3, 'u1')
         """
-        return then(self._native.run(operations, read_only, timeout_ms), _ran)
+        return then(self._native.run(operations, read_only, timeout_ms, request_id), _ran)
 
     def changes(
         self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
@@ -314,10 +342,19 @@ class Database(Transfers):
         return Records(self._native.changes(prefix, _after(cursor, after)), f"changes of {prefix}*")
 
     def watch(
-        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+        self,
+        prefix: str = "",
+        cursor: str | None = None,
+        *,
+        after: str | None = None,
+        timeout_ms: int | None = None,
     ) -> Watch:
-        """Like `changes`, but without end: returns changes from now on, or after `after`."""
-        return then(self._native.watch(prefix, _after(cursor, after)), Watch)
+        """Like `changes`, but without end: returns changes from now on, or after `after`.
+
+        `timeout_ms` limits the start, and the wait for each record.
+        """
+        feed = self._native.watch(prefix, _after(cursor, after), timeout_ms)
+        return then(feed, lambda it: Watch(it, timeout_ms))
 
     def verify(
         self,

@@ -6,7 +6,7 @@ The codes are the same in every interface of BlockDB. They are defined in the en
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 
 class Violation(NamedTuple):
@@ -32,8 +32,22 @@ class Error(Exception):
 
     code: ClassVar[str] = "error"
     """The stable error code."""
-    retryable: ClassVar[bool] = False
-    """Whether the same call, or the whole transaction, can succeed if it is repeated."""
+    retryable: bool = False
+    """Whether the same call, or the whole transaction, is safe to repeat and can then succeed.
+
+    Read it from the error. The attribute of a class only says that its code is temporary.
+    """
+    outcome_unknown: bool = False
+    """Whether the write may be stored. The error is then `retryable` only with a `request_id`."""
+    inserted: int | None = None
+    """After `insert_many`: the number of records that are known to be stored."""
+    unknown_items: range | None = None
+    """After an interrupted `insert_many`: the positions of the items that may be stored.
+
+    The items before this range are stored or skipped, and those after it are not stored.
+    """
+    cursor: str | None = None
+    """After an error of a feed: the `after` with which a new feed continues."""
 
     reason: str | None = None
     """The stable cause, where a code has several, such as `unique_value`. Most errors have none."""
@@ -91,6 +105,12 @@ class DuplicateKey(Error):
     """The key already exists; records are never overwritten."""
 
     code = "duplicate_key"
+
+
+class AlreadyCommitted(DuplicateKey):
+    """A transaction with this `request_id` was committed earlier. This call has written nothing."""
+
+    reason = "already_committed"
 
 
 class CollectionExists(Error):
@@ -209,7 +229,7 @@ class Unavailable(Error):
 
 
 class Timeout(Error, TimeoutError):
-    """No response in time. It is unknown whether the operation took effect."""
+    """No response in time. `outcome_unknown` says whether a write may be stored."""
 
     code = "timeout"
     retryable = True
@@ -258,6 +278,10 @@ class _WrongArgument(InvalidArgument):
         self.detail = f"{name} {self.detail}"
         self.args = (self.detail,)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """The subclasses have the name of `InvalidArgument`, so pickle would not find them."""
+        return InvalidArgument, self.args, vars(self)
+
 
 class _WrongType(_WrongArgument, TypeError):
     """Also a `TypeError`, like the errors of Python functions."""
@@ -267,7 +291,7 @@ class _OutOfRange(_WrongArgument, OverflowError):
     """Also an `OverflowError`, like the errors of Python functions for such numbers."""
 
 
-for _class in (Error, Violation, *Error.__subclasses__()):
+for _class in (Error, Violation, AlreadyCommitted, *Error.__subclasses__()):
     # Tracebacks then show the public names.
     _class.__module__ = "blockdb"
 for _class in (_WrongType, _OutOfRange):
@@ -281,9 +305,17 @@ def from_code(
     code: str, detail: str, errors: Iterable[tuple[str, str, str]], reason: str | None = None
 ) -> Error:
     """Creates the exception for an error of the engine."""
-    error = _CLASSES[code](detail, errors)
+    kind = AlreadyCommitted if reason == AlreadyCommitted.reason else _CLASSES[code]
+    error = kind(detail, errors)
     error.reason = reason
     return error
+
+
+def end_bulk_insert(error: BaseException, inserted: int, end: int) -> None:
+    """Notes the progress of `insert_many` in an error that its iterable has raised."""
+    if isinstance(error, Error):
+        error.inserted, error.unknown_items = inserted, range(end, end)
+        error.retryable = error.retryable and inserted == 0
 
 
 def wrong_argument(name: str | None, what: str, is_beyond: bool) -> Error:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import inspect
-import warnings
 from datetime import datetime
+
+from blockdb._warnings import warn_caller
 
 
 class QueryWarning(UserWarning):
@@ -45,7 +45,4 @@ def warn(
     warning.code = code
     warning.since = _time(since)
     warning.until = _time(until)
-    frame, level = inspect.currentframe(), 1
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("blockdb."):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(warning, stacklevel=level)
+    warn_caller(warning)

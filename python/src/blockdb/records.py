@@ -10,6 +10,7 @@ from __future__ import annotations
 import copy
 import operator
 import os
+import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -18,11 +19,12 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from blockdb import _html, _native, results, tables
-from blockdb._calls import then
+from blockdb._calls import remaining_ms, then
 from blockdb._native import Record
 from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
-from blockdb.errors import Error, InvalidArgument
+from blockdb._warnings import FeedWarning, warn
+from blockdb.errors import Error, InvalidArgument, Timeout
 from blockdb.filters import Filter
 from blockdb.models.naming import sort_key
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
@@ -405,10 +407,18 @@ class Find(Query[D]):
         return results.read(results.Explain, told)
 
 
+def feed_timeout(timeout_ms: int, cursor: str | None) -> Timeout:
+    """Returns the error of a watch that has waited for its `timeout_ms`."""
+    error = Timeout(f"no record arrived within {timeout_ms} ms")
+    error.cursor = cursor
+    return error
+
+
 class Watch(Generic[D]):
     """Records as they are committed, without end. Each record has a `cursor`.
 
-    Closing the watch or the database also ends a waiting call in another thread.
+    Closing the watch or the database also ends a waiting call in another thread. If the server is
+    away, the watch emits a `FeedWarning` and keeps reconnecting.
 
     >>> with events.watch() as news:
     ...     _ = events.insert({"user": "u3"}, key="e-3")
@@ -416,9 +426,12 @@ class Watch(Generic[D]):
     'e-3'
     """
 
-    def __init__(self, feed: _native.Feed) -> None:
+    def __init__(self, feed: _native.Feed, timeout_ms: int | None = None) -> None:
         self._feed = feed
+        self._timeout_ms = timeout_ms
         self._ready: Iterator[Record[D]] = iter(())
+        self.cursor = feed.start_cursor
+        """The `after` that continues with the next record. Errors of the watch have it too."""
 
     @property
     def closed(self) -> bool:
@@ -426,12 +439,32 @@ class Watch(Generic[D]):
         return self._feed.closed
 
     def next(self, timeout_ms: int | None = None) -> Record[D] | None:
-        """Returns the next record, or `None` after the timeout or if the watch is closed."""
+        """Returns the next record, or `None` after the timeout or if the watch is closed.
+
+        Without `timeout_ms`, that of `watch` applies, which raises `Timeout`.
+        """
         record = next(self._ready, None)
         if record is None:
-            self._ready = iter(self._feed.next(timeout_ms))
+            wait_ms = self._timeout_ms if timeout_ms is None else timeout_ms
+            self._ready = iter(self._next_page(wait_ms))
             record = next(self._ready, None)
+        if record is not None:
+            self.cursor = record.cursor
+        elif timeout_ms is None and self._timeout_ms is not None and not self.closed:
+            raise feed_timeout(self._timeout_ms, self.cursor)
         return record
+
+    def _next_page(self, timeout_ms: int | None) -> list[Record[D]]:
+        started_s = time.monotonic()
+        try:
+            page, warning = self._feed.next(timeout_ms)
+            while warning is not None:
+                warn(FeedWarning, *warning)
+                page, warning = self._feed.next(remaining_ms(timeout_ms, started_s))
+        except Error as error:
+            error.cursor = self.cursor
+            raise
+        return page
 
     def close(self) -> None:
         """Closes the watch. Further calls have no effect."""

@@ -149,8 +149,9 @@ class Transaction:
     def commit(self) -> results.CommitInfo:
         """Commits all writes atomically.
 
-        After a `retryable` error, run the whole transaction again. `db.transaction(function)` does
-        this automatically.
+        If the error has `outcome_unknown`, the transaction may be committed. Running it again is
+        then safe only under its `request_id`. After any other error, nothing is stored.
+        `db.transaction(function)` runs an aborted transaction again automatically.
         """
         self._is_ended_by_caller = True
         return then(self._native.commit(), self._committed)
@@ -171,8 +172,13 @@ class Transaction:
     def retry(self, error: Exception) -> Transaction | None:
         """Returns the transaction for another attempt after `error`; `None` if it is final.
 
-        There is one if this transaction was aborted, whichever exception that has caused.
+        There is one if this transaction was aborted, whichever exception that has caused. Raises
+        `AlreadyCommitted` if another transaction with the same `request_id` was committed.
         """
+        if isinstance(error, Error) and error.outcome_unknown:
+            # A further call could fail too, and its error would hide the unknown outcome.
+            rollback: Callable[[], object] = self._native.rollback
+            return then(rollback(), lambda _: None)
         following = self._native.next_attempt(error.code if isinstance(error, Error) else None)
         return then(following, lambda native: None if native is None else self._following(native))
 
@@ -249,7 +255,6 @@ class TransactionCollection(Generic[D]):
 
     def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
         self._native, self._updates = tx._native, tx._updates
-        self._database = tx._database
         self._write_counter = tx._write_counter
         self._kind, self._model = model, reader(model)
         self.name = name
@@ -314,7 +319,7 @@ class TransactionCollection(Generic[D]):
         with self._updates.only(self.name, key):
             update = Update(self.get(key, for_update=True), default, key, self.name, self._model)
             if update.needs_schema:
-                update.look_up_schema(self._database)
+                update.look_up_schema(self._native)
             changed = update.result(update.call(function))
             self._write_counter.count += 1
             return self._native.put(self.name, key, changed, None, None)

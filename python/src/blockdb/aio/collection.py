@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Generic, Literal, overload
 
 import blockdb
 from blockdb import results
-from blockdb._calls import awaited, start
+from blockdb._calls import awaited, remaining_ms, start
 from blockdb._native import Record
 from blockdb._types import D, Key
 from blockdb._update import Update
 from blockdb.aio._sources import blocking
 from blockdb.aio.records import Find, Records, Watch
 from blockdb.aio.transaction import Transaction, transact
-from blockdb.errors import DuplicateKey
+from blockdb.errors import AlreadyCommitted, DuplicateKey
 from blockdb.filters import Filter
 from blockdb.transaction import Item
 
@@ -64,18 +65,29 @@ class Collection(Generic[D]):
         key: Key | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record: ...
 
     @overload
     async def insert(
-        self, document: D | Record[Any], key: Key | None = ..., *, timeout_ms: int | None = ...
+        self,
+        document: D | Record[Any],
+        key: Key | None = ...,
+        *,
+        timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record[D]: ...
 
     async def insert(
-        self, document: Any, key: Key | None = None, *, timeout_ms: int | None = None
+        self,
+        document: Any,
+        key: Key | None = None,
+        *,
+        timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[Any]:
         """`blockdb.Collection.insert`"""
-        return await start(self._twin._native.insert, document, key, timeout_ms)
+        return await start(self._twin._native.insert, document, key, timeout_ms, request_id)
 
     @overload
     async def put(
@@ -85,6 +97,7 @@ class Collection(Generic[D]):
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record: ...
 
     @overload
@@ -95,6 +108,7 @@ class Collection(Generic[D]):
         expect: int | None = ...,
         *,
         timeout_ms: int | None = ...,
+        request_id: Key | None = ...,
     ) -> Record[D]: ...
 
     async def put(
@@ -104,9 +118,11 @@ class Collection(Generic[D]):
         expect: int | None = None,
         *,
         timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[Any]:
         """`blockdb.Collection.put`"""
-        return await start(self._twin.put, key, document, expect, timeout_ms=timeout_ms)
+        put = self._twin.put
+        return await start(put, key, document, expect, timeout_ms=timeout_ms, request_id=request_id)
 
     @overload
     async def insert_many(
@@ -146,9 +162,12 @@ class Collection(Generic[D]):
         *,
         as_of: datetime | str | None = None,
         as_of_seq: int | None = None,
+        timeout_ms: int | None = None,
     ) -> Record[D] | None:
         """`blockdb.Collection.get`"""
-        return await start(self._twin.get, key, revision, as_of=as_of, as_of_seq=as_of_seq)
+        return await start(
+            self._twin.get, key, revision, as_of=as_of, as_of_seq=as_of_seq, timeout_ms=timeout_ms
+        )
 
     async def get_many(self, keys: Sequence[Key]) -> list[Record[D] | None]:
         """`blockdb.Collection.get_many`"""
@@ -167,6 +186,9 @@ class Collection(Generic[D]):
         key: Key,
         function: Callable[[D], D | None | Awaitable[D | None]],
         default: D | None = None,
+        *,
+        timeout_ms: int | None = None,
+        request_id: Key | None = None,
     ) -> Record[D]:
         """`blockdb.Collection.update`. The function may be asynchronous."""
         twin = self._twin
@@ -176,17 +198,24 @@ class Collection(Generic[D]):
             found = await start(native.get, twin.name, key, True, twin._model)
             update = Update(found, default, key, twin.name, twin._model)
             if update.needs_schema:
-                await start(update.look_up_schema, twin._database)
+                await start(update.look_up_schema, native)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
             await start(native.put, twin.name, key, update.result(changed), None, None)
             return await start(tx._twin._commit_record, twin.name, key, twin._model)
 
         async def begin() -> Transaction:
-            begun = await start(twin._database.begin, False, 30_000, 30_000)
+            begun = await start(twin._database.begin_update, timeout_ms, request_id)
             return Transaction(blockdb.Transaction(begun, twin._database))
 
-        return await transact(begin, change)
+        started_s = time.monotonic()
+        try:
+            return await transact(begin, change)
+        except AlreadyCommitted:
+            if request_id is None:
+                raise
+        rest_ms = remaining_ms(timeout_ms, started_s)
+        return await start(twin._native.record_of_update, key, rest_ms, request_id)
 
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """`blockdb.Collection.get_or_insert`"""
@@ -194,7 +223,7 @@ class Collection(Generic[D]):
         if found is not None:
             return found
         try:
-            return await start(self._twin._native.insert, document, key, None)
+            return await start(self._twin._native.insert, document, key, None, None)
         except DuplicateKey:
             found = await self.get(key)
             if found is None:
@@ -293,9 +322,11 @@ class Collection(Generic[D]):
         self,
         after: int | datetime | str | None = None,
         filter: Filter | None = None,
+        *,
+        timeout_ms: int | None = None,
     ) -> Watch[D]:
         """`blockdb.Collection.watch`"""
-        return Watch(lambda: start(self._twin.watch, after, filter))
+        return Watch(lambda: start(self._twin.watch, after, filter, timeout_ms=timeout_ms))
 
     def scan_verified(self, after: int | None = None, until: int | None = None) -> Records[D]:
         """`blockdb.Collection.scan_verified`"""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, finish_started, start
-from blockdb._types import D
+from blockdb._types import D, Key
 from blockdb.aio.collection import Collection
 from blockdb.aio.records import Records, Watch
 from blockdb.aio.transaction import Beginning, Transaction, transact
@@ -113,8 +113,9 @@ class Database:
         self,
         *,
         read_only: bool = False,
-        timeout_ms: int = 30_000,
+        timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
+        request_id: Key | None = None,
     ) -> Transaction:
         """`blockdb.Database.begin`"""
         twin = await start(
@@ -122,6 +123,7 @@ class Database:
             read_only=read_only,
             timeout_ms=timeout_ms,
             lock_timeout_ms=lock_timeout_ms,
+            request_id=request_id,
         )
         return Transaction(twin)
 
@@ -131,8 +133,9 @@ class Database:
         function: None = None,
         *,
         read_only: bool = ...,
-        timeout_ms: int = ...,
+        timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
+        request_id: Key | None = ...,
     ) -> Beginning: ...
 
     @overload
@@ -141,8 +144,9 @@ class Database:
         function: Callable[[Transaction], Awaitable[_T]],
         *,
         read_only: bool = ...,
-        timeout_ms: int = ...,
+        timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
+        request_id: Key | None = ...,
     ) -> Coroutine[Any, Any, _T]: ...
 
     def transaction(
@@ -150,17 +154,23 @@ class Database:
         function: Callable[[Transaction], Awaitable[_T]] | None = None,
         *,
         read_only: bool = False,
-        timeout_ms: int = 30_000,
+        timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
+        request_id: Key | None = None,
     ) -> Beginning | Coroutine[Any, Any, _T]:
         """A transaction for `async with`, or one that runs an async function with retries."""
 
         def begin() -> Awaitable[Transaction]:
             return self.begin(
-                read_only=read_only, timeout_ms=timeout_ms, lock_timeout_ms=lock_timeout_ms
+                read_only=read_only,
+                timeout_ms=timeout_ms,
+                lock_timeout_ms=lock_timeout_ms,
+                request_id=request_id,
             )
 
-        return Beginning(begin) if function is None else transact(begin, function)
+        if function is None:
+            return Beginning(begin, is_named=request_id is not None)
+        return transact(begin, function)
 
     def changes(
         self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
@@ -169,10 +179,16 @@ class Database:
         return Records(self._twin.changes(prefix, cursor, after=after))
 
     def watch(
-        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
+        self,
+        prefix: str = "",
+        cursor: str | None = None,
+        *,
+        after: str | None = None,
+        timeout_ms: int | None = None,
     ) -> Watch:
         """`blockdb.Database.watch`"""
-        return Watch(lambda: start(self._twin.watch, prefix, cursor, after=after))
+        watch = self._twin.watch
+        return Watch(lambda: start(watch, prefix, cursor, after=after, timeout_ms=timeout_ms))
 
     async def close(self) -> None:
         """`blockdb.Database.close`. Reads and writes of records that have started end first."""

@@ -5,17 +5,20 @@ from __future__ import annotations
 import asyncio
 import copy
 import os
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import blockdb
 from blockdb import _native, results, tables
-from blockdb._calls import start
+from blockdb._calls import remaining_ms, start
 from blockdb._native import Record
 from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
-from blockdb.errors import Unsupported
+from blockdb._warnings import FeedWarning, warn
+from blockdb.errors import Error, Unsupported
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
+from blockdb.records import feed_timeout
 from blockdb.tables import ArrowStream
 
 if TYPE_CHECKING:
@@ -148,13 +151,18 @@ class Watch(Generic[D]):
         self._begin = begin
         self._beginning = asyncio.Lock()
         self._feed: _native.Feed | None = None
+        self._timeout_ms: int | None = None
         self._ready: Iterator[Record[D]] = iter(())
-        self._page: asyncio.Future[list[Record[D]]] | None = None
+        self._page: asyncio.Future[tuple[list[Record[D]], tuple[str, str] | None]] | None = None
+        self.cursor: str | None = None
+        """`blockdb.Watch.cursor`; `None` before the start."""
 
     async def _started(self) -> _native.Feed:
         async with self._beginning:
             if self._feed is None:
-                self._feed = (await self._begin())._feed
+                twin = await self._begin()
+                self._feed, self._timeout_ms = twin._feed, twin._timeout_ms
+                self.cursor = twin.cursor
             return self._feed
 
     async def _start(self) -> Watch[D]:
@@ -165,26 +173,39 @@ class Watch(Generic[D]):
         return self._start().__await__()
 
     async def next(self, timeout_ms: int | None = None) -> Record[D] | None:
-        """Returns the next record, or `None` after the timeout or if the watch is closed."""
+        """`blockdb.Watch.next`"""
         feed = await self._started()
-        loop = asyncio.get_running_loop()
-        end = None if timeout_ms is None else loop.time() + timeout_ms / 1000
-        while True:
-            record = next(self._ready, None)
-            if record is not None or feed.closed:
-                return record
-            if self._page is None:
-                self._page = asyncio.ensure_future(start(feed.next, None))
-                # The next call gets an error that nothing has waited for.
-                self._page.add_done_callback(lambda page: page.cancelled() or page.exception())
-            page = self._page
-            # If this call is cancelled, the next one gets the page.
-            await asyncio.wait([page], timeout=None if end is None else max(0, end - loop.time()))
-            if not page.done():
+        wait_ms = self._timeout_ms if timeout_ms is None else timeout_ms
+        started_s = time.monotonic()
+        while (record := next(self._ready, None)) is None:
+            if feed.closed:
                 return None
-            if self._page is page:
-                self._page = None
-                self._ready = iter(page.result())
+            if await self._read_page(feed, remaining_ms(wait_ms, started_s)):
+                continue
+            if timeout_ms is None and wait_ms is not None:
+                raise feed_timeout(wait_ms, self.cursor)
+            return None
+        self.cursor = record.cursor
+        return record
+
+    async def _read_page(self, feed: _native.Feed, wait_ms: int | None) -> bool:
+        """Waits for records or a warning. Returns false after the timeout."""
+        if self._page is None:
+            self._page = asyncio.ensure_future(start(feed.next, None))
+            # The next call gets an error that nothing has waited for.
+            self._page.add_done_callback(lambda page: page.cancelled() or page.exception())
+        page = self._page
+        # If this call is cancelled, the next one gets the page.
+        await asyncio.wait([page], timeout=None if wait_ms is None else wait_ms / 1000)
+        if page.done() and self._page is page:
+            self._page = None
+            if isinstance(error := page.exception(), Error):
+                error.cursor = self.cursor
+            records, warning = page.result()
+            self._ready = iter(records)
+            if warning is not None:
+                warn(FeedWarning, *warning)
+        return page.done()
 
     async def close(self) -> None:
         """Closes the watch. Further calls have no effect."""

@@ -113,7 +113,7 @@ class TransactionCollection(Generic[D]):
             found = await self.get(key, for_update=True)
             update = Update(found, default, key, self.name, self._twin._model)
             if update.needs_schema:
-                await start(update.look_up_schema, self._twin._database)
+                await start(update.look_up_schema, self._twin._native)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
             self._twin._write_counter.count += 1
@@ -282,11 +282,20 @@ class Transaction:
 class Beginning:
     """A transaction that starts when `async with` is entered."""
 
-    def __init__(self, begin: Callable[[], Awaitable[Transaction]]) -> None:
+    def __init__(self, begin: Callable[[], Awaitable[Transaction]], is_named: bool = False) -> None:
         self._begin = begin
+        self._is_named = is_named
+        self._is_used = False
         self._transaction: Transaction | None = None
 
     async def __aenter__(self) -> Transaction:
+        # A second block would end with `AlreadyCommitted`, although its own writes are not stored.
+        if self._is_named and self._is_used:
+            raise InvalidArgument(
+                "this transaction has a request_id and was already entered; call db.transaction "
+                "for each block"
+            )
+        self._is_used = True
         self._transaction = await self._begin()
         return await self._transaction.__aenter__()
 

@@ -9,6 +9,7 @@
 | `changes` | limits a difference to the fields that a model shows |
 | `naming` | knows the stored names and the types of a model's fields |
 | `pairing` | finds the items of a list in its stored form |
+| `unchanged` | keeps the stored values of the fields that an update does not change |
 | `unknown` | keeps the stored fields that a model does not know when its object changes |
 | `view` | has the fields that a record with a model shows |
 | `writing` | decides what a write stores, and refuses one that would lose a value |

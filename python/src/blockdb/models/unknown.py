@@ -51,7 +51,7 @@ def places(document: Any) -> Places:
     found: list[tuple[_Path, Any]] = [((), document)]
     seen = {id(document)}
     for path, value in found:
-        for place, each in _parts(value).items():
+        for place, each in parts_of(value).items():
             if not isinstance(each, _SCALARS) and id(each) not in seen:
                 seen.add(id(each))
                 found.append(((*path, place), each))
@@ -93,7 +93,7 @@ class UnknownFields:
 
     def _origin(self, path: _Path, value: Any, written: Any, stored: Any) -> _Origin:
         origin = _Origin(self._given.get(path, value), written, {}, {})
-        values = _parts(value)
+        values = parts_of(value)
         if isinstance(written, dict) and isinstance(stored, dict):
             known = written.keys() | (() if self._keep_excluded else _declared_names(value))
             origin.unknown = {name: each for name, each in stored.items() if name not in known}
@@ -159,8 +159,8 @@ class UnknownFields:
             # The value is another member of a union.
             origin = None
         parts = {} if origin is None else origin.parts
-        values = _parts(value)
-        read_parts = _parts(read_back)
+        values = parts_of(value)
+        read_parts = parts_of(read_back)
         if isinstance(written, list):
             values = {each: values[place] for place, each in pair(values, written).items()}
             read_parts |= {each: read_parts[it] for it, each in pair(read_parts, written).items()}
@@ -171,7 +171,7 @@ class UnknownFields:
             for name, each in origin.unknown.items():
                 if name not in written:
                     yield written, name, each
-        for place, each in _parts(written).items():
+        for place, each in parts_of(written).items():
             if isinstance(each, (dict, list)):
                 inner = (parts.get(place), values.get(place), each, read_parts.get(place))
                 yield from self._fields((*path, place), *inner)
@@ -201,7 +201,7 @@ class UnknownFields:
     def _is_new(self, item: Any, written: Any) -> bool:
         """Whether an item is an object that the document did not have, or an array with one."""
         if isinstance(written, list):
-            parts = _parts(item)
+            parts = parts_of(item)
             return any(self._is_new(parts.get(place), each) for place, each in enumerate(written))
         return isinstance(written, dict) and id(item) not in self._by_identity
 
@@ -217,10 +217,10 @@ def _ids(value: Any) -> set[int]:
     return {id(each) for each in places(value).values()}
 
 
-def _parts(value: Any) -> dict[Any, Any]:
+def parts_of(value: Any) -> dict[Any, Any]:
     """Returns the values in an object or an array, by their stored names or their positions."""
     if getattr(value, "__pydantic_root_model__", False):
-        return _parts(value.root)
+        return parts_of(value.root)
     if isinstance(value, (list, tuple, deque)):
         return dict(enumerate(value))
     if isinstance(value, Mapping):
