@@ -42,6 +42,7 @@ for (const name of ['tenant', 'reason', 'erasures', 'masterKey', 'token', 'ca', 
   OPTIONS.set(name, TEXT)
 for (const name of ['dryRun', 'confirm', 'history', 'totals', 'last']) OPTIONS.set(name, FLAG)
 OPTIONS.set('auditor', TEXT)
+  .set('requestId', TEXT)
   .set('audits', TEXT)
   .set('signal', {
     expected: 'an AbortSignal',
@@ -62,6 +63,10 @@ function shown(value: unknown): string {
   return text.length > 60 ? `${text.slice(0, 59)}…` : text
 }
 
+const UNNAMED_CALL =
+  'this call has no option "requestId"; pass it to transaction, begin or run, or to an insert, put or ' +
+  'update outside a transaction'
+
 /** Throws if an option is unknown to the operation, or has the wrong type. */
 export function checkOptions(options: object | undefined, ...known: string[]): void {
   // `false` is the result of `condition && { … }`.
@@ -74,6 +79,7 @@ export function checkOptions(options: object | undefined, ...known: string[]): v
     const value = (options as { [name: string]: unknown })[name]
     if (value === undefined || value === null) continue
     if (!known.includes(name) && name !== 'signal' && name !== 'timeoutMs') {
+      if (name === 'requestId') throw invalid(UNNAMED_CALL)
       const all = known.join(', ') || 'signal, timeoutMs'
       throw invalid(`there is no option ${JSON.stringify(name)}; options are ${all}`)
     }

@@ -28,10 +28,14 @@ import {
   type Given,
   type Line,
   type Mode,
+  type Naming,
   type Options,
+  type Request,
   type Source,
   type Steps,
   type Waiting,
+  type Write,
+  writeOf,
 } from './line.js'
 import { checkIndexFields, schemaOf } from './declaration.js'
 import { line as direct } from './direct.js'
@@ -53,6 +57,7 @@ import {
   type TlogExport,
   type VerifyReport,
 } from './info.js'
+import { countdown } from './limits.js'
 import type { Handle } from './native.js'
 import {
   documentOf,
@@ -113,7 +118,7 @@ import {
   type Writable,
 } from './records.js'
 import { hideInChange } from './shown.js'
-import type { Transaction, TransactionCollection } from './transaction.js'
+import { type Begin, update } from './update.js'
 import { type Argument, Encoded } from './writer.js'
 
 const PAGE_RECORDS_DEFAULT = 100
@@ -123,7 +128,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   readonly #line: Line<M>
   readonly #handle: Handle
   readonly #model: Model<D, unknown> | undefined
-  readonly #begin: () => Answer<M, Transaction<M>>
+  readonly #begin: Begin<M>
   /** Reads a record whose document may have a model. */
   readonly #read: (answer: Reader) => Record<D> | null
   /** Reads one of several records. */
@@ -131,13 +136,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   readonly name: string
 
   /** @internal `begin` begins a transaction of the database. */
-  constructor(
-    line: Line<M>,
-    handle: Handle,
-    name: string,
-    begin: () => Answer<M, Transaction<M>>,
-    model?: Model<D, I>,
-  ) {
+  constructor(line: Line<M>, handle: Handle, name: string, begin: Begin<M>, model?: Model<D, I>) {
     this.#line = line
     this.#handle = handle
     this.#begin = begin
@@ -162,8 +161,9 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     read: (answer: Reader) => T,
     args?: () => Argument[],
     options?: Options,
+    write?: Write,
   ): Answer<M, T> {
-    return this.#line.ask(this.#request(operation, args, options), read)
+    return this.#line.ask(this.#request(operation, args, options, write), read)
   }
 
   /** Executes an operation of the engine by its name. Returns the answer, or its part `field`. */
@@ -179,8 +179,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
     return this.#line.ask(request, answer => readAnswer<T>(answer, field))
   }
 
-  #request(operation: string, args?: () => Argument[], options?: Options) {
-    return { handle: this.#handle, operation, collection: this.name, with: args, options }
+  #request(operation: string, args?: () => Argument[], options?: Options, write?: Write): Request {
+    return { handle: this.#handle, operation, collection: this.name, with: args, options, write }
   }
 
   #found(
@@ -221,44 +221,50 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
 
   /**
    * Inserts a document under a new key: the given key, or the one in the collection's `keyField`, or a new UUIDv7.
-   * Fails with `duplicate_key` if the key exists.
+   * Fails with `duplicate_key` if the key exists. A repeat with the same `requestId` returns the first record.
    */
-  insert(document: Writable<D, I>, options: { key?: string } & Waiting = {}): Answer<M, Record<D>> {
+  insert(
+    document: Writable<D, I>,
+    options: { key?: string } & Naming & Waiting = {},
+  ): Answer<M, Record<D>> {
     let written: unknown
     return this.#ask(
       'insert',
       answer => readCommitted(answer, this.#model, written),
       () => {
-        checkOptions(options, 'key')
+        checkOptions(options, 'key', 'requestId')
         const key = options.key && keyOf(options.key)
         written = documentOf(this.#model, document)
-        return [key, new Encoded(written)]
+        return [key, new Encoded(written), options.requestId]
       },
       options,
+      writeOf(options),
     )
   }
 
   /**
    * Appends the next revision of a key, or the first revision of a new key. The collection needs the setting
    * `revisions`. If `expect` is given, it must be the number of the newest revision; 0 means that the key must not
-   * exist.
+   * exist. A repeat with the same `requestId` returns the first record.
    */
   put(
     key: string,
     document: Writable<D, I>,
-    options: { expect?: number } & Waiting = {},
+    options: { expect?: number } & Naming & Waiting = {},
   ): Answer<M, Record<D>> {
     let written: unknown
     return this.#ask(
       'put',
       answer => readCommitted(answer, this.#model, written),
       () => {
-        checkOptions(options, 'expect')
+        checkOptions(options, 'expect', 'requestId')
         keyOf(key)
         written = revisionOf(this.#model, document)
-        return [key, new Encoded(written), optionalWholeOf('expect', options.expect)]
+        const expect = optionalWholeOf('expect', options.expect)
+        return [key, new Encoded(written), expect, options.requestId]
       },
       options,
+      writeOf(options),
     )
   }
 
@@ -266,7 +272,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Changes a record: calls `change` with its document, and appends the result. The function returns the new document, or
    * changes the given one and returns nothing. Concurrent updates of a key take turns, so none is lost. If the key does
    * not exist, the function gets `default`; without it, the call fails with `not_found`. The function can run
-   * again, as in `db.transaction`. `expect` works as in `put`.
+   * again, as in `db.transaction`. `expect` works as in `put`. A repeat with the same `requestId` returns the first
+   * record, and does not run the function. `timeoutMs` and `signal` limit the whole call, with the function.
    *
    * ```js
    * await counters.update('visits', counter => ({ n: counter.n + 1 }), { default: { n: 0 } })
@@ -275,24 +282,17 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   update(
     key: string,
     change: (document: D) => Given<M, D | Record<D> | void>,
-    options: { default?: D; expect?: number } & Waiting = {},
+    options: { default?: D; expect?: number } & Naming & Waiting = {},
   ): Answer<M, Record<D>> {
-    let own: TransactionCollection<D, M, unknown>
-    return this.#line.transact(
-      this.#begin,
-      tx => {
-        own = tx.collection<D, unknown>(this.name, this.#model)
-        return own.update(key, change, options) as Given<M, string>
-      },
-      () => own.commit(key),
-    )
+    return update(this.#line, this.#begin, this, key, change, options)
   }
 
   /** Returns the newest revision of a key. If there is none, inserts the document. */
   getOrInsert(key: string, document: Writable<D, I>, options: Waiting = {}): Answer<M, Record<D>> {
     const args = only(options, () => [keyOf(key)])
-    const get = () => this.#ask('get', this.#read, args, options)
-    const insert = () => this.insert(document, { ...options, key })
+    const waiting = countdown(options)
+    const get = () => this.#ask('get', this.#read, args, waiting())
+    const insert = () => this.insert(document, { ...waiting(), key })
     return this.#line.sequence(this.#handle, getOrInsertSteps<Record<D>>(get, insert))
   }
 
@@ -308,7 +308,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Inserts many documents, or pairs of key and document, in batches. Each batch is committed atomically. The first
    * rejected item ends the insert, and nothing of its batch is stored. With `onError: 'skip'`, rejected items are
    * skipped. If `items` throws an error, the items that precede it are inserted. Without `batch`, the items of a slow
-   * stream are stored within a second. `timeoutMs` limits each wait for the database, and not the whole call.
+   * stream are stored within a second. `timeoutMs` limits each wait for the database, and not the whole call. The
+   * `inserted` and `unknownItems` of an error report how far the insert has come.
    */
   insertMany(
     items: Source<M, Item<D, I>>,
@@ -376,7 +377,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       checkOptions(options, 'after', 'until', 'key', 'limit')
       return [placeOf(options.after), placeOf(options.until), options.key, limitOf(options.limit)]
     }
-    const ask = () => this.#ask('diff', readAll(readChange), args, options)
+    const ask = (waiting: Waiting) => this.#ask('diff', readAll(readChange), args, waiting)
     return this.#shown(ask, options)
   }
 
@@ -389,18 +390,22 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
       checkOptions(options, 'from', 'to')
       return [keyOf(key), optionalWholeOf('from', options.from), optionalWholeOf('to', options.to)]
     }
-    const ask = () => this.#ask('diff_revisions', readChange, args, options)
+    const ask = (waiting: Waiting) => this.#ask('diff_revisions', readChange, args, waiting)
     return this.#shown(ask, options)
   }
 
   /** Returns the changes of `ask` without the fields that the model hides. */
-  #shown<T extends Change | Change[]>(ask: () => Answer<M, T>, options: Waiting): Answer<M, T> {
+  #shown<T extends Change | Change[]>(
+    ask: (waiting: Waiting) => Answer<M, T>,
+    options: Waiting,
+  ): Answer<M, T> {
     const model = this.#model
-    if (model === undefined) return ask()
+    if (model === undefined) return ask(options)
+    const waiting = countdown(options)
     const get = (key: string, revision: number) =>
-      this.#ask('get', readRecord, () => [key, revision, undefined], options)
+      this.#ask('get', readRecord, () => [key, revision, undefined], waiting())
     const steps = function* (): Steps<T> {
-      const changes: Change | Change[] = yield ask()
+      const changes: Change | Change[] = yield ask(waiting())
       for (const change of [changes].flat()) yield* hideInChange(change, model, get)
       return changes as T
     }
@@ -787,6 +792,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
         ]
       },
       options,
+      'unnamed',
     )
   }
 

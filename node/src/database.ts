@@ -2,7 +2,7 @@
 
 import { checkOptions, keyOf, namesOf, only, optionalWholeOf, textOf } from './arguments.js'
 import { Collection } from './collection.js'
-import { declarationOf } from './declaration.js'
+import { declarationOf, emitDeclarationWarnings } from './declaration.js'
 import { invalid } from './errors.js'
 import {
   type ArchiveReport,
@@ -22,6 +22,7 @@ import {
   type VerifyReport,
   type Written,
 } from './info.js'
+import { type Limit, Terms } from './limits.js'
 import {
   type Answer,
   type Following,
@@ -30,6 +31,7 @@ import {
   type Line,
   type Mode,
   type Waiting,
+  writeOf,
 } from './line.js'
 import { documentOf, isModel, type Model, revisionOf } from './models.js'
 import type { Handle } from './native.js'
@@ -165,7 +167,8 @@ export class Database<M extends Mode = 'async'> {
    * `collection_exists` if it exists, unless `ifNotExists` is set and it has the settings that the call names.
    *
    * With `ifNotExists`, call it at each start. An existing collection gets a new schema if `setSchema` accepts it, and the
-   * indexes that it lacks. An earlier schema of the collection leaves the current one in place. No index is dropped.
+   * indexes that it lacks. An earlier schema of the collection leaves the current one in place. No index is dropped. A
+   * process warning named `DeclarationWarning` reports each part of the declaration that is not applied.
    */
   createCollection<D extends object = Document, I = D, S extends string = string>(
     name: string,
@@ -186,7 +189,10 @@ export class Database<M extends Mode = 'async'> {
     const [model, options] = isModel(first) ? [first, second] : [undefined, first]
     const args = () => declarationOf(name, model, options)
     const request = performing(this.#handle, 'database.create_collection', args, options)
-    return this.#line.ask(request, () => this.collection(name, model))
+    return this.#line.ask(request, answer => {
+      emitDeclarationWarnings(answer)
+      return this.collection(name, model)
+    })
   }
 
   /**
@@ -198,7 +204,7 @@ export class Database<M extends Mode = 'async'> {
     name = 'default',
     model?: Model<D, I>,
   ): Collection<D, M, I> {
-    const begin = () => this.begin()
+    const begin = (options: TransactionOptions, limit?: Limit) => this.#begin(options, limit)
     return new Collection<D, M, I>(this.#line, this.#handle, textOf('name', name), begin, model)
   }
 
@@ -239,7 +245,8 @@ export class Database<M extends Mode = 'async'> {
     options: ImportOptions & Waiting = {},
   ): Answer<M, ImportReport> {
     const args = () => importArguments(name, files, options)
-    return this.#ask('import_files', readInfo<ImportReport>, args, options)
+    const request = { handle: this.#handle, operation: 'import_files', with: args, options }
+    return this.#line.ask({ ...request, write: 'unnamed' }, readInfo<ImportReport>)
   }
 
   /** Reads files like `importFiles`, but stores nothing. It does not check the schema, nor whether keys exist. */
@@ -313,6 +320,9 @@ export class Database<M extends Mode = 'async'> {
    * transaction, the function runs again, whatever it has thrown. This continues until `timeoutMs` has passed since the
    * first attempt, but at least six times. Otherwise an error rolls the transaction back and is thrown.
    *
+   * If a transaction with the same `requestId` has committed, the call fails with the reason `already_committed`, and does
+   * not run the function. `signal` ends the whole call. `timeoutMs` applies to each attempt.
+   *
    * Use only `tx` inside the function: calls through `db` are rejected with `invalid_argument` if they
    * would wait for the transaction's locks. If the function returns a generator, up to 10,000 items are read before the commit.
    *
@@ -328,21 +338,57 @@ export class Database<M extends Mode = 'async'> {
     options: TransactionOptions = {},
   ): Answer<M, T> {
     return this.#line.transact(
-      () => this.begin(options),
+      limit => this.#begin(options, limit),
       body,
       (tx, value: T) => tx.commitWith(value),
+      { signal: options?.signal } as Waiting,
     )
   }
 
-  /** Begins a transaction. End it with `commit` or `rollback`. */
+  /**
+   * Begins a transaction. End it with `commit` or `rollback`. If a transaction with the same `requestId` has committed, this
+   * call or the commit fails with the reason `already_committed`.
+   */
   begin(options: TransactionOptions = {}): Answer<M, Transaction<M>> {
-    const request = { handle: this.#handle, operation: 'begin', with: () => begun(options) }
-    return this.#line.hold(request, handle => new Transaction(this.#line, handle, this.#handle))
+    return this.#begin(options)
   }
 
-  /** Runs a list of operations as one transaction, with a single request. */
+  #begin(options: TransactionOptions, limit?: Limit): Answer<M, Transaction<M>> {
+    const terms = this.#termsOf(options, limit)
+    const request = {
+      handle: this.#handle,
+      operation: 'begin',
+      with: () => begun(options),
+      options: { signal: options?.signal } as Waiting,
+      limit,
+      patienceMs: terms.beginPatienceMs,
+    }
+    const held = (handle: Handle) => new Transaction(this.#line, handle, this.#handle, terms)
+    return this.#line.hold(request, held)
+  }
+
+  #termsOf(options: TransactionOptions, limit?: Limit): Terms {
+    // An embedded database always ends a transaction at its timeout.
+    const isLimited = typeof options?.timeoutMs === 'number' && !this.#handle.isEmbedded()
+    return new Terms(writeOf(options), limit, isLimited ? options.timeoutMs : undefined)
+  }
+
+  /**
+   * Runs a list of operations as one transaction, with a single request. A repeat with the same `requestId` returns the
+   * first results of the writes, and reads again.
+   */
   run(operations: Operation[], options: TransactionOptions = {}): Answer<M, OperationResults> {
-    return this.#ask('run', readResults, () => [...begun(options), ...operations.flatMap(listed)])
+    const { write, patienceMs } = this.#termsOf(options)
+    const isRead = Array.isArray(operations) && operations.every(each => each?.op === 'get')
+    const request = {
+      handle: this.#handle,
+      operation: 'run',
+      with: () => [...begun(options), ...operations.flatMap(listed)],
+      options: { signal: options?.signal } as Waiting,
+      write: isRead ? undefined : write,
+      patienceMs,
+    }
+    return this.#line.ask(request, readResults)
   }
 
   /** Returns all changes of the collections whose names begin with `prefix`, from the beginning or after the cursor `after`. */
@@ -478,9 +524,8 @@ export class Database<M extends Mode = 'async'> {
 }
 
 function begun(options: TransactionOptions): Argument[] {
-  checkOptions(options, 'readOnly', 'timeoutMs', 'lockTimeoutMs')
-  if ('signal' in options) throw invalid('a transaction has no signal; pass it to the calls inside')
-  return [options.readOnly, options.timeoutMs, options.lockTimeoutMs]
+  checkOptions(options, 'readOnly', 'timeoutMs', 'lockTimeoutMs', 'requestId')
+  return [options.readOnly, options.timeoutMs, options.lockTimeoutMs, options.requestId]
 }
 
 function listed(operation: Operation, index: number): Argument[] {

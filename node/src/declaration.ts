@@ -9,7 +9,8 @@ import type { Waiting } from './line.js'
 import { isModel, type Model } from './models.js'
 import { settingsOf } from './options.js'
 import { indexFieldsOf } from './paths.js'
-import type { Named } from './perform.js'
+import { type Named, readAnswer } from './perform.js'
+import type { Reader } from './reader.js'
 import { Encoded } from './writer.js'
 import { SCALARS } from './zod.js'
 
@@ -32,6 +33,14 @@ export function declarationOf(
     settings: settingsOf(settings),
     indexes: indexes && indexesOf(indexes),
     model_fields: storedFields(model),
+  }
+}
+
+/** Emits the warnings in the response of `create_collection`. */
+export function emitDeclarationWarnings(answer: Reader): void {
+  type Warnings = { code: string; message: string }[] | undefined
+  for (const { code, message } of readAnswer<Warnings>(answer, 'warnings') ?? []) {
+    process.emitWarning(message, { type: 'DeclarationWarning', code })
   }
 }
 

@@ -1,7 +1,8 @@
 // The synchronous `Line` of `blockdb/sync`: every call runs on the calling thread and returns its result.
 
+import { performance } from 'node:perf_hooks'
 import { inspect } from 'node:util'
-import { BlockDBError, invalid } from './errors.js'
+import { errorAfter, invalid } from './errors.js'
 import { checkFinishedSync, checkQueriesRead } from './functions.js'
 import { mustReadAhead, readAheadSync } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
@@ -15,18 +16,33 @@ import {
   type Request,
   returned,
   type Steps,
+  type Waiting,
   written,
 } from './line.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
-import type { BulkResult } from './records.js'
+import type { BulkResult, Event } from './records.js'
 import type { Transaction } from './transaction.js'
+import {
+  givenCursorOf,
+  isOutage,
+  noEventWithin,
+  readFeedPage,
+  startCursorOf,
+  withCursor,
+} from './watching.js'
 import type { Written } from './writer.js'
 
 /** Sends a request. A short response overwrites the request's buffer, so decode it before the next request. */
 function send(handle: Handle, { bytes, length }: Written): Reader | Handle {
   return returned(handle.call(bytes, length), bytes)
+}
+
+function refuseWaiting(options: Waiting | undefined): void {
+  if (options?.signal !== undefined || options?.timeoutMs !== undefined) {
+    throw invalid('calls of blockdb/sync cannot be aborted; remove signal and timeoutMs')
+  }
 }
 
 function carryOut({
@@ -36,9 +52,7 @@ function carryOut({
   with: args,
   options,
 }: Request): Reader | Handle {
-  if (options?.signal !== undefined || options?.timeoutMs !== undefined) {
-    throw invalid('calls of blockdb/sync cannot be aborted; remove signal and timeoutMs')
-  }
+  refuseWaiting(options)
   return send(handle, written(operation, collection, args?.()))
 }
 
@@ -124,6 +138,7 @@ export class DirectFeed<T> implements IterableIterator<T> {
   /** The error of a model. The feed ends with it after the events in `#ready`. */
   #failure: Batch<T>['failure']
   #isOver = false
+  #cursor: string | null
 
   /** @internal */
   constructor(asked: Request, read: (answer: Reader) => T) {
@@ -131,6 +146,12 @@ export class DirectFeed<T> implements IterableIterator<T> {
     this.#handle = carryOut({ ...asked, options }) as Handle
     this.#read = read
     this.#timeoutMs = timeoutMs
+    this.#cursor = startCursorOf(this.#handle) ?? givenCursorOf(asked)
+  }
+
+  /** The position after the last event that the feed has returned, or its start. Pass it as `after` to continue there. */
+  get cursor(): string | null {
+    return this.#cursor
   }
 
   /** Returns the next event. With `timeoutMs`, it throws `timeout` if there is none in time; the feed stays open. */
@@ -142,18 +163,28 @@ export class DirectFeed<T> implements IterableIterator<T> {
       this.#failure = failure
     }
     const value = this.#ready.pop()
-    if (value !== undefined) return { done: false, value }
-    if (this.#failure !== undefined) throw this.#failure.error
-    const detail = `nothing was committed within ${this.#timeoutMs} ms`
-    throw new BlockDBError('timeout', detail, { retryable: true })
+    if (value === undefined) {
+      throw withCursor(this.#failure?.error ?? noEventWithin(this.#timeoutMs), this.#cursor)
+    }
+    this.#cursor = (value as Event).cursor
+    return { done: false, value }
   }
 
   /** Waits for events. Returns none after the timeout. */
   #nextPage(): Batch<T> {
-    for (let leftMs = this.#timeoutMs ?? Infinity; ; leftMs -= FEED_WAIT_MS_MAX) {
-      const request = written('page', null, [Math.min(leftMs, FEED_WAIT_MS_MAX)])
-      const batch = readPage(send(this.#handle, request) as Reader, this.#read)
-      if (batch.items.length > 0 || batch.failure || leftMs <= FEED_WAIT_MS_MAX) return batch
+    const endMs = performance.now() + (this.#timeoutMs ?? Infinity)
+    for (let leftMs = this.#timeoutMs ?? Infinity; ;) {
+      const waitMs = Math.min(leftMs, FEED_WAIT_MS_MAX)
+      const isLast = leftMs <= FEED_WAIT_MS_MAX
+      try {
+        const answer = send(this.#handle, written('page', null, [waitMs])) as Reader
+        const page = readFeedPage(answer, this.#read)
+        if (page.items.length > 0 || page.failure || (isLast && !page.hasWarned)) return page
+      } catch (error) {
+        // The engine takes each of these short waits for the caller's timeout.
+        if (isLast || !isOutage(error)) throw withCursor(error, this.#cursor)
+      }
+      leftMs = Math.max(Math.ceil(endMs - performance.now()), 0)
     }
   }
 
@@ -200,7 +231,7 @@ function insertMany(
       }
     } catch (error) {
       // If the source threw an error, insert the items that precede it.
-      if (!pieces.hasFailed) finish()
+      if (pieces.failure === undefined) finish()
       throw error
     }
     return finish()
@@ -223,7 +254,9 @@ function transact<T, R>(
   begin: () => Transaction<'sync'>,
   body: (tx: Transaction<'sync'>) => T,
   commit: (tx: Transaction<'sync'>, value: T) => R,
+  waiting: Waiting,
 ): R {
+  refuseWaiting(waiting)
   let tx = begin()
   for (let next; ;) {
     try {
@@ -234,7 +267,11 @@ function transact<T, R>(
       if (mustReadAhead(value, body)) value = within(tx, own => readAheadSync(value, own.handle))
       return commit(tx, value)
     } catch (error) {
-      next = tx.nextAttempt(error)
+      try {
+        next = tx.nextAttempt(error)
+      } catch (later) {
+        throw errorAfter(error, later)
+      }
       if (next === null) throw error
     } finally {
       tx[Symbol.dispose]()

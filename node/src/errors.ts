@@ -58,6 +58,7 @@ export type Reason =
   | 'folder_shared'
   | 'folder_not_shared'
   | 'not_compared'
+  | 'already_committed'
 
 /** A violated rule of a schema, a filter or a document. */
 export interface Violation {
@@ -67,6 +68,12 @@ export interface Violation {
   rule: string
   /** The value that was found. If a write violates the rule `unique`, this is the name of the index. */
   found: string
+}
+
+/** The positions of items in their source, from `start` up to, but not including, `end`. */
+export interface ItemRange {
+  start: number
+  end: number
 }
 
 /**
@@ -88,8 +95,22 @@ export class BlockDBError extends Error {
   readonly reason: Reason | null
   /** The message without the code. */
   readonly detail: string
-  /** Whether the same call, or the whole transaction, can succeed if it is repeated. */
+  /**
+   * Whether the same call, or the whole transaction, can succeed if it is repeated, and stores nothing twice. After an
+   * unknown outcome, this needs a `requestId`.
+   */
   readonly retryable: boolean
+  /** Whether a write or a commit may be stored: it was sent, and got no definite answer. */
+  readonly outcomeUnknown: boolean
+  /** The number of records that `insertMany` is known to have stored. `null` for other calls. */
+  readonly inserted: number | null
+  /**
+   * The items of an interrupted `insertMany` that may be stored. The earlier ones are stored or were skipped, and the
+   * later ones are not stored. The range can be empty.
+   */
+  readonly unknownItems: ItemRange | null
+  /** Set by a feed of `watch`. Pass it as `after` to continue after the last event that the feed has returned. */
+  cursor: string | null = null
   /** The violated rules, if the error concerns a schema, a filter, a document or a unique index. */
   readonly errors: Violation[]
   /** @internal The item that has ended a bulk insert, and the remark about it in `detail`. */
@@ -101,6 +122,9 @@ export class BlockDBError extends Error {
     this.reason = more.reason ?? null
     this.detail = detail
     this.retryable = more.retryable ?? false
+    this.outcomeUnknown = more.outcomeUnknown ?? false
+    this.inserted = more.inserted ?? null
+    this.unknownItems = more.unknownItems ?? null
     this.errors = more.errors ?? []
     if (more.stop) Object.defineProperty(this, 'stop', { value: more.stop })
   }
@@ -111,12 +135,34 @@ export function invalid(detail: string): BlockDBError {
   return new BlockDBError('invalid_argument', detail)
 }
 
-/** Thrown by a call whose `signal` was aborted. It has the same properties as the errors of Node's own functions. */
+/** Thrown by a call whose `signal` was aborted. Its `name`, `code` and `cause` are those of the errors of Node's own functions. */
 export class AbortError extends Error {
   override name = 'AbortError'
   readonly code = 'ABORT_ERR'
+  /** Whether a write or a commit may be stored, because it was sent before the abort. */
+  readonly outcomeUnknown: boolean
+  /** As in `BlockDBError`. */
+  readonly inserted: number | null
+  /** As in `BlockDBError`. */
+  readonly unknownItems: ItemRange | null
+  /** As in `BlockDBError`. */
+  cursor: string | null = null
 
-  constructor(signal: AbortSignal) {
+  constructor(signal: AbortSignal, more: Partial<AbortError> = {}) {
     super('The operation was aborted', { cause: signal.reason })
+    this.outcomeUnknown = more.outcomeUnknown ?? false
+    this.inserted = more.inserted ?? null
+    this.unknownItems = more.unknownItems ?? null
   }
+}
+
+/** Whether an error reports that an earlier call with the same `requestId` has committed. */
+export function isAlreadyCommitted(error: unknown): boolean {
+  return error instanceof BlockDBError && error.reason === 'already_committed'
+}
+
+/** Chooses the error of a transaction whose next attempt could not begin. The `later` error must not hide an unknown outcome. */
+export function errorAfter(first: unknown, later: unknown): unknown {
+  const isUnknown = first instanceof BlockDBError && first.outcomeUnknown
+  return isUnknown && !isAlreadyCommitted(later) ? first : later
 }

@@ -1,10 +1,11 @@
 // Encodes the items of a bulk insert in chunks of up to a thousand. This never blocks the event loop for long, and
 // needs one native call per chunk.
 
-import { BlockDBError, invalid } from './errors.js'
+import { AbortError, BlockDBError, invalid } from './errors.js'
 import { keyOf } from './arguments.js'
-import type { Options } from './line.js'
+import { type Options, returned, written } from './line.js'
 import { documentOf, type Model } from './models.js'
+import type { Handle } from './native.js'
 import type { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import { readInfo } from './info.js'
@@ -30,19 +31,23 @@ export function checkSource(items: unknown, ...ways: symbol[]): void {
 export class Pieces {
   /** Whether no more items are needed, because one was rejected and the insert stops there. */
   isOver = false
-  /** Whether the insert has ended with an error. */
-  hasFailed = false
+  /** The error with which the insert has ended. */
+  failure: unknown
   readonly #writer = new Writer()
   readonly #refused = new Map<number, BlockDBError>()
   readonly #skips: boolean
   readonly #batch: number | undefined
   readonly #model: Model<object, unknown> | undefined
+  readonly #signal: AbortSignal | undefined
   #count = 0
+  /** The number of items that the native part has got. */
+  #sentCount = 0
   #inPiece = 0
 
   constructor(options: Options | undefined, model: Model<object, unknown> | undefined) {
     this.#skips = options?.['onError'] === 'skip'
     this.#batch = options?.['batch']
+    this.#signal = options?.signal
     this.#model = model
     this.#begin()
   }
@@ -93,6 +98,11 @@ export class Pieces {
     return piece
   }
 
+  /** Notes that the items so far are sent. The engine may store them, whatever the caller does. */
+  noteSent(): void {
+    this.#sentCount = this.#count
+  }
+
   /** Whether the items so far may be committed. A batch whose size the caller has chosen is never split. */
   get mayPause(): boolean {
     return this.#batch === undefined || this.#count % this.#batch === 0
@@ -120,10 +130,34 @@ export class Pieces {
 
   /** Restores the original error if the insert failed because of an item that could not be encoded. */
   explain(error: unknown): unknown {
-    this.hasFailed = true
+    this.failure = error
     if (!(error instanceof BlockDBError)) return error
     const own = this.#refused.get(error.stop?.item ?? -1)
-    return own ? new BlockDBError(own.code, `${own.detail}; ${error.stop?.remark}`) : error
+    if (own === undefined) return error
+    const { outcomeUnknown, inserted, unknownItems } = error
+    const detail = `${own.detail}; ${error.stop?.remark}`
+    this.failure = new BlockDBError(own.code, detail, { outcomeUnknown, inserted, unknownItems })
+    return this.failure
+  }
+
+  /** Adds the progress of the native `insert` to the error of the caller's timeout or signal. */
+  explainInterruption(error: unknown, insert: Handle): unknown {
+    const { bytes, length } = written('progress')
+    const answer = returned(insert.call(bytes, length), bytes) as Reader
+    const unknownItems = { start: answer.value() as number, end: this.#sentCount }
+    const inserted = answer.value() as number
+    const outcomeUnknown = unknownItems.start < unknownItems.end
+    const progress = { outcomeUnknown, inserted, unknownItems }
+    this.failure = error
+    if (error instanceof AbortError) {
+      this.failure = new AbortError(this.#signal as AbortSignal, progress)
+    } else if (error instanceof BlockDBError) {
+      const unknownCount = unknownItems.end - unknownItems.start
+      const detail = `${error.detail}; ${inserted} items were inserted, and ${unknownCount} more may be`
+      const retryable = !outcomeUnknown && inserted === 0
+      this.failure = new BlockDBError(error.code, detail, { ...progress, retryable })
+    }
+    return this.failure
   }
 }
 

@@ -17,7 +17,8 @@ import {
 import { checkPeriodOn, type CheckPeriodOptions, type PeriodReport } from './periods.js'
 
 export * from './public.js'
-export { Feed, Results } from './calls.js'
+export { Results } from './calls.js'
+export { Feed } from './feed.js'
 
 /**
  * Opens the database in a folder. By default, a missing database is created. The path `:memory:` opens a new database in

@@ -1,9 +1,11 @@
 // The interface between the API and the native part. Databases, collections and transactions are implemented once,
 // based on a `Line`. The one in `calls.ts` returns promises, the one in `direct.ts` returns results directly.
 
-import type { Feed, Results } from './calls.js'
+import type { Results } from './calls.js'
 import type { DirectFeed, DirectResults } from './direct.js'
 import { BlockDBError } from './errors.js'
+import type { Feed } from './feed.js'
+import type { Limit } from './limits.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
@@ -39,6 +41,23 @@ export interface Waiting {
   timeoutMs?: number
 }
 
+/** The option that makes a write safe to repeat; see `docs/guides/retries.md`. */
+export interface Naming {
+  /**
+   * The caller's name for this write, of 1 to 255 bytes. A repeat under the same name stores nothing again, also from
+   * another process. The database keeps names for up to 24 hours.
+   */
+  requestId?: string | undefined
+}
+
+/** The kind of a call that stores something by itself. Only a named one is safe to repeat after an unknown outcome. */
+export type Write = 'named' | 'unnamed'
+
+/** Returns the kind of a write with these options. */
+export function writeOf(options: Naming | undefined): Write {
+  return typeof options?.requestId === 'string' ? 'named' : 'unnamed'
+}
+
 /** The caller's options, including `signal` and `timeoutMs`. */
 export type Options = Waiting & { [name: string]: any }
 
@@ -50,6 +69,12 @@ export interface Request {
   /** Creates the arguments. An exception thrown here becomes the error of the call. */
   with?: () => Argument[]
   options?: Options | undefined
+  /** Set if the operation stores something. A write in a transaction does not, but its commit does. */
+  write?: Write | undefined
+  /** The limit of the larger call that this request is a part of. */
+  limit?: Limit | undefined
+  /** How long to wait for a server that does not end the operation at the timeout of its transaction. */
+  patienceMs?: number | undefined
   /** Is called after each page of a result that is read on demand. */
   afterPage?: (() => void) | undefined
 }
@@ -72,11 +97,15 @@ export interface Line<M extends Mode> {
     items: Source<M, unknown>,
     model?: Model<object, unknown>,
   ): Answer<M, BulkResult>
-  /** Runs `body` and then `commit` in a transaction. Both run again if the transaction was aborted. */
+  /**
+   * Runs `body` and then `commit` in a transaction. Both run again if the transaction was aborted. `waiting` limits all
+   * attempts together.
+   */
   transact<T, R>(
-    begin: () => Answer<M, Transaction<M>>,
+    begin: (limit?: Limit) => Answer<M, Transaction<M>>,
     body: (tx: Transaction<M>) => Given<M, T>,
     commit: (tx: Transaction<M>, value: T) => Answer<M, R>,
+    waiting: Waiting,
   ): Answer<M, R>
   /** Runs steps, which count as one running call of `handle`. Those with the same `turn` run one after the other. */
   sequence<T>(handle: Handle, steps: Steps<T>, turn?: string): Answer<M, T>
@@ -148,8 +177,14 @@ export function contentOf(answer: Buffer, length = answer.length): Reader {
       process.emitWarning(Object.assign(new Error(), entry, { name: 'QueryWarning' }))
     return contentOf(answer.subarray(end, length))
   }
+  throw failureOf(answer, length)
+}
+
+/** Returns the error of a response, if it is one. */
+export function failureOf(answer: Buffer, length = answer.length): BlockDBError | undefined {
+  if (answer[0] !== 1) return undefined
   const told = JSON.parse(answer.toString('utf8', 1, length)) as BlockDBError
-  throw new BlockDBError(told.code, told.detail, told)
+  return new BlockDBError(told.code, told.detail, told)
 }
 
 /** Returns the response of `call` or `attempt`. A short one is in the request's `bytes`, so decode it before the next request. */

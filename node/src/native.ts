@@ -19,6 +19,8 @@ export interface Handle {
    * transactions whose functions make the request.
    */
   send(port: Port, id: number, bytes: Buffer, length: number, inside: Inside): void
+  /** Whether this is a database that runs in this process. It sends no request. */
+  isEmbedded(): boolean
   /** Whether both are handles of one database. It sends no request. */
   isSameDatabase(other: Handle): boolean
   /** Releases the native object immediately. */

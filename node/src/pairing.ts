@@ -2,6 +2,7 @@
 // and add defaults.
 
 import { types } from 'node:util'
+import { Float } from './float.js'
 import type { Document } from './record.js'
 
 /** The values in an item as text, by their dotted paths. A path leads through an array without a position. */
@@ -160,5 +161,6 @@ export function hasParts(value: unknown): value is Document | unknown[] {
 export function hasFields(value: unknown): value is Document {
   if (typeof value !== 'object' || value === null) return false
   if (Object.getPrototypeOf(value) === Object.prototype) return true
-  return !Array.isArray(value) && !ArrayBuffer.isView(value) && !types.isDate(value)
+  if (Array.isArray(value) || value instanceof Float) return false
+  return !ArrayBuffer.isView(value) && !types.isDate(value)
 }

@@ -9,6 +9,21 @@ import type { Argument } from './writer.js'
 /** The arguments of an operation by their names in the engine. Those that are `undefined` or `null` get their defaults. */
 export type Named = { [name: string]: Exclude<Argument, Uint8Array> }
 
+/** The operations that store nothing. If the caller stops waiting for any other one, its outcome is unknown. */
+const READS = new Set([
+  'collection.block',
+  'collection.describe',
+  'collection.due',
+  'collection.holds',
+  'collection.indexes',
+  'collection.stats',
+  'database.encryption',
+  'database.erasures',
+  'database.export_subject',
+  'database.stats',
+  'database.verifier_key',
+])
+
 /** Returns the request for an operation that the engine executes by its name, such as `collection.due`. */
 export function performing(
   handle: Handle,
@@ -17,7 +32,8 @@ export function performing(
   options?: Options,
 ): Request {
   const all = () => [path, ...Object.entries(args?.() ?? {}).flat()]
-  return { handle, operation: 'perform', with: all, options }
+  const write = READS.has(path) ? undefined : 'unnamed'
+  return { handle, operation: 'perform', with: all, options, write }
 }
 
 /** Decodes an answer, or only its part `field`. Returns `undefined` if the operation has no result. */

@@ -17,7 +17,7 @@ export type * from './database.js'
 export { Database } from './database.js'
 export type * from './info.js'
 export type { CheckPeriodOptions, PeriodOptions, PeriodReport } from './periods.js'
-export type { Waiting } from './line.js'
+export type { Naming, Waiting } from './line.js'
 export {
   check,
   type Checked,
@@ -39,5 +39,12 @@ export type {
   ImportReport,
   RejectedLine,
 } from './transfer.js'
-export { AbortError, BlockDBError, type Code, type Reason, type Violation } from './errors.js'
+export {
+  AbortError,
+  BlockDBError,
+  type Code,
+  type ItemRange,
+  type Reason,
+  type Violation,
+} from './errors.js'
 export { Timestamp } from './timestamp.js'

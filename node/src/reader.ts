@@ -2,6 +2,7 @@
 // that field names are replaced by shapes (`shapes.ts`), and most texts are cut from the segments that follow the items.
 // `bindings/node/src/response.rs` encodes responses, and `texts.rs` their segments.
 
+import { Float } from './float.js'
 import { printable } from './json.js'
 import { makerOf, put } from './shapes.js'
 import { Timestamp } from './timestamp.js'
@@ -34,6 +35,12 @@ export class Reader {
   #cutAt = 0
   #segmentAt = 0
   #hasBigint = false
+  readonly #start: number
+  #isExact = false
+  /** Whether a float with a whole value was read. As a number, it cannot be told from an integer. */
+  hasWholeFloat = false
+  /** Whether a time was read that a `Date` cannot hold. */
+  hasMicros = false
 
   /** Reads the items in `bytes` from `start` to `end`. Their segments begin at `end`. */
   constructor(
@@ -41,13 +48,20 @@ export class Reader {
     start: number,
     readonly end: number,
   ) {
-    this.#at = start
+    this.#at = this.#start = start
     this.#segmentAt = end
   }
 
   /** Number of bytes left. */
   get left(): number {
     return this.end - this.#at
+  }
+
+  /** Returns a reader that reads the same items again, and returns each whole float as a `Float`. */
+  exact(): Reader {
+    const reader = new Reader(this.bytes, this.#start, this.end)
+    reader.#isExact = true
+    return reader
   }
 
   /** Skips the next item if it is `null`. Returns whether it was. */
@@ -211,6 +225,7 @@ export class Reader {
     this.#at += 1
     const micros = this.value() as number
     const ms = Math.floor(micros / 1000)
+    if (micros !== ms * 1000) this.hasMicros = true
     return new Timestamp(seconds * 1000 + ms, micros - ms * 1000)
   }
 
@@ -223,19 +238,25 @@ export class Reader {
         return true
       case 0xf9:
         this.#at += 2
-        return halfValue(uint16(this.bytes, at))
+        return this.#float(halfValue(uint16(this.bytes, at)))
       case SHAPE:
         this.#at += 2
         return makerOf(uint16(this.bytes, at))(this)
       case 0xfa:
         this.#at += 4
-        return this.bytes.readFloatBE(at)
+        return this.#float(this.bytes.readFloatBE(at))
       case 0xfb:
         this.#at += 8
-        return this.bytes.readDoubleBE(at)
+        return this.#float(this.bytes.readDoubleBE(at))
       default:
         return null
     }
+  }
+
+  #float(value: number): number | Float {
+    if (!Number.isSafeInteger(value)) return value
+    this.hasWholeFloat = true
+    return this.#isExact ? new Float(value) : value
   }
 }
 

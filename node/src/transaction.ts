@@ -7,6 +7,7 @@ import {
   type Given,
   type Line,
   type Mode,
+  type Naming,
   type Options,
   type Request,
   type Source,
@@ -19,6 +20,7 @@ import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
 import { settling, unreadQueries, writeCounts } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
+import { countdown, type Terms } from './limits.js'
 import {
   documentOf,
   hiddenIn,
@@ -48,16 +50,29 @@ import {
 } from './queries.js'
 import type { Reader } from './reader.js'
 import { type Document, type Item, type Record, type Writable } from './records.js'
+import { exactDocumentIn, Unchanged } from './unchanged.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** Options of a transaction. */
-export interface TransactionOptions {
+export interface TransactionOptions extends Naming {
   /** Read from a snapshot without locks. Writes are rejected. */
   readOnly?: boolean
-  /** Time after which an open transaction is rolled back, in milliseconds (default 30,000, at most one hour). */
+  /**
+   * Time after which an open transaction is rolled back, in milliseconds (default 30,000, at most one hour). If it is given,
+   * it also limits the waits for a server that does not respond.
+   */
   timeoutMs?: number
   /** Maximum time that a call waits for a lock, in milliseconds (default 30,000). */
   lockTimeoutMs?: number
+  /** Aborting this signal ends the call with an `AbortError`. With `begin`, it does not apply to the later calls. */
+  signal?: AbortSignal
+}
+
+/** The record that `update` changes. */
+interface Updated<D extends object> {
+  found: Record<D> | null
+  /** Its stored document, if `found` may have lost precision. */
+  exact: object | undefined
 }
 
 /** An open transaction. Without `commit`, it is rolled back. */
@@ -67,10 +82,12 @@ export class Transaction<M extends Mode = 'async'> {
   readonly #database: Handle
   /** The records that `update` has read and not yet written. */
   readonly #updating = new Set<string>()
+  readonly #terms: Terms
   #mayCommit = true
 
   /** @internal */
-  constructor(line: Line<M>, handle: Handle, database: Handle) {
+  constructor(line: Line<M>, handle: Handle, database: Handle, terms: Terms) {
+    this.#terms = terms.renewed()
     this.#database = database
     this.#line = line
     this.#handle = handle
@@ -105,6 +122,7 @@ export class Transaction<M extends Mode = 'async'> {
       this.#line,
       this.#handle,
       this.#database,
+      this.#terms,
       this.#updating,
       textOf('name', name),
       modelOf(model) ?? own,
@@ -124,7 +142,7 @@ export class Transaction<M extends Mode = 'async'> {
         'db.transaction commits when its function returns; remove commit(), or use db.begin()',
       )
     }
-    const request = { handle: this.#handle, operation: 'commit', with: args }
+    const request = committing(this.#handle, this.#terms, null, args)
     return this.#line.ask(request, readInfo<CommitInfo>)
   }
 
@@ -135,18 +153,45 @@ export class Transaction<M extends Mode = 'async'> {
 
   /** @internal Commits the transaction of a function. Returns `value`. */
   commitWith<T>(value: T): Answer<M, T> {
-    return this.#line.ask({ handle: this.#handle, operation: 'commit' }, () => value)
+    return this.#line.ask(committing(this.#handle, this.#terms), () => value)
   }
 
   /** Rolls the transaction back. Further calls have no effect. */
   rollback(): Answer<M, void> {
-    return this.#line.ask({ handle: this.#handle, operation: 'rollback' }, () => {})
+    return this.#rollBack(undefined)
+  }
+
+  /** Rolls the transaction back, and returns `result`. */
+  #rollBack<T>(result: T): Answer<M, T> {
+    const { limit, endPatienceMs: patienceMs } = this.#terms
+    const request = { handle: this.#handle, operation: 'rollback', limit, patienceMs }
+    const ask = () => this.#line.ask(request, () => result)
+    if (patienceMs === undefined) return ask()
+    function* steps(): Steps<T> {
+      try {
+        return yield ask()
+      } catch (error) {
+        // The transaction has expired by now. An error here would hide that of a commit, in `finally` or `await using`.
+        if ((error as BlockDBError).code !== 'timeout') throw error
+        return result
+      }
+    }
+    return this.#line.sequence(this.#handle, steps())
+  }
+
+  /** Returns the request that ends this attempt, and begins the next one. */
+  #restarting(operation: string, args: Argument[] = []): Request {
+    const { limit, beginPatienceMs: patienceMs } = this.#terms
+    return { handle: this.#handle, operation, with: () => args, limit, patienceMs }
+  }
+
+  #successor(handle: Handle): Transaction<M> {
+    return new Transaction(this.#line, handle, this.#database, this.#terms)
   }
 
   /** Restarts the transaction after `conflict` or `deadlock`. It keeps its age, so that it now has priority. */
   again(): Answer<M, Transaction<M>> {
-    const request = { handle: this.#handle, operation: 'again' }
-    return this.#line.hold(request, handle => new Transaction(this.#line, handle, this.#database))
+    return this.#line.hold(this.#restarting('again'), handle => this.#successor(handle))
   }
 
   /**
@@ -154,15 +199,10 @@ export class Transaction<M extends Mode = 'async'> {
    * transaction is rolled back in both cases.
    */
   nextAttempt(error: unknown): Answer<M, Transaction<M> | null> {
-    if ((error as Error | undefined)?.name === 'AbortError') {
-      return this.#line.ask({ handle: this.#handle, operation: 'rollback' }, () => null)
-    }
+    if ((error as Error | undefined)?.name === 'AbortError') return this.#rollBack(null)
     const code = error instanceof BlockDBError ? error.code : undefined
-    const request = { handle: this.#handle, operation: 'next_attempt', with: () => [code] }
-    return this.#line.holdAny(
-      request,
-      handle => handle && new Transaction(this.#line, handle, this.#database),
-    )
+    const request = this.#restarting('next_attempt', [code])
+    return this.#line.holdAny(request, handle => handle && this.#successor(handle))
   }
 
   /** @internal Returns the list of transactions for the requests of this transaction's function. */
@@ -186,6 +226,17 @@ export class Transaction<M extends Mode = 'async'> {
   }
 }
 
+/** Returns the request for a commit. Without writes, its outcome cannot be unknown. */
+function committing(
+  handle: Handle,
+  { write, limit, endPatienceMs: patienceMs }: Terms,
+  collection: string | null = null,
+  args: () => Argument[] = () => [],
+): Request {
+  const own = writeCounts.has(handle) ? write : undefined
+  return { handle, operation: 'commit', collection, with: args, write: own, limit, patienceMs }
+}
+
 /** A collection within a transaction. */
 export class TransactionCollection<D extends object = Document, M extends Mode = 'async', I = D> {
   readonly #line: Line<M>
@@ -193,6 +244,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   readonly #database: Handle
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
+  readonly #terms: Terms
   readonly #updating: Set<string>
   /** The document of the last `put` or `update`. */
   #lastDocument: unknown
@@ -203,11 +255,13 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     line: Line<M>,
     handle: Handle,
     database: Handle,
+    terms: Terms,
     updating: Set<string>,
     name: string,
     model?: Model<D, I>,
   ) {
     this.#database = database
+    this.#terms = terms
     this.#updating = updating
     this.#model = model
     this.#read = modelled(model)
@@ -216,8 +270,10 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     this.name = name
   }
 
-  #request(operation: string, args: () => Argument[], options?: Options) {
-    return { handle: this.#handle, operation, collection: this.name, with: args, options }
+  #request(operation: string, args: () => Argument[], options?: Options): Request {
+    const { limit, patienceMs } = this.#terms
+    const [handle, collection] = [this.#handle, this.name]
+    return { handle, operation, collection, with: args, options, limit, patienceMs }
   }
 
   /** Writes one record, and returns its key. */
@@ -310,7 +366,8 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   ): Steps<string> {
     checkOptions(options, 'default', 'expect')
     checkChange(change)
-    const { default: initial, expect, ...waiting } = options
+    const { default: initial, expect } = options
+    const waiting = countdown(options)
     if (this.#updating.has(place)) {
       throw invalid(
         `the transaction is already updating "${key}" in "${this.name}", so one of the changes ` +
@@ -319,7 +376,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     }
     this.#updating.add(place)
     try {
-      const found: Record<D> | null = yield this.get(key, { ...waiting, forUpdate: true })
+      const { found, exact }: Updated<D> = yield this.#getToUpdate(key, waiting())
       const document = found?.document ?? structuredClone(initial)
       if (document === undefined) {
         throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
@@ -327,29 +384,49 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       // In a collection with a schema, the fields that the model does not know belong to another version of the program.
       const hidden = hiddenIn(found)
       const isKept: boolean =
-        hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting)))
+        hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting())))
       const settle = settling(document)
+      const unchanged = exact && new Unchanged(exact, document, this.#model !== undefined)
       const changed = settle(yield change(document))
-      const updated = () => updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
-      return yield this.#put(key, updated, { ...waiting, expect })
+      const whole = updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
+      const kept = unchanged?.keptIn(whole, changed) ?? whole
+      const put = (written: unknown) => this.#put(key, () => written, { ...waiting(), expect })
+      try {
+        return yield put(kept)
+      } catch (error) {
+        // The function can choose another member of a union, whose schema needs an integer where the float was.
+        if (kept === whole || (error as BlockDBError).code !== 'schema_violation') throw error
+        return yield put(whole)
+      }
     } finally {
       this.#updating.delete(place)
     }
   }
 
+  #getToUpdate(key: string, options: Waiting): Answer<M, Updated<D>> {
+    const request = this.#request('get', () => [keyOf(key), true], options)
+    return this.#line.ask(request, answer => {
+      const found = this.#read(answer)
+      return { found, exact: exactDocumentIn(answer, this.#model !== undefined) }
+    })
+  }
+
   #hasSchema(options: Waiting): Answer<M, boolean> {
     const args = () => ({ collection: this.name })
     const request = performing(this.#database, 'collection.describe', args, options)
-    return this.#line.ask(request, answer => Boolean(readAnswer(answer, 'schema')))
+    const { limit, patienceMs } = this.#terms
+    const read = (answer: Reader) => Boolean(readAnswer(answer, 'schema'))
+    return this.#line.ask({ ...request, limit, patienceMs }, read)
   }
 
   /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */
   getOrInsert(key: string, document: Writable<D, I>, options: Waiting = {}): Answer<M, Record<D>> {
+    const waiting = countdown(options)
     const get = () => {
       checkOptions(options)
-      return this.get(key, { ...options, forUpdate: true })
+      return this.get(key, { ...waiting(), forUpdate: true })
     }
-    const insert = () => this.insert(document, { ...options, key })
+    const insert = () => this.insert(document, { ...waiting(), key })
     function* steps(): Steps<Record<D>> {
       const found = yield* getOrInsertSteps<Record<D> | string>(get, insert)
       return typeof found === 'string' ? yield get() : found
@@ -371,7 +448,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
 
   /** @internal Commits the transaction. Returns the record that it has written last under `key`. */
   commit(key: string): Answer<M, Record<D>> {
-    const request = this.#request('commit', () => [key])
+    const request = committing(this.#handle, this.#terms, this.name, () => [key])
     return this.#line.ask(request, answer => readCommitted(answer, this.#model, this.#lastDocument))
   }
 

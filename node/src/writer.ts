@@ -3,6 +3,7 @@
 
 import { types } from 'node:util'
 import { BlockDBError } from './errors.js'
+import { Float } from './float.js'
 import { toJSON } from './json.js'
 import { Timestamp } from './timestamp.js'
 
@@ -232,6 +233,8 @@ export class Writer {
   #special(object: object): boolean {
     if (types.isDate(object)) {
       this.#time(object)
+    } else if (object instanceof Float) {
+      this.#float(object.valueOf())
     } else if (types.isUint8Array(object)) {
       checkSize(object.length)
       this.#binary(object)
@@ -292,6 +295,10 @@ export class Writer {
     }
     if (!Number.isFinite(value))
       throw new Refusal(`${value} is not a number that a document can hold`)
+    this.#float(value)
+  }
+
+  #float(value: number): void {
     this.#room(9)
     this.#at = putFloat(this.#bytes, this.#at, value)
   }

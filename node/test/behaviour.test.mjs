@@ -200,7 +200,8 @@ test('an aborted call ends at once, and one that takes too long in time', async 
   await abortWhenWaiting(db, options => notes.put('n-1', { text: 'waits' }, options))
   await assert.rejects(notes.put('n-1', {}, { timeoutMs: 50 }), {
     code: 'timeout',
-    retryable: true,
+    outcomeUnknown: true,
+    retryable: false,
   })
   await assert.rejects(notes.get('n-1', { signal: AbortSignal.abort() }), { code: 'ABORT_ERR' })
   // This fails if a call has waited for its whole time; see `support/locks.mjs`.

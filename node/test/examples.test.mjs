@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execFile, spawn, spawnSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { cp, mkdir, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -124,14 +125,19 @@ async function useLedger(t, program, place, verifierKey) {
     assert.deepEqual([taken.status, taken.field], [409, field])
   }
   assert.equal((await signUp('cy', 'no address')).status, 400)
+  assert.equal((await signUp('cy', `${'c'.repeat(2000)}@example.org`)).status, 413)
   assert.equal((await fetch(`${url}/accounts/cy`)).status, 404)
 
   const feed = await fetch(`${url}/feed`)
-  const pay = (payee, cents) => post('/transfers', { payer: 'ada', payee, cents })
+  const pay = (payee, cents, id = randomUUID()) =>
+    post('/transfers', { id, payer: 'ada', payee, cents })
   const first = await pay('bob', 10)
   const second = await pay('bob', 20)
   const rivals = await Promise.all([pay('bob', 40), pay('bob', 40), pay('cy', 1)])
   assert.deepEqual(rivals.map(it => it.status).sort(), [201, 404, 422])
+  const paid = rivals.find(it => it.status === 201)
+  assert.deepEqual(await pay('bob', 40, paid.key), { ...paid, status: 200 })
+  assert.equal((await pay('bob', 1, paid.key)).status, 409)
   assert.equal((await get('/accounts/ada')).cents, 30)
   assert.equal((await get('/accounts/bob')).cents, 170)
   const { total, transfers } = await get('/transfers?page=2&size=2')
@@ -145,6 +151,8 @@ async function useLedger(t, program, place, verifierKey) {
   ]) {
     assert.equal((await firstEvent(resumed)).data.key, second.key)
   }
+
+  assert.equal((await fetch(`${url}/feed?after=1000000`)).status, 400)
 
   const receipt = await (await fetch(`${url}/transfers/${first.key}/receipt`)).arrayBuffer()
   service.kill('SIGTERM')

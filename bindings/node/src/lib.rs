@@ -80,8 +80,7 @@ impl Handle {
     /// Like `call`, for a read. Returns `null` unless it is short and its data is in memory, which only Linux reports.
     #[napi]
     pub fn attempt(&self, bytes: BufferSlice<'_>, length: u32) -> Option<SyncResponse> {
-        let is_embedded = matches!(&*self.0, NativeObject::Database(db) if db.is_embedded());
-        if !is_embedded || !cfg!(target_os = "linux") {
+        if !self.is_embedded() || !cfg!(target_os = "linux") {
             return None;
         }
         let response =
@@ -103,6 +102,12 @@ impl Handle {
             false => CallExecutor::shared().start(execute_request, respond),
         });
         port.register_call(id, call);
+    }
+
+    /// Whether this is a database that runs in this process.
+    #[napi]
+    pub fn is_embedded(&self) -> bool {
+        matches!(&*self.0, NativeObject::Database(db) if db.is_embedded())
     }
 
     /// Whether both are handles of one database.

@@ -5,8 +5,8 @@
 use blockdb::api::range::Keyed;
 use blockdb::proof::CheckOptions;
 use blockdb::{
-    Aggregate, Document, Error, FindQuery, KeyRange, LogBound, Object, Result, TransactionOptions,
-    Value,
+    Aggregate, Document, Error, FindQuery, KeyRange, LogBound, Object, RequestId, Result,
+    TransactionOptions, Value,
 };
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -122,6 +122,11 @@ impl<'a> RequestDecoder<'a> {
     pub fn read_keyed_document(&mut self) -> Result<Keyed> {
         let key = self.read_optional(Self::read_text)?.map(str::to_owned);
         Ok(Keyed { key, document: self.document()? })
+    }
+
+    /// Reads the name that the caller has given to a write.
+    pub fn request_id(&mut self) -> Result<RequestId> {
+        RequestId::from_name(self.read_text()?)
     }
 
     /// Reads a position in a log, given as text.

@@ -190,6 +190,9 @@ impl From<Error> for NativeResponse {
         let stop = error
             .bulk_stop()
             .map(|stop| serde_json::json!({ "item": stop.item, "remark": stop.to_string() }));
+        let unknown_items = error
+            .unknown_items()
+            .map(|items| serde_json::json!({ "start": items.start, "end": items.end }));
         let encoded = serde_json::json!({
             "code": error.code(),
             "reason": error.reason(),
@@ -197,6 +200,9 @@ impl From<Error> for NativeResponse {
             "detail": error.detail(),
             "message": error.to_string(),
             "retryable": error.retryable(),
+            "outcomeUnknown": error.outcome_unknown(),
+            "inserted": error.bulk_stop().map(|stop| stop.inserted),
+            "unknownItems": unknown_items,
             "errors": error.errors(),
         });
         let mut bytes = vec![STATUS_ERROR];

@@ -4,12 +4,14 @@ import { pipeline } from 'node:stream/promises'
 import { BlockDBError } from 'blockdb'
 import express, { type ErrorRequestHandler, type Express } from 'express'
 import { z } from 'zod'
-import { Account, type Ledger, MissingFunds, pay, Transfer } from './ledger.js'
+import { Account, type Ledger, MissingFunds, pay, ReusedId, Transfer } from './ledger.js'
 
 const PageQuery = z.object({
   page: z.coerce.number().int().min(1).default(1),
   size: z.coerce.number().int().min(1).max(100).default(20),
 })
+
+const TransferRequest = Transfer.extend({ id: z.string().min(1).max(64) })
 
 const FeedQuery = z.object({ after: z.string().optional() })
 
@@ -30,9 +32,9 @@ export function createApp(ledger: Ledger): Express {
   })
 
   app.post('/transfers', async (request, response) => {
-    const transfer = Transfer.parse(request.body)
-    const key = await pay(ledger, transfer)
-    response.status(201).json({ key, ...transfer })
+    const { id, ...transfer } = TransferRequest.parse(request.body)
+    const isNew = await pay(ledger, id, transfer)
+    response.status(isNew ? 201 : 200).json({ key: id, ...transfer })
   })
 
   app.get('/transfers', async (request, response) => {
@@ -78,13 +80,21 @@ const handleError: ErrorRequestHandler = (error, _request, response, next) => {
     response.status(400).json({ error: z.prettifyError(error) })
   } else if (error instanceof MissingFunds) {
     response.status(422).json({ error: error.message })
+  } else if (error instanceof ReusedId) {
+    response.status(409).json({ error: error.message, field: 'id' })
   } else if (code === 'duplicate_key') {
     const field = error.reason === 'unique_value' ? error.errors[0].path : 'name'
     response.status(409).json({ error: `this ${field} is taken`, field })
   } else if (code === 'not_found') {
     response.status(404).json({ error: error.detail })
-  } else if (code === 'invalid_argument') {
+  } else if (code === 'invalid_argument' || code === 'precondition_failed') {
+    // A cursor past the end of the feed is a failed precondition.
     response.status(400).json({ error: error.detail })
+  } else if (code === 'too_large') {
+    response.status(413).json({ error: error.detail })
+  } else if (error.retryable || error.outcomeUnknown) {
+    // Each write has its key from the client, so a repeat stores nothing twice.
+    response.status(503).json({ error: 'send the same request again' })
   } else {
     next(error)
   }

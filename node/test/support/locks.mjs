@@ -29,7 +29,7 @@ export async function abortWhenWaiting(db, call) {
  */
 export async function timeOutWhenWaiting(t, db, call) {
   const { mock: timers } = t.mock.method(globalThis, 'setTimeout')
-  const timedOut = { code: 'timeout', retryable: true }
+  const timedOut = error => error.code === 'timeout' && error.retryable !== error.outcomeUnknown
   const rejected = assert.rejects(call({ timeoutMs: NEVER_MS }), timedOut)
   await waitForLockWaiters(db)
   const [fire] = timers.calls.map(it => it.arguments).find(([, ms]) => ms === NEVER_MS)

@@ -132,6 +132,10 @@ export class Play {
       const isBrief = command.fields?.[0] === 'code'
       const kind = error.reason ? `${error.code}/${error.reason}` : error.code
       lines = isBrief ? [`! ${error.code}`] : [`! ${kind} ${error.detail}`, ...error.errors]
+      if (isBrief && command.fields.length > 1) {
+        const names = command.fields.slice(1)
+        lines.push(Object.fromEntries(names.map(name => [name, error[camel(name)]])))
+      }
     }
     const expected = command.expected.map(line =>
       line.startsWith('> ') ? valueOf(line.slice(2)) : line,
@@ -240,13 +244,14 @@ export class Play {
     const options = renamed(rest, camel)
     switch (operation) {
       case 'insert':
-        return written(await on.insert(document, { key }))
+        return written(await on.insert(document, { key, requestId: args.request_id }))
       case 'put':
         return written(await on.put(key, document, options))
       case 'update': {
         // The function sets the fields in `set`.
         const change = found => ({ ...found, ...args.set })
-        return record(await on.update(key, change, { default: args.default }))
+        const how = { default: args.default, requestId: args.request_id }
+        return record(await on.update(key, change, how))
       }
       case 'get_or_insert':
         return record(await on.getOrInsert(key, document))

@@ -60,6 +60,16 @@ export async function promises(): Promise<void> {
   const verified: Record<Event>[] = await events.findVerified({ $key: 'e-1' }).all()
   void [place, cents, micros, first, all, result, n, block, proven, sum, verified]
 
+  const requestId: string | undefined = process.env['JOB']
+  await events.insert({ user: 'u1', amountCents: 1 }, { requestId })
+  await events.update('e-1', () => {}, { requestId, timeoutMs: 500 })
+  await db.run([], { requestId, signal: AbortSignal.timeout(5) })
+  await db.transaction(
+    // @ts-expect-error only the whole transaction has a name
+    tx => tx.collection(events).put('e-1', { user: 'u1', amountCents: 1 }, { requestId }),
+    { requestId, signal: AbortSignal.timeout(5) },
+  )
+
   // @ts-expect-error the document lacks a field
   await events.insert({ user: 'u1' })
   // @ts-expect-error the documents have no such field

@@ -3,7 +3,7 @@
 //! read far ahead.
 
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use blockdb::api::bulk_input::BulkInput;
 use blockdb::api::calls::CallExecutor;
@@ -24,6 +24,17 @@ pub struct BulkInsertStream {
     chunk_sender: Mutex<Option<SyncSender<Vec<BulkInput>>>>,
     /// Receives the one result of the inserting thread.
     result_receiver: Mutex<Receiver<Result<BulkResult>>>,
+    /// The inserting thread sets it after each batch. No other lock is taken under it.
+    progress: Arc<Mutex<Progress>>,
+}
+
+/// The part of an insert that is known to be committed.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// The number of items that were stored or skipped.
+    item_count: u64,
+    /// The number of items that were stored.
+    inserted: u64,
 }
 
 impl BulkInsertStream {
@@ -32,25 +43,38 @@ impl BulkInsertStream {
         let (chunk_sender, chunk_receiver) = sync_channel::<Vec<BulkInput>>(QUEUED_CHUNKS_MAX);
         let (result_sender, result_receiver) = channel();
         let mut chunk_receiver = Some(chunk_receiver);
+        let progress = Arc::<Mutex<Progress>>::default();
+        let shared_progress = progress.clone();
         let insert = move || {
+            let mut on_commit = |item_count: u64, result: &BulkResult| {
+                *shared_progress.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Progress { item_count, inserted: result.inserted };
+            };
             let items = chunk_receiver.take().into_iter().flatten().flatten();
             // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
-            collection.insert_incoming(items, options, &mut |_, _| {})
+            collection.insert_incoming(items, options, &mut on_commit)
         };
         // The caller may have dropped the import.
         CallExecutor::shared().start(insert, move |result| drop(result_sender.send(result)));
         BulkInsertStream {
             chunk_sender: Mutex::new(Some(chunk_sender)),
             result_receiver: Mutex::new(result_receiver),
+            progress,
         }
     }
 
     /// `push` adds the items in the request, and `pause` commits all items so far. `finish` returns the result of the whole import.
+    /// `progress` never waits, also while another operation does.
     pub fn execute(
         &self,
         operation: &str,
         mut request: RequestDecoder<'_>,
     ) -> Result<NativeResponse> {
+        if operation == "progress" {
+            let progress = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let writer = ResponseWriter::new().number(progress.item_count);
+            return Ok(writer.number(progress.inserted).into());
+        }
         let mut chunk_sender = self.chunk_sender.lock().unwrap_or_else(PoisonError::into_inner);
         match operation {
             "push" | "pause" => {

@@ -21,13 +21,25 @@ pub fn execute(
     let cursor_response =
         |records| NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)));
     Ok(match operation {
-        "insert" => collection.insert(request.read_keyed_document()?)?.into(),
+        "insert" => {
+            let item = request.read_keyed_document()?;
+            match request.read_optional(RequestDecoder::request_id)? {
+                Some(id) => collection.insert_once(item, &id)?.into(),
+                None => collection.insert(item)?.into(),
+            }
+        }
         "put" => {
             let key = request.read_text()?;
             let document = request.document()?;
-            collection
-                .put(key, document, request.read_optional(RequestDecoder::read_number)?)?
-                .into()
+            let expect = request.read_optional(RequestDecoder::read_number)?;
+            match request.read_optional(RequestDecoder::request_id)? {
+                Some(id) => collection.put_once(key, document, expect, &id)?.into(),
+                None => collection.put(key, document, expect)?.into(),
+            }
+        }
+        "record_of_update" => {
+            let key = request.read_text()?;
+            collection.record_of_update(key, &request.request_id()?)?.into()
         }
         "insert_many" => {
             let batch_size = request.read_optional(RequestDecoder::read_number)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use blockdb::{Error, QueryWarnings, Record, Records, Result, Watch};
 
-use crate::operations::NativeObject;
+use crate::operations::{NativeObject, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
@@ -85,22 +85,41 @@ impl<T> ResultCursor<T> {
 }
 
 /// Returns changes as they are committed.
-pub struct WatchCursor(Mutex<Watch>);
+pub struct WatchCursor {
+    watch: Mutex<Watch>,
+    /// The cursor after which the feed has begun. JavaScript reads it on its own thread, which must not wait for `watch`.
+    start_cursor: Option<String>,
+}
 
 impl WatchCursor {
     pub fn new(watch: Watch) -> Self {
-        WatchCursor(Mutex::new(watch))
+        WatchCursor { start_cursor: watch.cursor().map(str::to_owned), watch: Mutex::new(watch) }
+    }
+
+    pub fn execute(&self, operation: &str, request: RequestDecoder<'_>) -> Result<NativeResponse> {
+        match operation {
+            "page" => self.next_page(request),
+            "start_cursor" => {
+                Ok(ResponseWriter::new().optional(self.start_cursor.as_deref()).into())
+            }
+            _ => Err(unknown_operation_error(operation)),
+        }
     }
 
     /// Waits for an event, at most for the given number of milliseconds, and also returns the following events that
-    /// are already available. A response without events means that the time is over.
-    pub fn next_page(&self, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    /// are already available. The response begins with a warning as JSON, or `null`. If it has neither a warning nor
+    /// events, the time is over.
+    fn next_page(&self, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
         let timeout = request
             .read_optional(RequestDecoder::read_number)?
             .map_or(Duration::MAX, Duration::from_millis);
-        let mut watch = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writer = ResponseWriter::new();
-        watch.page(timeout)?.iter().for_each(|event| writer.write_event(event));
+        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let (events, warning) = watch.page_or_warning(timeout)?;
+        let mut writer = match warning {
+            Some(warning) => ResponseWriter::new().json(&warning),
+            None => ResponseWriter::new().optional(None::<&str>),
+        };
+        events.iter().for_each(|event| writer.write_event(event));
         Ok(writer.with_bool(true).into())
     }
 }

@@ -28,11 +28,21 @@ pub fn execute_database_operation(
         "collections" => ResponseWriter::new().json(&db.collections(request.read_text()?)?).into(),
         "run" => {
             let options = request.transaction_options()?;
-            encode_results(db.run(&read_operations(request)?, options)?)
+            let id = request.read_optional(RequestDecoder::request_id)?;
+            let list = read_operations(request)?;
+            encode_results(match id {
+                Some(id) => db.run_once(&list, options, &id)?,
+                None => db.run(&list, options)?,
+            })
         }
-        "begin" => NativeResponse::Resource(NativeObject::Transaction(
-            db.begin(request.transaction_options()?)?,
-        )),
+        "begin" => {
+            let options = request.transaction_options()?;
+            let tx = match request.read_optional(RequestDecoder::request_id)? {
+                Some(id) => db.begin_once(options, &id)?,
+                None => db.begin(options)?,
+            };
+            NativeResponse::Resource(NativeObject::Transaction(tx))
+        }
         "changes" => {
             let prefix = request.read_text()?;
             let cursor = request.read_optional(RequestDecoder::read_text)?;

@@ -87,7 +87,7 @@ pub fn try_execute(object: &NativeObject, request: &[u8]) -> Result<NativeRespon
             records.next_page(decoder, |writer, record| writer.write_record(Some(record)))
         }
         (NativeObject::Events(events), _) => events.next_page(decoder, ResponseWriter::write_event),
-        (NativeObject::Feed(feed), _) => feed.next_page(decoder),
+        (NativeObject::Feed(feed), _) => feed.execute(operation, decoder),
         (NativeObject::BulkInsert(bulk_insert), _) => bulk_insert.execute(operation, decoder),
         (NativeObject::Outbox(outbox), _) => log_outbox::execute(outbox, operation, decoder),
     }
