@@ -89,8 +89,11 @@ pub struct LeftOut {
     pub until: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Identifies a write, so that a client that got no response can repeat it. A repeated write has no second effect, and
-/// returns the first result. The server stores the last result of each lane for an hour. A write in an open
-/// transaction cannot have an id: if it gets no response, roll the transaction back and run it again.
+/// returns the first result. The server stores the last result of each lane. A write in an open transaction cannot have
+/// an id: if it gets no response, roll the transaction back and run it again.
+///
+/// To name a write, for example by the id of a payment, use 16 bytes of a hash of the name as `lane`, the number 0, and
+/// 86,400 `keep_seconds`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestId {
     /// 16 random bytes. A client uses a separate lane for each write that is in progress at the same time.
@@ -100,6 +103,9 @@ pub struct RequestId {
     /// the same number.
     #[prost(uint64, tag = "2")]
     pub number: u64,
+    /// How long the result is stored: at least an hour, which is the default, and at most 24 hours.
+    #[prost(uint32, tag = "3")]
+    pub keep_seconds: u32,
 }
 /// A document to insert.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -777,6 +783,15 @@ pub struct CommitRequest {
     /// Leave `records` of the response empty.
     #[prost(bool, tag = "3")]
     pub without_records: bool,
+    /// Only one transaction commits with this name. Others fail with `conflict`, or with the reason `already_committed`. A
+    /// repeated call needs the same name.
+    #[prost(message, optional, tag = "4")]
+    pub name: ::core::option::Option<RequestId>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindCommitRequest {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<RequestId>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitResponse {
@@ -787,6 +802,9 @@ pub struct CommitResponse {
     /// the same in each message.
     #[prost(message, repeated, tag = "2")]
     pub records: ::prost::alloc::vec::Vec<Written>,
+    /// The transaction's id. Its records contain it.
+    #[prost(string, tag = "3")]
+    pub transaction: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Outcome {
@@ -1056,7 +1074,9 @@ pub mod block_db_client {
     /// `blockdb-documents: json`.
     ///
     /// Errors are gRPC statuses with a `google.rpc.Status` in their details. Its `ErrorInfo` has the stable error code as
-    /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off.
+    /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off. A write may be stored although it has
+    /// failed, if the metadata of `ErrorInfo` have `outcome_unknown`, or if the status is `UNAVAILABLE`, `DEADLINE_EXCEEDED` or
+    /// `INTERNAL`. Repeat it only with the same `RequestId`.
     ///
     /// If a request has the field `transaction`, the call is part of that transaction. A field that cannot apply to its
     /// request is refused with `INVALID_ARGUMENT`.
@@ -1065,8 +1085,8 @@ pub mod block_db_client {
     /// gRPC clients refuse received messages of more than 4 MiB by default. These calls return lists in messages below
     /// 4 MiB:
     ///
-    /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `VerifierKeyInParts`, `Perform`
-    ///  and `PerformOnNode`, which return streams
+    /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `FindCommit`,
+    ///  `VerifierKeyInParts`, `Perform` and `PerformOnNode`, which return streams
     /// * `FindPage`, `InsertEach`, `GetEach` and `ProveEach`
     /// * `GetMany`, `History`, `ListCollections`, `ManageAccess` and `Verify` if the request has `in_parts` set
     ///
@@ -1831,7 +1851,7 @@ pub mod block_db_client {
             self.inner.unary(req, path, codec).await
         }
         /// Returns the state of a transaction. A commit that wrote records is known for 24 hours. Fails with `not_found` if
-        /// the state is not known.
+        /// the state is not known. A commit with a `name` may only be known to `FindCommit`.
         pub async fn transaction_outcome(
             &mut self,
             request: impl tonic::IntoRequest<super::TransactionRequest>,
@@ -1852,6 +1872,32 @@ pub mod block_db_client {
             req.extensions_mut()
                 .insert(GrpcMethod::new("blockdb.v1.BlockDB", "TransactionOutcome"));
             self.inner.unary(req, path, codec).await
+        }
+        /// Returns the result of the commit with this `name`, in messages below 4 MiB. If there is none, the only message has
+        /// no `transaction`. Call it before a named transaction, so that a repetition need not run.
+        pub async fn find_commit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindCommitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::CommitResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/blockdb.v1.BlockDB/FindCommit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("blockdb.v1.BlockDB", "FindCommit"));
+            self.inner.server_streaming(req, path, codec).await
         }
         /// Seals pending records, and waits until their block is in the ledger. Returns the newest block.
         pub async fn seal(
@@ -2478,11 +2524,23 @@ pub mod block_db_server {
             request: tonic::Request<super::TransactionRequest>,
         ) -> std::result::Result<tonic::Response<super::Empty>, tonic::Status>;
         /// Returns the state of a transaction. A commit that wrote records is known for 24 hours. Fails with `not_found` if
-        /// the state is not known.
+        /// the state is not known. A commit with a `name` may only be known to `FindCommit`.
         async fn transaction_outcome(
             &self,
             request: tonic::Request<super::TransactionRequest>,
         ) -> std::result::Result<tonic::Response<super::Outcome>, tonic::Status>;
+        /// Server streaming response type for the FindCommit method.
+        type FindCommitStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::CommitResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns the result of the commit with this `name`, in messages below 4 MiB. If there is none, the only message has
+        /// no `transaction`. Call it before a named transaction, so that a repetition need not run.
+        async fn find_commit(
+            &self,
+            request: tonic::Request<super::FindCommitRequest>,
+        ) -> std::result::Result<tonic::Response<Self::FindCommitStream>, tonic::Status>;
         /// Seals pending records, and waits until their block is in the ledger. Returns the newest block.
         async fn seal(
             &self,
@@ -2627,7 +2685,9 @@ pub mod block_db_server {
     /// `blockdb-documents: json`.
     ///
     /// Errors are gRPC statuses with a `google.rpc.Status` in their details. Its `ErrorInfo` has the stable error code as
-    /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off.
+    /// `reason`. Its `BadRequest` lists the violated rules; a long list is cut off. A write may be stored although it has
+    /// failed, if the metadata of `ErrorInfo` have `outcome_unknown`, or if the status is `UNAVAILABLE`, `DEADLINE_EXCEEDED` or
+    /// `INTERNAL`. Repeat it only with the same `RequestId`.
     ///
     /// If a request has the field `transaction`, the call is part of that transaction. A field that cannot apply to its
     /// request is refused with `INVALID_ARGUMENT`.
@@ -2636,8 +2696,8 @@ pub mod block_db_server {
     /// gRPC clients refuse received messages of more than 4 MiB by default. These calls return lists in messages below
     /// 4 MiB:
     ///
-    /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `VerifierKeyInParts`, `Perform`
-    ///  and `PerformOnNode`, which return streams
+    /// * `Scan`, `Find`, `Changes`, `Feed`, `ProveRange`, `TransactInParts`, `CommitInParts`, `FindCommit`,
+    ///  `VerifierKeyInParts`, `Perform` and `PerformOnNode`, which return streams
     /// * `FindPage`, `InsertEach`, `GetEach` and `ProveEach`
     /// * `GetMany`, `History`, `ListCollections`, `ManageAccess` and `Verify` if the request has `in_parts` set
     ///
@@ -4097,6 +4157,52 @@ pub mod block_db_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/blockdb.v1.BlockDB/FindCommit" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindCommitSvc<T: BlockDb>(pub Arc<T>);
+                    impl<
+                        T: BlockDb,
+                    > tonic::server::ServerStreamingService<super::FindCommitRequest>
+                    for FindCommitSvc<T> {
+                        type Response = super::CommitResponse;
+                        type ResponseStream = T::FindCommitStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindCommitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BlockDb>::find_commit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindCommitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
