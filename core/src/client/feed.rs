@@ -15,7 +15,6 @@ use std::time::Duration;
 use blockdb_proto::v1;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
-use tonic::Streaming;
 
 use crate::api::engine::ChangeFeed;
 use crate::api::position::{Event, LogBound, LogPosition};

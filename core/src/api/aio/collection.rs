@@ -16,7 +16,6 @@ use crate::erasure::records::EraseOptions;
 use crate::error::{Code, Result};
 use crate::proof::ConsistencyProof;
 use crate::shard::read::KeyRange;
-use crate::transaction::TransactionOptions;
 use crate::{
     AgainstReport, Aggregate, BlockInfo, BulkResult, Change, CollectionInfo, DueRecords, Erased,
     ErasureInfo, FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
