@@ -92,9 +92,7 @@ impl CallBatcher {
         }
         let destination = transport.leader_destination(&request.collection);
         let send = grpc_call_fn!(insert, request);
-        transport
-            .call_write(deadline, RetryPolicy::Idempotent, &destination, attempts, send)
-            .await
+        transport.call_write(deadline, RetryPolicy::Idempotent, &destination, attempts, send).await
     }
 
     /// Reads a record.
@@ -105,7 +103,8 @@ impl CallBatcher {
     ) -> Result<v1::GetResponse> {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
-        if let Reply::Answer(result) = self.gets.submit(transport, group, &request, deadline).await {
+        if let Reply::Answer(result) = self.gets.submit(transport, group, &request, deadline).await
+        {
             return result;
         }
         let destination = transport.read_destination(&request.collection);
@@ -123,7 +122,8 @@ impl CallBatcher {
         let deadline = Instant::now() + transport.timeout();
         let group = transport.group_of(&request.collection);
         if EnclosingTransactions::current_remote_ids().is_empty()
-            && let Reply::Answer(result) = self.proofs.submit(transport, group, &request, deadline).await
+            && let Reply::Answer(result) =
+                self.proofs.submit(transport, group, &request, deadline).await
         {
             return result;
         }
@@ -279,7 +279,9 @@ struct RequestQueue<Q, A> {
 enum Reply<A> {
     Answer(Result<A>),
     /// The caller has to make the call itself. It `is_in_doubt` if the server may have executed the shared one.
-    CallAlone { is_in_doubt: bool },
+    CallAlone {
+        is_in_doubt: bool,
+    },
 }
 
 /// Passes the reply to a caller. If it is dropped instead, the caller makes the call itself, in doubt.
@@ -402,9 +404,10 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
                 }
                 // Each caller makes the call itself and gets its own error.
                 Ok(Err(status)) => {
-                    self.is_batching_unsupported.fetch_or(is_unknown_method(&status), Ordering::Relaxed);
-                    let is_in_doubt =
-                        !is_unsent(&status) && may_have_been_executed(&error_from_grpc_status(&status));
+                    self.is_batching_unsupported
+                        .fetch_or(is_unknown_method(&status), Ordering::Relaxed);
+                    let is_in_doubt = !is_unsent(&status)
+                        && may_have_been_executed(&error_from_grpc_status(&status));
                     for reply in replies {
                         // The caller may have stopped waiting.
                         let _ = reply.send(Reply::CallAlone { is_in_doubt });

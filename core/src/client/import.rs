@@ -74,7 +74,9 @@ impl ImportProgress {
             _ if self.sent_count == 0 => Some(0),
             _ if may_have_been_executed(&error) => None,
             Some(stop) => Some(stop.inserted),
-            None => (self.reported_count == 0 && error.code() != Code::Unauthenticated).then_some(0),
+            None => {
+                (self.reported_count == 0 && error.code() != Code::Unauthenticated).then_some(0)
+            }
         };
         let unknown_items = match final_count {
             Some(count) if count == reported_inserted => self.reported_count..self.reported_count,

@@ -215,7 +215,9 @@ macro_rules! write_multipart {
             async move {
                 match client.$method_in_parts(in_parts).await {
                     Err(status) if is_unknown_method(&status) => {
-                        client.$method(enclosing_transactions::new_request((*request).clone())).await
+                        client
+                            .$method(enclosing_transactions::new_request((*request).clone()))
+                            .await
                     }
                     response => join_parts(response?, $join).await,
                 }

@@ -115,7 +115,8 @@ async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
         }
         let renew = || {
             let request = enclosing_transactions::request_in_transactions(&id, probe_request());
-            let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
+            let list =
+                |mut client: GrpcClient| async move { client.list_collections(request).await };
             transport.call_once(&CallDestination::CURRENT_NODE, list)
         };
         let renewal_result = match renew().await {

@@ -138,9 +138,15 @@ pub fn error_from_grpc_status(status: &Status) -> Error {
             (legacy_messages::infer_reason(code, detail), legacy_messages::infer_bulk_stop(detail))
         }
     };
-    let error =
-        Error::new(code, detail).with_reason(reason).with_bulk_stop(bulk_stop).with_errors(violations);
-    if info.metadata.contains_key(OUTCOME_UNKNOWN_KEY) { error.with_unknown_outcome() } else { error }
+    let error = Error::new(code, detail)
+        .with_reason(reason)
+        .with_bulk_stop(bulk_stop)
+        .with_errors(violations);
+    if info.metadata.contains_key(OUTCOME_UNKNOWN_KEY) {
+        error.with_unknown_outcome()
+    } else {
+        error
+    }
 }
 
 /// Encodes an error as a `google.rpc.Status`, for responses with several results.
@@ -195,8 +201,9 @@ fn status_text(status: &Status) -> String {
 
 /// The status of a request to `url` that failed without a response. [`is_permanent_failure`] tells whether waiting can help.
 pub fn connection_failure_status(url: &str, error: StdError) -> Status {
-    let is_unsent = std::iter::successors(Some(&*error as &dyn std::error::Error), |it| it.source())
-        .any(|cause| cause.is::<tonic::ConnectError>());
+    let is_unsent =
+        std::iter::successors(Some(&*error as &dyn std::error::Error), |it| it.source())
+            .any(|cause| cause.is::<tonic::ConnectError>());
     let (code, text) = describe_connection_failure(url, &Status::from_error(error));
     let mut status = Status::new(code, text);
     if is_unsent {

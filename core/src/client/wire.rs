@@ -15,9 +15,9 @@ use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
-use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
 use crate::host::supervision;
 use crate::legacy_messages;
+use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
 use crate::proof::Hash;
 use crate::query::{QueryWarnings, Warning};
 use crate::shard::read::KeyRange;
@@ -153,7 +153,11 @@ pub fn decode_log_bound(position: Option<v1::Place>) -> Result<LogBound> {
 
 /// Converts a request id.
 pub fn encode_request_id(id: &RequestId) -> v1::RequestId {
-    v1::RequestId { lane: Bytes::copy_from_slice(&id.lane), number: id.number, keep_seconds: id.keep_seconds }
+    v1::RequestId {
+        lane: Bytes::copy_from_slice(&id.lane),
+        number: id.number,
+        keep_seconds: id.keep_seconds,
+    }
 }
 
 /// Reads a request id, whose response is stored for at least `keep_seconds`.

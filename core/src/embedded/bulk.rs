@@ -231,7 +231,8 @@ impl<'a> BulkInsert<'a> {
         let mut rejections: Vec<(u64, Error)> = rejected.chain(meta.rejections).collect();
         rejections.size_optimized_sort_by_key(|(index, _)| *index);
         for (index, error) in rejections {
-            self.record_rejection(index, error).inspect_err(|_| self.has_partial_batch = count > 0)?;
+            self.record_rejection(index, error)
+                .inspect_err(|_| self.has_partial_batch = count > 0)?;
         }
         self.items_done += meta.item_count;
         Ok(())

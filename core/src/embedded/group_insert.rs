@@ -90,7 +90,8 @@ impl InsertGroup {
                 &self.results[index],
                 InsertOutcome::Alone(InsertWithRequestId { request: Some(_), .. })
             );
-            let result = result.map_err(|error| if is_named { error.of_named_write() } else { error });
+            let result =
+                result.map_err(|error| if is_named { error.of_named_write() } else { error });
             self.results[index] =
                 InsertOutcome::Done(result.map(|written| target.written_record(written)));
             let sampled_start_us =

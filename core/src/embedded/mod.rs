@@ -151,7 +151,8 @@ impl Engine for EmbeddedEngine {
     fn find_commit(&self, request: &RequestId, _: Option<&str>) -> Result<Option<CommitInfo>> {
         let commit = self.outcome(request)?;
         if commit.is_none() {
-            idempotency::idempotency_key(request, &[]).warn_if_forgotten_early(&self.database.shard);
+            idempotency::idempotency_key(request, &[])
+                .warn_if_forgotten_early(&self.database.shard);
         }
         Ok(commit)
     }

@@ -1,6 +1,8 @@
 //! The rule of declarations, in random sequences: each declared thing exists afterwards, or a warning names it, or the
 //! call fails. A warning is never enough for a unique index.
 
+#![allow(clippy::unwrap_used)] // A panic fails the test.
+
 use std::collections::BTreeSet;
 
 use blockdb::{Code, Collection, CollectionOptions, Db, IndexOptions, Warning, doc};

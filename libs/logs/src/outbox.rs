@@ -356,7 +356,8 @@ impl OutboxInner {
             if self.target.db_kind == LogDbKind::Server || !error.code().retryable() {
                 writer.close();
             }
-            pause = if error.code().retryable() { RETRY_DELAY } else { RETRY_DELAY_MAX.min(2 * pause) };
+            pause =
+                if error.code().retryable() { RETRY_DELAY } else { RETRY_DELAY_MAX.min(2 * pause) };
 
             let mut state = self.lock();
             state.is_failing = true;

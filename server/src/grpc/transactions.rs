@@ -9,8 +9,9 @@ use blockdb_proto::{Message, v1};
 use crate::app::App;
 use crate::grpc::message_limits::{MessageBatcher, split_list, take_fitting_items};
 use crate::grpc::responses::{
-    DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, decode_request_id, register_request_id, run_call,
-    run_call_bypassing_queue, run_with_streamed_results, stream_from_vec,
+    DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, decode_request_id,
+    register_request_id, run_call, run_call_bypassing_queue, run_with_streamed_results,
+    stream_from_vec,
 };
 
 pub async fn transact(

@@ -20,7 +20,7 @@ use crate::node::cluster::{self, ClusterAdminService, ClusterNode};
 use crate::node::groups::GroupManager;
 use crate::requests::console;
 use crate::requests::database_id::{self, AddressedDatabase, ServedDatabaseId};
-use crate::requests::middleware::{RequestEffect, self, Protocol, RequestRouter, error_response};
+use crate::requests::middleware::{self, Protocol, RequestEffect, RequestRouter, error_response};
 use crate::{grpc, health, http};
 
 /// How long a node that stops waits for the leader's response to a forwarded request.

@@ -123,10 +123,7 @@ impl Transaction {
     }
 
     /// Runs `body` and commits the transaction.
-    async fn run_and_commit<T, E, F>(
-        &self,
-        body: &mut impl FnMut(Transaction) -> F,
-    ) -> Result<T, E>
+    async fn run_and_commit<T, E, F>(&self, body: &mut impl FnMut(Transaction) -> F) -> Result<T, E>
     where
         E: From<Error>,
         F: Future<Output = Result<T, E>>,

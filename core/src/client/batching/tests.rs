@@ -38,9 +38,8 @@ fn submit_count(fixture: &(Arc<ClientTransport>, CountingBatcher), count: u64) -
     let request = v1::CountResponse { count, left_out: Vec::new() };
     let batcher = batcher.clone();
     let task_transport = transport.clone();
-    let submit_future = async move {
-        batcher.submit(&task_transport, &request, task_transport.deadline()).await
-    };
+    let submit_future =
+        async move { batcher.submit(&task_transport, &request, task_transport.deadline()).await };
     let Reply::Answer(batch_len) = transport.block_on(submit_future) else { panic!("no answer") };
     batch_len.unwrap()
 }

@@ -129,9 +129,11 @@ impl ClientTransport {
             let write = write(transport);
             async move { Ok(write.await) }
         });
-        ended_write.map_err(|error| match suspension::run_suspendable(suspension::is_suspended) {
-            true => error,
-            false => error.with_unknown_outcome(),
+        ended_write.map_err(|error| {
+            match suspension::run_suspendable(suspension::is_suspended) {
+                true => error,
+                false => error.with_unknown_outcome(),
+            }
         })?
     }
 }

@@ -45,7 +45,8 @@ impl IdempotencyKey {
             return;
         }
         let state = shard.snapshot();
-        let Some(retention_us) = state.request_results.retention_if_full_us(state.last_time_us) else {
+        let Some(retention_us) = state.request_results.retention_if_full_us(state.last_time_us)
+        else {
             return;
         };
         let is_short = retention_us < i64::from(REQUEST_NAME_RETENTION_SECONDS) * 1_000_000;

@@ -30,7 +30,9 @@ use super::follower_reads::{self, ReadConsistency};
 use super::{ClusterNode, LeaderLocation};
 use crate::node::groups::{self, GroupManager, RerouteReason};
 use crate::requests::forwarded::ForwardedFor;
-use crate::requests::middleware::{RequestEffect, Endpoint, Protocol, RequestOutcome, error_response};
+use crate::requests::middleware::{
+    Endpoint, Protocol, RequestEffect, RequestOutcome, error_response,
+};
 use crate::requests::problem::body_incomplete_error;
 use crate::requests::{console, write_tracking};
 
@@ -218,7 +220,10 @@ pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
                         "the leader may have changed; the request may have been carried out: {}",
                         error.detail()
                     );
-                    error_response(protocol, &effect.in_doubt(Error::new(Code::Unavailable, detail)))
+                    error_response(
+                        protocol,
+                        &effect.in_doubt(Error::new(Code::Unavailable, detail)),
+                    )
                 }
             }
         }

@@ -331,8 +331,9 @@ impl OpenTransactions {
             Some(known_state) => return Ok(known_state),
             None => {}
         }
-        let detail =
-            format!("transaction {id} is not open, and no commit of the last 24 hours is stored under its id");
+        let detail = format!(
+            "transaction {id} is not open, and no commit of the last 24 hours is stored under its id"
+        );
         Err(Error::new(Code::NotFound, detail))
     }
 

@@ -27,7 +27,7 @@ fn create_db() -> Db {
 
 /// Connects a client whose calls no timeout ends.
 fn connect_patiently(url: &str) -> Db {
-    ConnectOptions::new().timeout_ms(UNREACHABLE_TIMEOUT_MS).connect(url).unwrap()
+    ConnectOptions::new().timeout_ms(UNREACHABLE_TIMEOUT_MS.into()).connect(url).unwrap()
 }
 
 /// The network between a client and a server.

@@ -61,7 +61,11 @@ fn insert_request(key: &str, document: &Document) -> v1::InsertRequest {
         collection: "events".to_owned(),
         item: Some(item),
         transaction: None,
-        request: Some(v1::RequestId { lane: Bytes::copy_from_slice(&slot_id), number: 1, keep_seconds: 0 }),
+        request: Some(v1::RequestId {
+            lane: Bytes::copy_from_slice(&slot_id),
+            number: 1,
+            keep_seconds: 0,
+        }),
     }
 }
 
