@@ -1,6 +1,8 @@
 //! Declarations of collections by several workers, and their marks for erasure. A mark (`x-subject`) says
 //! that a field identifies a person. `declarations.scenario` has the usual cases.
 
+#![allow(clippy::unwrap_used)] // A panic fails the test.
+
 use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, QueryWarnings, Warning, doc};
 
 fn with_schema(schema: &Document) -> CollectionOptions {
