@@ -9,7 +9,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use blockdb::{CollectionOptions, Db, IndexOptions, Options, Value, VerifyOptions, doc};
+use blockdb::hosting::system::set_warning_handler;
+use blockdb::{CollectionOptions, Db, IndexOptions, Options, RequestId, Value, VerifyOptions, doc};
 use blockdb_test_support::wait;
 
 /// The tests print the time that opening takes; `docs/internals/measuring.md` records it. It varies with the load of the
@@ -284,4 +285,24 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[test]
+fn a_named_write_warns_once_if_earlier_names_are_forgotten_early() {
+    const RESULTS_MAX: u64 = 200_000;
+    static WARNINGS: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+    let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    set_warning_handler(|message| WARNINGS.lock().unwrap().push(message.to_owned()));
+    let db = Db::open(":memory:").unwrap();
+    let payments = db.create_collection("payments", Default::default()).unwrap();
+    let pay = |number: u64| {
+        payments.insert_once(doc! {}, &RequestId::from_name(&number.to_string()).unwrap()).unwrap()
+    };
+    (0..RESULTS_MAX).for_each(|number| drop(pay(number)));
+    assert_eq!((pay(0).seq, WARNINGS.lock().unwrap().len()), (0, 0));
+
+    (RESULTS_MAX..RESULTS_MAX + 3).for_each(|number| drop(pay(number)));
+    let warnings = WARNINGS.lock().unwrap();
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains("instead of 24 hours"), "{warnings:?}");
 }

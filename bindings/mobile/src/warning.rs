@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::hosting::system::Mutex;
+use blockdb::hosting::system::{Mutex, set_warning_handler};
 use blockdb::{Collection, QueryWarnings, Records, Warning};
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
@@ -56,6 +56,7 @@ static SINK: OnceLock<Box<dyn WarningSink>> = OnceLock::new();
 #[uniffi::export]
 pub fn set_warning_sink(sink: Box<dyn WarningSink>) {
     SINK.get_or_init(|| sink);
+    set_warning_handler(|message| warn(message.to_owned()));
 }
 
 fn send_to_sink(warning: NativeWarning) {

@@ -16,4 +16,5 @@ mod revoked;
 mod serving;
 mod subjects;
 mod tenants;
+mod token_files;
 mod tokens;
