@@ -327,7 +327,11 @@ fn a_part_of_the_shard_uses_no_later_layer() {
 
 #[test]
 fn a_module_of_the_verifier_uses_only_modules_that_are_listed_before_it() {
-    check_order(&project_root().join("libs/verifier/src"), &["text", "document", "proof"], &[]);
+    check_order(
+        &project_root().join("libs/verifier/src"),
+        &["error", "text", "document", "proof"],
+        &[],
+    );
 }
 
 #[test]

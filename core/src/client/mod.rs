@@ -42,7 +42,6 @@ mod security;
 mod session;
 pub mod status;
 mod stream;
-mod token;
 mod transport;
 mod verified;
 pub mod wire;

@@ -1,6 +1,8 @@
 //! The security settings of a client: its token, its certificate, and the authority that it trusts. Each is
 //! given as text or as a file, or is read from the environment.
 
+pub(super) mod token;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,11 +11,11 @@ use tonic::service::Interceptor;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
+use self::token::ClientToken;
 use crate::api::trust::read_bounded;
 use crate::client::identity::DATABASE_HEADER_NAME;
 use crate::client::reads::ReadHeaders;
 use crate::client::request_slots::{CANCELLED_WRITES_HEADER, WriteTracker};
-use crate::client::token::ClientToken;
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};

@@ -14,8 +14,8 @@ use super::{BoxedFuture, ClientTransport, GrpcClient, RETRY_BACKOFF, RetryPolicy
 use crate::api::request::may_have_been_executed;
 use crate::client::reads::{GROUP_HEADER, GROUP_LEADER_HEADER, LEADER_ADDRESS_HEADER};
 use crate::client::routes::CallDestination;
+use crate::client::security::token::TokenHeader;
 use crate::client::status::{error_from_grpc_status, is_unsent};
-use crate::client::token::TokenHeader;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::locks::Mutex;
 

@@ -12,7 +12,7 @@ use tonic::{Response, Status};
 
 use super::{ClientTransport, GrpcClient, RetryPolicy};
 use crate::client::routes::CallDestination;
-use crate::client::token::TokenHeader;
+use crate::client::security::token::TokenHeader;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 

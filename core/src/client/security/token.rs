@@ -18,10 +18,10 @@ use crate::text::decode_text;
 const JWT_PREFIX: &str = "eyJ";
 
 /// The value of the header `authorization`.
-pub(super) type TokenHeader = MetadataValue<Ascii>;
+pub(in crate::client) type TokenHeader = MetadataValue<Ascii>;
 
 /// A token, which is never displayed.
-pub(super) struct ClientToken {
+pub(in crate::client) struct ClientToken {
     header: Mutex<TokenHeader>,
     file: Option<(Arc<dyn Vfs>, PathBuf)>,
 }
