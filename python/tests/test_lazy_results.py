@@ -242,7 +242,7 @@ def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) 
         lambda notes: notes.find(),
         lambda notes: {"records": [notes.scan()]},
         lambda notes: (notes.scan() for _ in "a"),
-        lambda notes: (asyncio.sleep(0, notes) for _ in "a"),
+        lambda notes: (asyncio.to_thread(notes.count) for _ in "a"),
         lambda notes: (map(notes.insert, [{}]) for _ in "a"),
         lambda notes: {map(notes.insert, [{}])},
         lambda notes: asynchronous(notes.insert),

@@ -322,5 +322,7 @@ def test_an_ignored_schema_gives_a_warning_at_the_callers_line() -> None:
         with blockdb.open(":memory:") as db:
             for names in ("a", "ab", "a"):
                 db.create_collection("notes", schema=schema(*names), if_not_exists=True)
-    told = [(each.filename, getattr(each.message, "code", None)) for each in caught]
+    # The garbage collector can warn of the objects of earlier tests at any time.
+    own = [each for each in caught if each.category is not ResourceWarning]
+    told = [(each.filename, getattr(each.message, "code", None)) for each in own]
     assert told == [(__file__, "earlier_schema")] * 2

@@ -298,8 +298,9 @@ fn a_named_write_warns_once_if_earlier_names_are_forgotten_early() {
     let pay = |number: u64| {
         payments.insert_once(doc! {}, &RequestId::from_name(&number.to_string()).unwrap()).unwrap()
     };
-    (0..RESULTS_MAX).for_each(|number| drop(pay(number)));
-    assert_eq!((pay(0).seq, WARNINGS.lock().unwrap().len()), (0, 0));
+    let first_seq = pay(0).seq;
+    (1..RESULTS_MAX).for_each(|number| drop(pay(number)));
+    assert_eq!((pay(0).seq, WARNINGS.lock().unwrap().len()), (first_seq, 0));
 
     (RESULTS_MAX..RESULTS_MAX + 3).for_each(|number| drop(pay(number)));
     let warnings = WARNINGS.lock().unwrap();

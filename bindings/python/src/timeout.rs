@@ -19,7 +19,7 @@ pub enum Effect {
     Nothing,
     /// It may store something. It is repeatable if it has a request id, or if it does no harm twice.
     Write { is_repeatable: bool, is_embedded: bool },
-    /// It rolls a transaction back. Its timeout is no error, because the server does the same when the lease ends.
+    /// It rolls a transaction back. Its timeout is not an error, because the server does the same when the lease ends.
     Rollback,
 }
 

@@ -25,7 +25,7 @@ const EXEMPT_PREFIXES: &[&str] = &[
     "tests/tests/cluster/",
     "tests/tests/groups/",
     // An asynchronous mock needs time for its responses.
-    "core/src/client/batching.rs",
+    "core/src/client/batching/tests.rs",
     // These programs measure, and CI does not run them.
     "tests/archive/",
     "tests/benchmarks/",

@@ -89,7 +89,7 @@ impl Relay {
 }
 
 #[test]
-fn a_call_goes_on_over_a_new_connection_and_the_idle_dead_ones_are_closed_too() {
+fn a_call_continues_over_a_new_connection_and_the_idle_dead_ones_are_closed_too() {
     let server = TestServer::start_grpc(create_db());
     let (relay, url) = Relay::start(server.address);
     let events = connect_patiently(&url).collection("events");

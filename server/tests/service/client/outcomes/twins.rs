@@ -2,7 +2,7 @@
 
 use std::sync::Barrier;
 
-use blockdb::{Db, Reason, RequestId, Result};
+use blockdb::{Code, Db, Reason, RequestId, Result};
 
 use super::claims::{is_already_committed, stored_marks};
 use super::machine::Machine;
@@ -40,7 +40,14 @@ fn run_twins(
     let id = Some(RequestId::from_name(&format!("twins-{count_before}")).unwrap());
     let calls = at_once(TWINS, |twin| {
         let caller = Caller { db: &handles[twin as usize], collection: COLLECTION, id };
-        caller.call(kind, first_mark(twin))
+        loop {
+            let call = caller.call(kind, first_mark(twin));
+            // After a conflict with its twin, only the caller can run an explicit transaction again.
+            let has_conflict = call.result.as_ref().is_err_and(|it| it.code() == Code::Conflict);
+            if !(has_conflict && matches!(kind, Kind::Explicit)) {
+                return call;
+            }
+        }
     });
     (calls, stored_marks(&handles[0]).split_off(count_before))
 }
