@@ -145,6 +145,16 @@ fn sparse_is_not_recommended_if_the_records_have_another_field_of_the_index() {
 }
 
 #[test]
+fn the_error_of_a_failed_index_says_that_the_declared_schema_stays() {
+    let db = payments_without_ref();
+    let options = with_unique_index(&["ref"], IndexOptions::default())
+        .schema(doc! { "type": "object" }.to_object());
+    let error = db.create_collection("payments", options).unwrap_err();
+    assert!(error.to_string().contains("schema stays in effect as version 1"), "{error}");
+    assert!(db.collection("payments").describe().unwrap().schema.is_some());
+}
+
+#[test]
 fn a_failed_index_that_is_built_again_in_the_background_gets_a_warning() {
     let db = payments_without_ref();
     let declare = |background: bool| {

@@ -9,6 +9,7 @@ use crate::collection::CollectionOptions;
 use crate::database::schema_and_indexes::failed_build_error;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
+use crate::query::Warning;
 use crate::schema::Schema;
 
 /// How many builds of one index a declaration waits for. Each worker that starts can begin a failed build again.
@@ -90,22 +91,11 @@ impl Db {
         suspension::run_blocking(|| {
             let mut result = self.create_or_update(&declaration)?;
             let collection = self.collection(&declaration.name);
-            let indexes = &mut result.info.indexes;
-            for declared in &declaration.indexes {
-                match indexes.iter_mut().find(|index| is_same_index(declared, index)) {
-                    // A provable index is not replaced, and a server of an earlier version replaces none.
-                    Some(index) if index.state == "failed" => {
-                        return Err(failed_index_error(index)
-                            .note("remove the cause, call drop_index, and start again"));
-                    }
-                    Some(index) if index.state == "ready" || declared.background => {}
-                    Some(index) => *index = await_index(&collection, declared)?,
-                    // A server of an earlier version leaves out the unique index of an old worker.
-                    None if declared.unique => indexes.push(await_index(&collection, declared)?),
-                    None => {}
-                }
+            match await_indexes(&collection, &declaration.indexes, &mut result.info.indexes) {
+                Ok(()) => Ok(result),
+                Err(error) if declaration.schema.is_some() => Err(with_schema_note(error, &result)),
+                Err(error) => Err(error),
             }
-            Ok(result)
         })
     }
 
@@ -122,6 +112,41 @@ impl Db {
             }
             _ => error,
         })
+    }
+}
+
+/// Waits for the declared indexes, and updates their descriptions in `indexes`.
+fn await_indexes(
+    collection: &Collection,
+    declarations: &[IndexDeclaration],
+    indexes: &mut Vec<IndexInfo>,
+) -> Result<()> {
+    for declared in declarations {
+        match indexes.iter_mut().find(|index| is_same_index(declared, index)) {
+            // A provable index is not replaced, and a server of an earlier version replaces none.
+            Some(index) if index.state == "failed" => {
+                return Err(failed_index_error(index)
+                    .note("remove the cause, call drop_index, and start again"));
+            }
+            Some(index) if index.state == "ready" || declared.background => {}
+            Some(index) => *index = await_index(collection, declared)?,
+            // A server of an earlier version leaves out the unique index of an old worker.
+            None if declared.unique => indexes.push(await_index(collection, declared)?),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// A declaration sets its schema before it builds indexes. So the schema binds old workers even if the declaration fails.
+fn with_schema_note(error: Error, collection: &DeclaredCollection) -> Error {
+    let is_ignored = collection.warnings.iter().any(|it| it.code == Warning::EARLIER_SCHEMA);
+    match &collection.info.schema {
+        Some(schema) if !is_ignored => error.note(format!(
+            "the declared schema stays in effect as version {}; to change it, call set_schema",
+            schema.version
+        )),
+        _ => error,
     }
 }
 
