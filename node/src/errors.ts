@@ -141,6 +141,8 @@ export class AbortError extends Error {
   readonly code = 'ABORT_ERR'
   /** Whether a write or a commit may be stored, because it was sent before the abort. */
   readonly outcomeUnknown: boolean
+  /** Whether the call is a write with a `requestId` whose outcome is unknown. Repeat it with a new signal. */
+  readonly retryable: boolean
   /** As in `BlockDBError`. */
   readonly inserted: number | null
   /** As in `BlockDBError`. */
@@ -150,6 +152,7 @@ export class AbortError extends Error {
 
   constructor(signal: AbortSignal, more: Partial<AbortError> = {}) {
     super('The operation was aborted', { cause: signal.reason })
+    this.retryable = more.retryable ?? false
     this.outcomeUnknown = more.outcomeUnknown ?? false
     this.inserted = more.inserted ?? null
     this.unknownItems = more.unknownItems ?? null

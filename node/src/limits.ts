@@ -24,7 +24,8 @@ export function timedOut(timeoutMs: number): Interruption {
 
 /** The interruption by a signal. */
 export function aborted(signal: AbortSignal): Interruption {
-  return sent => new AbortError(signal, { outcomeUnknown: sent !== undefined })
+  return sent =>
+    new AbortError(signal, { outcomeUnknown: sent !== undefined, retryable: sent === 'named' })
 }
 
 /** Like `setTimeout`, which fires at once if the time is more than 24 days. */

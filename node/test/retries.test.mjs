@@ -188,7 +188,7 @@ test('a server that does not respond', async t => {
           const error = await failed
           resume()
           assert.deepEqual([error.code, error.outcomeUnknown], [code, true], key)
-          assert.equal(Boolean(error.retryable), isNamed && code === 'timeout', key)
+          assert.equal(error.retryable, isNamed, key)
           if (!isNamed) continue
           const repeat = write(key, { requestId }, () => {})
           await (name === 'transaction' ? assert.rejects(repeat, ALREADY_COMMITTED) : repeat)

@@ -366,10 +366,19 @@ impl RemoteFeed {
                 continue;
             };
 
+            let was_connected = self.outage.is_none();
             match self.handle_message(received) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) if is_transient(&error) => self.begin_outage(error),
+                // A new call reads the file again, and ends the feed if the file has no better token.
+                Err(error)
+                    if error.code() == Code::Unauthenticated
+                        && was_connected
+                        && self.transport.has_token_file() =>
+                {
+                    self.begin_outage(error)
+                }
                 // A caller that does not wait may ignore the error. So the next call returns it.
                 Err(error) if has_deadline_passed => {
                     self.deferred_error = Some(error);

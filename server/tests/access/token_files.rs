@@ -51,3 +51,27 @@ fn each_kind_of_call_continues_with_the_new_token_in_the_file() {
         );
     }
 }
+
+#[test]
+fn a_feed_continues_with_the_new_token_in_the_file() {
+    let server = TestServer::with_auth(|_| {});
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("app.token");
+    let store_token = |name: &str| {
+        std::fs::write(&path, server.issue_role_token(name, "writer", "*")).unwrap();
+    };
+    let revoke_and_insert = |name: &str| {
+        server.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
+        server.db.collection("events").insert((name, doc! {})).unwrap();
+    };
+    store_token("first");
+    let client = server.connect_with_token(path.to_str().unwrap()).unwrap();
+    let mut feed = client.collection("events").watch(None).unwrap();
+
+    store_token("second");
+    revoke_and_insert("first");
+    assert_eq!(feed.next().unwrap().unwrap().record.key, "first");
+
+    revoke_and_insert("second");
+    assert_eq!(feed.next().unwrap().unwrap_err().code(), Code::Unauthenticated);
+}

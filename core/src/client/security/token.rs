@@ -52,6 +52,11 @@ impl ClientToken {
         self.header.lock().clone()
     }
 
+    /// Whether the token comes from a file.
+    pub fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// Reads the file again, if there is one. Returns whether the token is now another one than `refused`.
     pub fn renew(&self, refused: &TokenHeader) -> Result<bool> {
         let Some((vfs, path)) = &self.file else { return Ok(false) };

@@ -178,6 +178,11 @@ impl ClientTransport {
         self.token.as_ref().zip(refused).map_or(Ok(false), |(token, refused)| token.renew(refused))
     }
 
+    /// Whether a call can get another token after a refusal.
+    pub fn has_token_file(&self) -> bool {
+        self.token.as_ref().is_some_and(|token| token.has_file())
+    }
+
     /// Makes one attempt of a call. Only for tasks of this transport's runtime.
     pub async fn call_once<T, F>(
         &self,

@@ -28,8 +28,9 @@ pub fn request_id_reused_error(hint: &str) -> Error {
     Error::because(Reason::RequestIdReused, format!("another request had this name; {hint}"))
 }
 
-/// Replaces the hash of a request whose documents were erased. Then any request with the same id gets its result.
-const ERASED_DIGEST: u64 = 0;
+/// The digest of a transaction, whose content is not hashed. It also replaces the hash of a request whose documents were
+/// erased.
+const NO_DIGEST: u64 = 0;
 /// Results of automatically numbered requests expire within this time. Those with an id from the caller are kept
 /// longer.
 const SHORT_TTL_US: i64 = 2 * 3600 * 1_000_000;
@@ -105,8 +106,13 @@ impl RequestResults {
         if result.number < key.request_number {
             return Ok(None);
         }
-        if result.digest != key.digest && result.digest != ERASED_DIGEST {
-            return Err(request_id_reused_error("use a new one for each new request"));
+        // The result of an erased write only reports the erasure, so any request may get it.
+        let is_erased_write = result.digest == NO_DIGEST && result.txn.is_none();
+        if result.digest != key.digest && !is_erased_write {
+            return Err(request_id_reused_error(
+                "that write is stored, and this one differs from it; a repetition needs nothing more, \
+                 and a new write needs a new name",
+            ));
         }
         Ok(Some(result))
     }
@@ -215,12 +221,12 @@ impl RequestResults {
         let overlaps_records = |(id, first_seq, count): &(CollectionId, u64, u32)| {
             *id == collection && erased_seqs.meets(*first_seq, first_seq + u64::from(*count))
         };
-        let stored = self.results.iter().filter(|(_, result)| result.digest != ERASED_DIGEST);
+        let stored = self.results.iter().filter(|(_, result)| result.digest != NO_DIGEST);
         let found = stored.filter(|(_, result)| result.seq_ranges.iter().any(overlaps_records));
         let request_slots: Vec<[u8; 16]> = found.map(|(request_slot, _)| *request_slot).collect();
         for request_slot in &request_slots {
             if let Some(result) = self.results.get_mut(request_slot) {
-                result.digest = ERASED_DIGEST;
+                result.digest = NO_DIGEST;
             }
         }
         !request_slots.is_empty()
@@ -270,7 +276,7 @@ impl RequestResults {
         let parts = parts.chain(&*result.seq_ranges).copied().collect();
         // The client has received the time of the transaction's primary shard, which is the earliest one.
         let time_us = existing.time_us.min(result.time_us);
-        let digest = if existing.digest == ERASED_DIGEST { ERASED_DIGEST } else { result.digest };
+        let digest = if existing.digest == NO_DIGEST { NO_DIGEST } else { result.digest };
         self.insert(
             request_slot,
             RequestResult { seq_ranges: parts, time_us, digest, ..result.clone() },
@@ -361,6 +367,16 @@ mod tests {
         assert!(requests.find(&idempotency_key(1, 3, 60)).unwrap().is_none());
         let other = IdempotencyKey { digest: 8, ..idempotency_key(1, 2, 60) };
         assert!(requests.find(&other).unwrap_err().detail().contains("another request"));
+    }
+
+    #[test]
+    fn a_write_does_not_get_the_result_of_a_transaction() {
+        let write = idempotency_key(1, 0, 60);
+        let transaction = IdempotencyKey { digest: NO_DIGEST, ..write };
+        let mut requests = RequestResults::default();
+        requests.record_result(&transaction, &WriteBatch { txn: Some([3; 16]), ..batch(10) });
+        assert!(requests.find(&transaction).unwrap().is_some());
+        assert_eq!(requests.find(&write).unwrap_err().reason(), Some(Reason::RequestIdReused));
     }
 
     #[test]
