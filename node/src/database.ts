@@ -81,17 +81,21 @@ export interface CollectionOptions extends Settings {
 }
 
 /** The options of `createCollection`. */
-export interface Declaration<D extends object = Document, S = string> extends CollectionOptions {
+export interface Declaration<
+  D extends object = Document,
+  S = string,
+  J = S,
+> extends CollectionOptions {
   /** The indexes by their names: the fields as `createIndex` takes them, or options with the fields. */
-  indexes?: { [name: string]: IndexFields<D, S> | DeclaredIndex<D, S> }
+  indexes?: { [name: string]: IndexFields<D, S, J> | DeclaredIndex<D, S, J> }
 }
 
 /** An index with options, in the declaration of a collection. */
-export interface DeclaredIndex<D extends object = Document, S = string> extends Omit<
+export interface DeclaredIndex<D extends object = Document, S = string, J = S> extends Omit<
   IndexOptions,
   'ifNotExists'
 > {
-  fields: IndexFields<D, S>
+  fields: IndexFields<D, S, J>
 }
 
 /** The collections of a feed, and its beginning. */
@@ -170,10 +174,15 @@ export class Database<M extends Mode = 'async'> {
    * indexes that it lacks. An earlier schema of the collection leaves the current one in place. No index is dropped. A
    * process warning named `DeclarationWarning` reports each part of the declaration that is not applied.
    */
-  createCollection<D extends object = Document, I = D, S extends string = string>(
+  createCollection<
+    D extends object = Document,
+    I = D,
+    S extends string = string,
+    J extends string = string,
+  >(
     name: string,
     model: Model<D, I>,
-    options?: Declaration<NotInferred<D>, S> & {
+    options?: Declaration<NotInferred<D>, S, J> & {
       keyField?: KeyField<NotInferred<D>, S> | null
     } & Waiting,
   ): Answer<M, Collection<D, M, I>>

@@ -10,8 +10,11 @@ import { type Argument, Encoded } from './writer.js'
 /** Values without fields of their own. */
 type Leaf = string | number | bigint | boolean | Date | Uint8Array | readonly unknown[]
 
+/** The type of the elements of an array, or else the type itself. */
+type ElementOf<V> = V extends readonly (infer Element)[] ? Element : V
+
 /** The objects in which a path continues: the value itself, or the elements of an array. */
-type Objects<V> = Exclude<Extract<V extends readonly (infer Element)[] ? Element : V, object>, Leaf>
+type Objects<V> = Exclude<Extract<ElementOf<V>, object>, Leaf>
 
 /** The dotted paths of a document, up to five levels deep. `Depth` counts the levels. */
 type Path<D, Depth extends 0[] = []> = D extends unknown ? OwnPath<D, Depth> : never
@@ -22,9 +25,11 @@ type OwnPath<D, Depth extends 0[]> = string extends keyof D
   : Depth['length'] extends 5
     ? string
     : {
-        [K in keyof D & string]: [Objects<D[K]>] extends [never]
-          ? K
-          : K | `${K}.${Path<Objects<D[K]>, [...Depth, 0]>}`
+        [K in keyof D & string]: unknown extends ElementOf<D[K]>
+          ? K | `${K}.${string}`
+          : [Objects<D[K]>] extends [never]
+            ? K
+            : K | `${K}.${Path<Objects<D[K]>, [...Depth, 0]>}`
       }[keyof D & string]
 
 /** A field that is read as an amount or as a time. */
@@ -206,9 +211,33 @@ type IndexField<D extends object, S> =
   | `${string}\\${string}`
   | Unchecked<S>
 
-/** The fields of an index. A leading `-` sorts in descending order. */
-export type IndexFields<D extends object = Document, S = string> =
-  IndexField<D, S> | readonly IndexField<D, S>[]
+type Trimmed<T> = T extends ` ${infer Rest}`
+  ? Trimmed<Rest>
+  : T extends `${infer Rest} `
+    ? Trimmed<Rest>
+    : T
+
+/** The names in a text with commas. */
+type Names<T> = T extends `${infer Name},${infer Rest}` ? Trimmed<Name> | Names<Rest> : Trimmed<T>
+
+/**
+ * The members of `J` that are fields of an index with commas between them. A call infers `J` through the template, so
+ * only from texts. `S` is also inferred from the arrays and objects of other indexes, and then lacks some of the texts.
+ */
+type Joined<D extends object, J> = J extends `${string},${string}`
+  ? [Names<J>] extends [IndexField<D, Names<J>>]
+    ? `${J}`
+    : never
+  : never
+
+/** A call with an explicit type argument does not infer `S`. Only the first name of a text can then be checked. */
+type JoinedWithoutInference<D extends object, S> = [S] extends [never]
+  ? `${IndexField<D, never>},${string}`
+  : never
+
+/** The fields of an index, in an array or separated by commas. A leading `-` sorts in descending order. */
+export type IndexFields<D extends object = Document, S = string, J = S> =
+  IndexField<D, S> | Joined<D, J> | JoinedWithoutInference<D, S> | readonly IndexField<D, S>[]
 
 /** The field of a document that contains its key. */
 export type KeyField<D extends object = Document, S = string> =

@@ -168,3 +168,27 @@ export function newest<D extends object>(collection: Collection<D>): void {
   collection.find(undefined, { sort: '-$seq' })
   collection.page(undefined, { sort: ['$time', '$key'] })
 }
+
+export function fieldsWithCommas(text: string): void {
+  const Row = z.object({ a: z.string(), b: z.number(), u: z.unknown(), list: z.array(z.unknown()) })
+  const rows = db.collection('rows', Row)
+  db.createCollection('rows', Row, {
+    indexes: { i: 'a,-b', j: { fields: 'b, a' }, k: 'u.k', l: ['a'] },
+  })
+  db.createCollection<z.infer<typeof Row>>('rows', { indexes: { i: 'a,-b' } })
+  rows.createIndex('i', 'a, -$number(b),u.k.l')
+  rows.createIndex('i', `a,${text}`)
+  rows.find({ 'u.k': 1, 'list.k': { $gt: 1 }, a: 'x' }, { sort: '-u.k', fields: 'u.k' })
+  // @ts-expect-error
+  rows.createIndex('i', 'a,-c')
+  // @ts-expect-error
+  rows.createIndex('i', 'a,u.k,c')
+  // @ts-expect-error
+  rows.createIndex('i', 'a,')
+  // @ts-expect-error
+  rows.createIndex('i', ['a,b'])
+  // @ts-expect-error
+  db.createCollection('rows', Row, { indexes: { i: 'a,b', j: 'c,a' } })
+  // @ts-expect-error
+  rows.find({ 'a.k': 1 })
+}
