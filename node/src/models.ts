@@ -5,7 +5,7 @@ import { invalid } from './errors.js'
 import { type Hidden, hiddenOf, hideUnknown, restored } from './hidden.js'
 import { hasBigint, printable } from './json.js'
 import { apart } from './line.js'
-import { hasFields } from './pairing.js'
+import { hasFields, hasParts } from './pairing.js'
 import { Reader } from './reader.js'
 import { readRecord, type Record, RecordMark } from './records.js'
 import { Encoded, Writer } from './writer.js'
@@ -61,19 +61,40 @@ export function hiddenIn(record: Record<object> | null): Hidden | undefined {
   return typeof missing === 'object' ? missing.hidden : undefined
 }
 
-/** Returns the document to write for the result of an update, with the fields `hidden`. */
-export function updatedDocumentOf(
+/** The result of the function of `update`. */
+export interface Update {
+  /** The document as the function has made it. It is `undefined` for a record, which is written as in `put`. */
+  given: unknown
+  /** What the model makes of `given`. */
+  parsed: unknown
+  /** `parsed` with the hidden fields. */
+  whole: unknown
+  /** Whether the model reads the same from `document` as from `whole`. */
+  isReadFrom(document: unknown): boolean
+}
+
+/** Checks the result of the function of `update`, and adds the fields `hidden`. */
+export function updateOf(
   model: Model<object, unknown> | undefined,
   hidden: Hidden | undefined,
   changed: unknown,
-): unknown {
-  if (model === undefined || hidden === undefined || RecordMark.isOn(changed)) {
-    return revisionOf(model, changed)
+): Update {
+  if (model === undefined || RecordMark.isOn(changed)) {
+    const whole = revisionOf(model, changed)
+    const given = RecordMark.isOn(changed) ? undefined : changed
+    return { given, parsed: whole, whole, isReadFrom: () => true }
   }
-  const document = model.parse(changed)
-  const whole = restored(document, hidden, model, changed)
-  checkReadBack(model, whole, document)
-  return whole
+  const parsed = model.parse(changed)
+  const whole = restored(parsed, hidden, model, changed)
+  const expected = checkReadBack(model, whole, parsed, hidden)
+  const isReadFrom = (document: unknown) => {
+    try {
+      return isDeepStrictEqual(asStored(model.parse(asStored(document))), expected)
+    } catch {
+      return false
+    }
+  }
+  return { given: changed, parsed, whole, isReadFrom }
 }
 
 /** Returns the document of a record with all its stored fields, also those that its own model or `model` leaves out. */
@@ -83,14 +104,21 @@ function wholeDocumentOf(model: Model<object, unknown> | undefined, record: Reco
   const given = restored(record.document, read?.hidden, read?.model)
   if (model === undefined) return given
   const document = model.parse(given)
-  const whole = restored(document, hiddenOf(given, document))
+  const hidden = hiddenOf(given, document)
+  const whole = restored(document, hidden)
   // A model can compute a field from a hidden one. That would undo the caller's change of this field.
-  checkReadBack(model, whole, read?.model === model ? model.parse(record.document) : document)
+  if (read?.model === model) checkReadBack(model, whole, model.parse(record.document), read.hidden)
+  else checkReadBack(model, whole, document, hidden)
   return whole
 }
 
-/** Throws unless the model reads `expected` after `document` was stored. */
-function checkReadBack(model: Model<object, unknown>, document: unknown, expected: object): void {
+/** Throws unless the model reads `expected` after `document` was stored with the fields `hidden`. Returns what it reads. */
+function checkReadBack(
+  model: Model<object, unknown>,
+  document: unknown,
+  expected: object,
+  hidden?: Hidden,
+): unknown {
   const stored = asStored(document)
   const expectedStored = asStored(expected)
   let read: object
@@ -106,17 +134,45 @@ function checkReadBack(model: Model<object, unknown>, document: unknown, expecte
   const readStored = asStored(read)
   // The caller can move an object to a place where the model knows its hidden fields.
   const revealed = document === expected ? undefined : hiddenOf(readStored, expectedStored)
-  if (!isDeepStrictEqual(readStored, restored(expectedStored, revealed))) {
+  const isRead = isDeepStrictEqual(readStored, restored(expectedStored, revealed))
+  const isDerived =
+    revealed !== undefined && hasDerivedField(readStored, expectedStored, stored, namesIn(hidden))
+  if (hidden !== undefined && (!isRead || isDerived)) {
+    // The model can also be at fault without the hidden fields.
+    checkReadBack(model, expected, expected)
+    throw invalid(
+      'the model would read another document than you have made, because it computes a field from stored ' +
+        `fields that it hides (${[...namesIn(hidden)].join(', ')}); remove the old field with a collection ` +
+        'without a model, or put a new document, which drops all hidden fields',
+    )
+  }
+  if (!isRead) {
     throw invalid(
       'the model changes its own result, so each read would return other values than were stored; convert the values ' +
         'before you write them, and let the model only check them',
     )
   }
   const lost = lostField(expected, read)
-  if (lost === undefined) return
+  if (lost === undefined) return readStored
   throw invalid(
     `the field ${lost} of the model would not be stored, because it is private or not enumerable; ` +
       'let parse return it as an ordinary field',
+  )
+}
+
+/** Returns the names of the hidden fields at all levels. */
+function namesIn(hidden: Hidden | undefined): Set<string> {
+  const parts = [...(hidden?.parts.values() ?? [])]
+  return new Set(parts.flatMap(part => part.fields.map(([name]) => name)))
+}
+
+/** Whether `read` has a field that `expected` lacks, and that is not one of the `hidden` fields of `stored`. */
+function hasDerivedField(read: any, expected: any, stored: any, hidden: Set<string>): boolean {
+  if (!hasParts(read) || !hasParts(expected)) return false
+  return Object.entries(read).some(([name, field]) =>
+    Object.hasOwn(expected, name)
+      ? hasDerivedField(field, Reflect.get(expected, name), stored?.[name], hidden)
+      : !hidden.has(name) || stored?.[name] === undefined,
   )
 }
 

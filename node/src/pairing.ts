@@ -4,6 +4,7 @@
 import { types } from 'node:util'
 import { Float } from './float.js'
 import type { Document } from './record.js'
+import { Timestamp } from './timestamp.js'
 
 /** The values in an item as text, by their dotted paths. A path leads through an array without a position. */
 type Values = Map<string, string>
@@ -51,6 +52,35 @@ export function pairItems(inputs: unknown[], outputs: unknown[]): Pairing {
       return shown === 0 || (from.size === to.size && shown < countWith(from, path))
     }),
   }
+}
+
+/**
+ * Returns the position in `inputs` of each output, or `undefined` if it is not known. Unlike `pairItems`, it also pairs
+ * plain values. It assumes that items have stayed in their places, unless the length or a value shows the opposite.
+ */
+export function positionsOf(inputs: unknown[], outputs: unknown[]): (number | undefined)[] {
+  if (inputs === outputs) return [...inputs.keys()]
+  const isSameLength = inputs.length === outputs.length
+  const keyOf = (item: unknown) => (hasParts(item) ? item : textOf(item, 'ms'))
+  const { sources } = pairItems(inputs, outputs)
+  const keys = outputs.map((item, at) => {
+    if (!hasParts(item)) return keyOf(item)
+    return hasParts(sources[at]) ? sources[at] : undefined
+  })
+  const hasStayed = (at: number) => isSameLength && keys[at] === keyOf(inputs[at])
+
+  // Equal inputs are taken in their order, each once.
+  const unused = new Map<unknown, number[]>()
+  for (const at of [...inputs.keys()].reverse()) {
+    if (hasStayed(at)) continue
+    const key = keyOf(inputs[at])
+    const equal = unused.get(key) ?? []
+    equal.push(at)
+    unused.set(key, equal)
+  }
+  const positions = keys.map((key, at) => (hasStayed(at) ? at : unused.get(key)?.pop()))
+  const isInOrder = isSameLength && positions.every((position, at) => (position ?? at) === at)
+  return isInOrder ? [...inputs.keys()] : positions
 }
 
 /** Pairs equal positions if all their values agree. An added field is a default, unless another item has lost it. */
@@ -139,6 +169,38 @@ function looseText(value: unknown): string {
   if (typeof value !== 'string') return exactText(value)
   const time = /^\d{4}-\d\d-\d\d/.test(value) ? Date.parse(value) : NaN
   return Number.isNaN(time) ? value.trim().toLowerCase() : String(time)
+}
+
+/** Returns a text that is the same for deeply equal values. `precision` is that of times. 12.0 equals 12. */
+export function textOf(value: unknown, precision: 'micros' | 'ms' = 'micros'): string {
+  const outer: unknown[] = []
+  function text(part: unknown): string {
+    if (typeof part === 'string') return JSON.stringify(part)
+    if (typeof part !== 'object' || part === null) return Object.is(part, -0) ? '-0' : String(part)
+    if (part instanceof Float) return text(part.valueOf())
+    if (types.isDate(part)) {
+      const micros = precision === 'micros' && part instanceof Timestamp ? part.microsBeyondMs : 0
+      return `time ${part.getTime()} ${micros}`
+    }
+    if (!hasParts(part)) return `bytes ${exactText(part)}`
+    if (outer.includes(part)) return 'itself'
+    outer.push(part)
+    const content = Array.isArray(part) ? `[${part.map(text)}]` : `{${fieldTexts(part)}}`
+    outer.pop()
+    return content
+  }
+  function fieldTexts(object: Document): string[] {
+    const names = Object.keys(object).filter(name => object[name] !== undefined)
+    return names.sort().map(name => `${JSON.stringify(name)}:${text(object[name])}`)
+  }
+  return text(value)
+}
+
+/** Copies the objects and arrays of a value. */
+export function copyOf(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(copyOf)
+  if (!hasFields(value)) return value
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copyOf(field)]))
 }
 
 /** Whether two values are equal, whatever their classes. A clone has a `Date` for a `Timestamp`, for example. */

@@ -39,8 +39,6 @@ export class Reader {
   #isExact = false
   /** Whether a float with a whole value was read. As a number, it cannot be told from an integer. */
   hasWholeFloat = false
-  /** Whether a time was read that a `Date` cannot hold. */
-  hasMicros = false
 
   /** Reads the items in `bytes` from `start` to `end`. Their segments begin at `end`. */
   constructor(
@@ -225,7 +223,6 @@ export class Reader {
     this.#at += 1
     const micros = this.value() as number
     const ms = Math.floor(micros / 1000)
-    if (micros !== ms * 1000) this.hasMicros = true
     return new Timestamp(seconds * 1000 + ms, micros - ms * 1000)
   }
 

@@ -31,7 +31,7 @@ import {
   queried,
   readCommitted,
   revisionOf,
-  updatedDocumentOf,
+  updateOf,
 } from './models.js'
 import type { Handle, Inside } from './native.js'
 import { performing, readAnswer } from './perform.js'
@@ -71,7 +71,7 @@ export interface TransactionOptions extends Naming {
 /** The record that `update` changes. */
 interface Updated<D extends object> {
   found: Record<D> | null
-  /** Its stored document, if `found` may have lost precision. */
+  /** Its stored document, if `found` may have lost or converted a value. */
   exact: object | undefined
 }
 
@@ -386,18 +386,11 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
       const isKept: boolean =
         hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting())))
       const settle = settling(document)
-      const unchanged = exact && new Unchanged(exact, document, this.#model !== undefined)
+      const unchanged = exact && new Unchanged(exact, document)
       const changed = settle(yield change(document))
-      const whole = updatedDocumentOf(this.#model, isKept ? hidden : undefined, changed)
-      const kept = unchanged?.keptIn(whole, changed) ?? whole
+      const update = updateOf(this.#model, isKept ? hidden : undefined, changed)
       const put = (written: unknown) => this.#put(key, () => written, { ...waiting(), expect })
-      try {
-        return yield put(kept)
-      } catch (error) {
-        // The function can choose another member of a union, whose schema needs an integer where the float was.
-        if (kept === whole || (error as BlockDBError).code !== 'schema_violation') throw error
-        return yield put(whole)
-      }
+      return unchanged ? yield* unchanged.writeSteps(update, put) : yield put(update.whole)
     } finally {
       this.#updating.delete(place)
     }
@@ -407,7 +400,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     const request = this.#request('get', () => [keyOf(key), true], options)
     return this.#line.ask(request, answer => {
       const found = this.#read(answer)
-      return { found, exact: exactDocumentIn(answer, this.#model !== undefined) }
+      return { found, exact: exactDocumentIn(answer, found?.document, this.#model !== undefined) }
     })
   }
 

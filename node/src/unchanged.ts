@@ -1,159 +1,273 @@
-// Keeps the precision of the stored values that the function of `update` has not changed. A read loses it in two ways: the
-// float 12.0 becomes the number 12, and a model can turn a `Timestamp` into a `Date`, which has no microseconds.
+// Keeps the stored form of each value that the function of `update` has not changed. A read can lose it: the float 12.0
+// becomes the number 12, and a model can convert, mask or replace a value.
 //
-// Only a number or a time is ever replaced, and only by a stored one that JavaScript takes for equal. So a wrong match
-// cannot undo an assignment or a model's conversion. A time must also be the very object that the function has got.
+// A value is unchanged if it is equal before and after the function. The model must read the function's result from the
+// document with the kept values. So a wrong match cannot undo a change.
 
 import { types } from 'node:util'
-import { Float } from './float.js'
-import { hasFields, hasParts, pairItems } from './pairing.js'
+import type { BlockDBError } from './errors.js'
+import type { Steps } from './line.js'
+import type { Update } from './models.js'
+import { hasFields, hasParts, pairItems, positionsOf, textOf } from './pairing.js'
 import type { Reader } from './reader.js'
 import type { Document } from './record.js'
-import { readRecord, RecordMark } from './records.js'
+import { readRecord } from './records.js'
 import { put } from './shapes.js'
-import { Timestamp } from './timestamp.js'
 
-/** An object or an array that the function gets, as it was before the function ran. */
+/** A value that the function gets, as it was before the function ran. */
 interface Origin {
-  read: object
-  /** Its stored fields or items that are numbers or times, and that the read has left equal. */
-  values: Map<string, unknown>
-  /** The objects and arrays in it, by their names or positions. */
-  within: Map<string, Origin>
-  /** The number of its items, if it is an array. */
-  length: number | undefined
+  read: unknown
+  /** The content of `read`, which the function can change in place. */
+  text: string
+  /** It is `undefined` for a default, and for an item whose stored item is not certain. */
+  stored: unknown
+  /** Set if both `read` and `stored` are objects. */
+  fields?: Map<string, Origin>
+  /** Set if both are arrays. `positions` has the position in `stored` of each item. */
+  list?: { items: Origin[]; positions: (number | undefined)[] }
 }
 
-/** Returns the stored document of the record that `answer` has just read, unless the read is known to be exact. */
-export function exactDocumentIn(answer: Reader, hasModel: boolean): object | undefined {
-  const mayDiffer = answer.hasWholeFloat || (hasModel && answer.hasMicros)
-  return mayDiffer ? readRecord(answer.exact())?.document : undefined
+/** One value after the function has run, in the three forms that `Update` describes. */
+type Forms = Pick<Update, 'given' | 'parsed' | 'whole'>
+
+/** Returns the stored document of the record that `answer` has just read as `read`, unless the read has lost nothing. */
+export function exactDocumentIn(
+  answer: Reader,
+  read: object | undefined,
+  hasModel: boolean,
+): object | undefined {
+  if (!hasModel && !answer.hasWholeFloat) return undefined
+  const stored = readRecord(answer.exact())?.document
+  return answer.hasWholeFloat || isConverted(stored, read) ? stored : undefined
 }
 
-/** The exact values of one document. */
+/** Whether a model may have done more than to hide fields and add defaults. */
+function isConverted(stored: unknown, read: unknown, isInList = false): boolean {
+  if (stored === read) return false
+  if (Array.isArray(stored) && Array.isArray(read)) {
+    if (stored.length !== read.length) return true
+    return stored.some((item, at) => isConverted(item, read[at], true))
+  }
+  if (!hasFields(stored) || !hasFields(read)) return textOf(stored) !== textOf(read)
+  // In a list, a missing field can also mean that the model has put another item in this place.
+  return Object.keys(stored).some(name =>
+    Object.hasOwn(read, name) ? isConverted(stored[name], read[name], isInList) : isInList,
+  )
+}
+
+/** The stored values of one document. */
 export class Unchanged {
-  readonly #hasModel: boolean
-  /** The function can move objects and arrays, so a path does not identify them. */
-  readonly #origins = new Map<unknown, Origin>()
-  /** The stored time of each `Date` that has lost its microseconds. */
-  readonly #times = new Map<unknown, Timestamp>()
-  readonly #root: Origin | undefined
+  /** The function can move objects, arrays and times, so a path does not identify them. */
+  readonly #origins = new Map<unknown, Origin | undefined>()
+  readonly #root: Origin
   /** The values that contain the current one. The writer refuses a document that contains itself. */
   readonly #outer = new Set<unknown>()
 
   /** Notes the document `read`, which is made of `stored`, before the function changes it. */
-  constructor(stored: object, read: object, hasModel: boolean) {
-    this.#hasModel = hasModel
+  constructor(stored: object, read: object) {
     this.#root = this.#note(stored, read)
   }
 
-  /** Returns `document` with the exact values, and does not change it. `given` is the function's result, of which it is made. */
-  keptIn(document: unknown, given: unknown): unknown {
-    return RecordMark.isOn(given) ? document : this.#keep(document, given, this.#root)
+  /**
+   * Writes the result with the stored values. The schema can refuse one, for example because it belongs to
+   * another member of a union. Its top-level field then gets the model's value.
+   */
+  *writeSteps(update: Update, write: (document: unknown) => unknown): Steps<string> {
+    const { whole } = update
+    const attempts: string[][] = [[]]
+    for (const refused of attempts) {
+      const kept = this.#keptIn(update, refused)
+      if (kept === whole) continue
+      try {
+        return yield write(kept)
+      } catch (error) {
+        const { code, errors } = error as BlockDBError
+        if (code !== 'schema_violation') throw error
+        // Each new attempt keeps fewer fields, so the loop ends. A rule such as `anyOf` names no field.
+        const names = keptNames(kept as Document, whole)
+        const isNamed = (name: string) =>
+          errors.some(({ path }) => `${path}.`.startsWith(`${name}.`))
+        if (names.some(isNamed)) attempts.push([...refused, ...names.filter(isNamed)])
+        else if (refused.length === 0) attempts.push(...names.map(name => [name]))
+      }
+    }
+    return yield write(whole)
   }
 
-  #note(stored: unknown, read: unknown): Origin | undefined {
-    let parts: [name: string, stored: unknown, read: unknown][]
-    if (Array.isArray(stored) && Array.isArray(read)) {
-      const sources = this.#sourcesOf(stored, read)
-      parts = read.map((item, position) => [String(position), sources[position], item])
-    } else if (hasFields(stored) && hasFields(read)) {
-      // The write can add the fields that the model hides.
-      const shown = (name: string) => (Object.hasOwn(read, name) ? read[name] : stored[name])
-      parts = Object.keys(stored).map(name => [name, stored[name], shown(name)])
-    } else {
-      return undefined
+  /** Returns the document to write. The top-level fields `refused` get the model's values. */
+  #keptIn(update: Update, refused: string[]): unknown {
+    const { whole, isReadFrom } = update
+    const kept = update.given === undefined ? whole : this.#keep(update, this.#root)
+    if (kept === whole || !hasFields(kept) || !hasFields(whole)) return whole
+    const names = keptNames(kept, whole).filter(name => !refused.includes(name))
+    if (names.length === 0) return whole
+    const keeping = (chosen: string[]) => ({
+      ...whole,
+      ...Object.fromEntries(chosen.map(name => [name, kept[name]])),
+    })
+    const keepingAllBut = (left: string[]) => keeping(names.filter(name => !left.includes(name)))
+
+    // The precision that JavaScript lacks makes no difference to a model.
+    const converted = names.filter(name => !isRoughlyEqual(kept[name], fieldOf(whole, name)))
+    const all = keeping(names)
+    if (converted.length === 0 || isReadFrom(all)) return all
+
+    // Some fields can only be kept together, such as an amount and its unit. So first leave out as little as possible.
+    const single = converted.find(name => isReadFrom(keepingAllBut([name])))
+    if (single !== undefined) return keepingAllBut([single])
+    let left = converted
+    for (const name of converted) {
+      const fewer = left.filter(other => other !== name)
+      if (isReadFrom(keepingAllBut(fewer))) left = fewer
     }
-    const length = Array.isArray(read) ? read.length : undefined
-    const origin: Origin = { read, values: new Map(), within: new Map(), length }
-    this.#origins.set(read, origin)
-    for (const [name, storedPart, readPart] of parts) {
-      const inner = this.#note(storedPart, readPart)
-      if (inner !== undefined) origin.within.set(name, inner)
-      else if (!isEqual(storedPart, readPart)) continue
-      else if (!(storedPart instanceof Timestamp)) origin.values.set(name, storedPart)
-      else if (!(readPart instanceof Timestamp)) this.#times.set(readPart, storedPart)
+    return keepingAllBut(left)
+  }
+
+  #note(stored: unknown, read: unknown): Origin {
+    const origin: Origin = { read, text: textOf(read), stored }
+    if (Array.isArray(stored) && Array.isArray(read)) {
+      const positions = positionsOf(stored, read)
+      const items = read.map((item, at) => this.#note(stored[positions[at] ?? -1], item))
+      origin.list = { items, positions }
+    } else if (hasFields(stored) && hasFields(read)) {
+      const names = Object.keys(stored).filter(name => Object.hasOwn(read, name))
+      origin.fields = new Map(names.map(name => [name, this.#note(stored[name], read[name])]))
+    }
+    // A model can return one object in several places. It then identifies none of them.
+    if (hasParts(read) || (types.isDate(read) && types.isDate(stored))) {
+      this.#origins.set(read, this.#origins.has(read) ? undefined : origin)
     }
     return origin
   }
 
-  /** Returns the item of `inputs` of which the model has made each output, or `undefined` if this is not certain. */
-  #sourcesOf(inputs: unknown[], outputs: unknown[]): unknown[] {
-    if (!this.#hasModel) return inputs
-    const { sources } = pairItems(inputs, outputs)
-    const equals = equalsIn(inputs, outputs)
-    return outputs.map((item, position) => (hasParts(item) ? sources : equals)[position])
-  }
-
-  /** `replaced` was in the place of `given`. */
-  #keep(value: unknown, given: unknown, replaced: Origin | undefined): unknown {
-    if (types.isDate(value)) {
-      const stored = this.#times.get(given)
-      return isEqual(stored, value) && !(value instanceof Timestamp) ? stored : value
+  /** Returns `forms.whole` with the stored values, and does not change it. `earlier` was in its place. */
+  #keep(forms: Forms, earlier: Origin | undefined): unknown {
+    const { given, whole } = forms
+    const moved = this.#origins.get(given)
+    if (!hasParts(whole)) {
+      const origin = [earlier, moved].find(each => isUnchanged(forms, each))
+      return origin === undefined ? whole : origin.stored
     }
-    if (!hasParts(value) || this.#outer.has(value)) return value
-    const origin = this.#origins.get(given) ?? replaced
-    const isArray = Array.isArray(value)
-    const own = isArray === (origin?.length !== undefined) ? origin : undefined
-    this.#outer.add(value)
-    const kept = isArray ? this.#keepItems(value, given, own) : this.#keepFields(value, given, own)
-    this.#outer.delete(value)
+    if (this.#outer.has(whole)) return whole
+    const origin = moved ?? earlier
+    // The model has made an object or an array of something else.
+    if (!origin?.fields && !origin?.list && isUnchanged(forms, origin)) return origin?.stored
+    this.#outer.add(whole)
+    const kept = Array.isArray(whole)
+      ? this.#keepItems(whole, forms, origin)
+      : this.#keepFields(whole, forms, origin)
+    this.#outer.delete(whole)
     return kept
   }
 
-  #keepFields(value: Document, given: any, origin: Origin | undefined): Document {
+  #keepFields(whole: Document, forms: Forms, origin: Origin | undefined): Document {
     let copy: Document | undefined
-    for (const [name, field] of Object.entries(value)) {
+    for (const name of new Set([...Object.keys(whole), ...(origin?.fields?.keys() ?? [])])) {
+      const field = {
+        given: fieldOf(forms.given, name),
+        parsed: fieldOf(forms.parsed, name),
+        whole: fieldOf(whole, name),
+      }
+      // A hidden field was put back without its precision.
+      const stored = fieldOf(origin?.stored, name)
+      const isHidden = field.parsed === undefined && field.whole !== undefined
       const kept =
-        typeof field === 'number'
-          ? floatFor(field, origin?.values.get(name))
-          : this.#keep(field, given?.[name] ?? field, origin?.within.get(name))
-      if (!Object.is(kept, field)) put((copy ??= { ...value }), name, kept)
+        isHidden && isRoughlyEqual(stored, field.whole)
+          ? stored
+          : this.#keep(field, origin?.fields?.get(name))
+      if (!Object.is(kept, field.whole)) put((copy ??= { ...whole }), name, kept)
     }
-    return copy ?? value
+    return copy ?? whole
   }
 
-  #keepItems(items: unknown[], given: unknown, origin: Origin | undefined): unknown[] {
-    const inputs = Array.isArray(given) ? given : items
-    const sources = inputs === items ? items : this.#sourcesOf(inputs, items)
-    const numbers = equalsIn([...(origin?.values.values() ?? [])], items)
-    const present = new Set(inputs)
-    const kept = items.map((item, position) => {
-      if (typeof item === 'number') return floatFor(item, numbers[position])
-      // `map` with a spread puts a copy in the place of each item.
-      const earlier = origin?.length === items.length ? origin.within.get(`${position}`) : undefined
-      const replaced = present.has(earlier?.read) ? undefined : earlier
-      const source = sources[position]
-      return source === undefined ? item : this.#keep(item, source, replaced)
-    })
-    return kept.every((item, position) => Object.is(item, items[position])) ? items : kept
+  #keepItems(whole: unknown[], forms: Forms, origin: Origin | undefined): unknown[] {
+    const parsed = Array.isArray(forms.parsed) ? forms.parsed : whole
+    const given = Array.isArray(forms.given) ? forms.given : parsed
+    const keep = (at: number, source: number, earlier: Origin | undefined) =>
+      this.#keep({ given: given[source], parsed: parsed[at], whole: whole[at] }, earlier)
+
+    // An unchanged list keeps its order, and the items that the model leaves out. The others get their defaults.
+    if (origin?.list && isUnchanged(forms, origin)) {
+      const { items, positions } = origin.list
+      const kept = [...(origin.stored as unknown[])]
+      for (const [at, position] of positions.entries()) {
+        if (position !== undefined) kept[position] = keep(at, at, items[at])
+      }
+      return kept
+    }
+    const earlier = originsOf(given, origin?.list?.items ?? [])
+    const sources = positionsOf(given, parsed)
+    return sources.map((source, at) =>
+      source === undefined ? whole[at] : keep(at, source, earlier[source]),
+    )
   }
 }
 
-function floatFor(value: number, stored: unknown): unknown {
-  return stored instanceof Float && Object.is(stored.valueOf(), value) ? stored : value
+/** The parsed value must be equal too, because a model can compute it from a field that has changed. */
+function isUnchanged({ given, parsed }: Forms, origin: Origin | undefined): boolean {
+  if (origin?.stored === undefined) return false
+  return textOf(given) === origin.text && (parsed === given || textOf(parsed) === origin.text)
 }
 
-/** Returns a text that is the same for two numbers or times that JavaScript takes for equal. Other values have none. */
-function roughly(value: unknown): string | undefined {
-  if (typeof value === 'number' || value instanceof Float) return String(value)
-  return types.isDate(value) ? `time ${value.getTime()}` : undefined
-}
+/** Returns the origin of each item of a changed list, or `undefined` if it is not certain. */
+function originsOf(items: unknown[], earlier: Origin[]): (Origin | undefined)[] {
+  const origins: (Origin | undefined)[] = items.map(() => undefined)
+  const unused = new Set(earlier)
+  const unpaired = () => [...items.keys()].filter(at => origins[at] === undefined)
 
-function isEqual(one: unknown, other: unknown): boolean {
-  const text = roughly(one)
-  return text !== undefined && text === roughly(other)
-}
-
-/** Returns an equal input for each number and time in `outputs`. Equal inputs are taken in their order, each once. */
-function equalsIn(inputs: unknown[], outputs: unknown[]): unknown[] {
-  const unused = new Map<string | undefined, unknown[]>()
-  for (const input of [...inputs].reverse()) {
-    const text = roughly(input)
-    if (text === undefined) continue
-    const equals = unused.get(text) ?? []
-    equals.push(input)
-    unused.set(text, equals)
+  /** Pairs equal keys in their order. If the function has removed one of several, they must have one stored form. */
+  function pairBy(keyOfOrigin: (origin: Origin) => unknown, keyOf: (item: unknown) => unknown) {
+    const groups = groupedBy([...unused], keyOfOrigin)
+    for (const [key, positions] of groupedBy(unpaired(), at => keyOf(items[at]))) {
+      const equal = groups.get(key) ?? []
+      const isAmbiguous =
+        positions.length < equal.length && new Set(equal.map(each => textOf(each.stored))).size > 1
+      if (isAmbiguous) continue
+      for (const [index, at] of positions.slice(0, equal.length).entries()) {
+        origins[at] = equal[index]
+        unused.delete(equal[index] as Origin)
+      }
+    }
   }
-  return outputs.map(output => unused.get(roughly(output))?.pop())
+  pairBy(
+    origin => origin.read,
+    item => item,
+  )
+  pairBy(origin => origin.text, textOf)
+
+  // `map` with a spread puts a changed copy in the place of an item. Its other fields must confirm this.
+  if (items.length !== earlier.length) return origins
+  const copies = unpaired().filter(at => hasParts(items[at]))
+  const { sources } = pairItems(
+    [...unused].map(origin => origin.read),
+    copies.map(at => items[at]),
+  )
+  for (const [index, at] of copies.entries()) {
+    if (sources[index] === earlier[at]?.read) origins[at] = earlier[at]
+  }
+  return origins
+}
+
+/** Returns the top-level fields in which `kept` has stored values. */
+function keptNames(kept: Document, whole: unknown): string[] {
+  return Object.keys(kept).filter(name => !Object.is(kept[name], fieldOf(whole, name)))
+}
+
+function groupedBy<T>(values: T[], keyOf: (value: T) => unknown): Map<unknown, T[]> {
+  const groups = new Map<unknown, T[]>()
+  for (const value of values) {
+    const key = keyOf(value)
+    const group = groups.get(key) ?? []
+    group.push(value)
+    groups.set(key, group)
+  }
+  return groups
+}
+
+function isRoughlyEqual(one: unknown, other: unknown): boolean {
+  return textOf(one, 'ms') === textOf(other, 'ms')
+}
+
+function fieldOf(object: unknown, name: string): unknown {
+  return hasFields(object) && Object.hasOwn(object, name) ? object[name] : undefined
 }

@@ -204,7 +204,32 @@ for (const [name, [type, lines, change, expected]] of Object.entries(ARRAYS)) {
       } else {
         await write(record)
       }
-      assert.deepEqual((await stored.get('a')).document.lines, isRefused ? lines : expected)
+      // An update keeps an unchanged list as it is stored.
+      const isKept = isRefused || (write === update && change === same)
+      assert.deepEqual((await stored.get('a')).document.lines, isKept ? lines : expected)
     }
   })
 }
+
+test('a write is refused if a hidden field would undo its change', async t => {
+  const db = await database(t, sync)
+  const stored = db.createCollection('users', { revisions: true, schema: { type: 'object' } })
+  const text = z.string().nullish()
+  const renaming = [
+    z.object({ name: text, old: text }).transform(({ old, name }) => ({ name: name ?? old })),
+    z.preprocess(it => ({ ...it, name: it.name ?? it.old }), z.object({ name: text })),
+  ]
+  const refusal = { code: 'invalid_argument', message: /hides \(old\); remove the old field/ }
+  for (const model of renaming) {
+    const users = db.collection('users', z.object({ user: model }))
+    stored.put('a', { user: { old: 'x' } })
+    for (const change of [it => void delete it.user.name, it => void (it.user.name = null)]) {
+      assert.throws(() => users.update('a', change), refusal)
+      const record = users.get('a')
+      change(record.document)
+      assert.throws(() => users.put('a', record), refusal)
+    }
+    users.update('a', it => void (it.user.name = 'y'))
+    assert.deepEqual(stored.get('a').document, { user: { name: 'y', old: 'x' } })
+  }
+})

@@ -150,7 +150,7 @@ test('a write that would lose a field or a change is refused', async t => {
   const renaming = db.collection('users', { parse: it => ({ name: it.login ?? it.name }) })
   const renamed = renaming.get('a')
   renamed.document.name = 'bob'
-  assert.throws(() => renaming.put('a', renamed), /changes its own result/)
+  assert.throws(() => renaming.put('a', renamed), /fields that it hides/)
   assert.equal(stored.history('a').length, 1)
 })
 
