@@ -275,6 +275,9 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * again, as in `db.transaction`. `expect` works as in `put`. A repeat with the same `requestId` returns the first
    * record, and does not run the function. `timeoutMs` and `signal` limit the whole call, with the function.
    *
+   * A value that is equal before and after the function keeps its stored form, even if the model converts or masks it.
+   * To store the model's values, use `put`.
+   *
    * ```js
    * await counters.update('visits', counter => ({ n: counter.n + 1 }), { default: { n: 0 } })
    * ```
@@ -369,6 +372,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * Returns the keys that differ between two moments, in key order, and then erasures. By default the moments are the
    * beginning and the present. The whole result is in memory, so give `key` or `limit` for a large collection. Fields
    * that the model hides are left out, as in `diffRevisions`.
+   * A changed field stays even if the model shows both values alike. In a revision that the model refuses, a text that
+   * passes through a transform is shown as `**********`.
    */
   diff(
     options: { after?: Place; until?: Place; key?: string; limit?: number } & Waiting = {},

@@ -2,15 +2,23 @@
 // the member of a union or on a function. So the model reads both revisions.
 
 import type { Change, FieldChange } from './changes.js'
-import { hideUnknown } from './hidden.js'
+import { declaredIn } from './declared.js'
 import type { Steps } from './line.js'
 import { explained, type Model, throwOnRead } from './models.js'
-import { hasFields, hasParts, isCopy, pairItems } from './pairing.js'
+import { copyOf, hasFields, hasParts, isCopy, pairItems, positionsOf, textOf } from './pairing.js'
 import { namesIn } from './paths.js'
 import type { Document, Record, Value } from './record.js'
 import { put } from './shapes.js'
 
 type Side = 'before' | 'after'
+
+/** A revision without its hidden fields. */
+interface View {
+  /** It has the stored values, which only tell whether a field has changed. */
+  visible: unknown
+  /** It has the masks of the model. */
+  shown: unknown
+}
 
 /** Removes the hidden fields from a change. `get` is the call that reads a revision without a model. */
 export function* hideInChange(
@@ -20,7 +28,7 @@ export function* hideInChange(
 ): Steps<void> {
   const { key, fields, fromRevision } = change
   if (key === null) return
-  const shown: { [S in Side]?: unknown } = {}
+  const views: { [S in Side]?: View } = {}
   for (const side of ['before', 'after'] as const) {
     if (!fields.some(field => side in field)) continue
     // The change of a new key has its whole document.
@@ -28,33 +36,50 @@ export function* hideInChange(
     const record: Record | null = fromRevision === null ? null : yield get(key, revision)
     const stored = record?.document ?? documentOf(fields, side)
     try {
-      shown[side] = shownOf(stored, model.parse(copyOf(stored)))
+      // A model can change its input.
+      const parsed = model.parse(copyOf(stored))
+      views[side] = { visible: visibleOf(stored, parsed), shown: shownOf(stored, parsed) }
     } catch (error) {
       // Only the types of zod 4 name their fields without accepting a document.
       if (!('_zod' in model)) {
         throwOnRead(change, 'fields', explained(error, change.collection, key))
         return
       }
-      shown[side] = copyOf(stored)
-      hideUnknown(shown[side], [model], [], true)
+      views[side] = {
+        visible: declaredIn(stored, model, false),
+        shown: declaredIn(stored, model, true),
+      }
     }
   }
-  change.fields = fields.flatMap(field => shownField(field, shown.before, shown.after) ?? [])
+  change.fields = fields.flatMap(field => shownField(field, views.before, views.after) ?? [])
 }
 
-/** Returns the change of a field between two shown documents, or `undefined` if they do not show it. */
-function shownField(field: FieldChange, ...documents: unknown[]): FieldChange | undefined {
+/** Returns the change of a field between two revisions, or `undefined` if only hidden fields differ. */
+function shownField(field: FieldChange, ...views: (View | undefined)[]): FieldChange | undefined {
   const names = namesIn(field.field)
-  const [first, second] = documents.map(document => valueAt(document, names))
+  const [first, second] = views.map(view => valueAt(view?.shown, names))
   const before = 'before' in field ? first : undefined
   const after = 'after' in field ? second : undefined
   const isComplete = isCopy(before, field.before) && isCopy(after, field.after)
   if (isComplete) return field
-  if (isCopy(before, after)) return undefined
+  if (before === undefined && after === undefined) return undefined
+  const [earlier, later] = views.map(view => textOf(valueAt(view?.visible, names)))
+  if (earlier === later && isCopy(before, after)) return undefined
   const shown = { ...field, before, after }
   if (before === undefined) delete shown.before
   if (after === undefined) delete shown.after
   return shown
+}
+
+/** Returns a stored value without the fields that `parsed` lacks. */
+function visibleOf(stored: unknown, parsed: unknown): unknown {
+  if (Array.isArray(stored) && Array.isArray(parsed)) {
+    const items = new Map(positionsOf(stored, parsed).map((source, at) => [source, parsed[at]]))
+    return stored.map((item, position) => visibleOf(item, items.get(position)))
+  }
+  if (!hasFields(stored) || !hasFields(parsed)) return stored
+  const names = Object.keys(stored).filter(name => valueAt(parsed, [name]) !== undefined)
+  return Object.fromEntries(names.map(name => [name, visibleOf(stored[name], parsed[name])]))
 }
 
 /** Returns the part of a stored value that the model shows in `parsed`. */
@@ -95,11 +120,4 @@ function valueAt(document: unknown, names: string[]): Value | undefined {
     value = hasFields(value) && Object.hasOwn(value, name) ? value[name] : undefined
   }
   return value as Value | undefined
-}
-
-/** Copies the objects and arrays of a value. A model can change its input. */
-function copyOf(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(copyOf)
-  if (!hasFields(value)) return value
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copyOf(field)]))
 }

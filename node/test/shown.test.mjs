@@ -91,3 +91,66 @@ test('a diff has the masks of a model, its open fields and erasures', async t =>
   assert.deepEqual(valuesOf(masked.diffRevisions('a'))[0], ['card', undefined, '*2'])
   assert.equal(masked.diff().length, stored.diff().length)
 })
+
+const Card = z.string().transform(text => `****${text.slice(-4)}`)
+
+test('a diff has a change of a visible field whose values look the same', async t => {
+  const [db, stored] = await users(t, sync)
+  const model = z.object({
+    card: Card,
+    state: z.enum(['unknown']).catch('unknown'),
+    tags: z.array(z.enum(['a'])).catch([]),
+    cards: z.array(z.object({ card: Card })),
+    same: z.array(z.object({ card: Card })),
+  })
+  for (const n of [1, 2]) {
+    const card = `${n}1111`
+    const same = [{ card: '31111', hash: n }]
+    stored.put('a', { card, state: `s${n}`, tags: [`t${n}`], cards: [{ card }], same, hash: n })
+  }
+  assert.deepEqual(valuesOf(db.collection('users', model).diffRevisions('a')), [
+    ['card', '****1111', '****1111'],
+    ['cards', [{ card: '****1111' }], [{ card: '****1111' }]],
+    ['state', 'unknown', 'unknown'],
+    ['tags', [], []],
+  ])
+})
+
+const MASK = '**********'
+const Login = z.object({ password: z.string(), n: z.int() })
+const login = { password: 'secret', n: 1 }
+const maskedLogin = { password: MASK, n: 1 }
+
+/** The type of an item, its stored value in a refused revision, and the value in a diff. */
+const REFUSED = {
+  'a plain text': [z.string().min(9), 'open', 'open'],
+  'a transform': [Card.optional(), 'secret', MASK],
+  'an overwrite': [z.string().overwrite(() => '*'), 'secret', MASK],
+  'a member of a union': [z.union([z.int(), z.lazy(() => Card)]), 'secret', MASK],
+  'a transform of an object': [Login.transform(({ n }) => ({ n })), login, maskedLogin],
+  'a preprocess of an object': [z.preprocess(it => it, Login), login, maskedLogin],
+  'a text in the place of a list': [z.array(Card), 'secret', MASK],
+  'an object in the place of a list': [z.array(Line), login, {}],
+  'a list in the place of an object': [Line, [login], [{}]],
+  'an object in the place of a template': [z.templateLiteral(['a']), login, {}],
+  'a longer tuple': [z.tuple([Line]), [login, login], [{ n: 1 }, {}]],
+  'an intersection': [Line.and(z.object({ a: Card })), { ...login, a: 'x' }, { n: 1, a: MASK }],
+  'no member of a union': [User.shape.pay, { kind: 'old', code: 'secret' }, { kind: 'old' }],
+  'a named member of a union': [
+    User.shape.pay,
+    { kind: 'gift', code: 5 },
+    { kind: 'gift', code: 5 },
+  ],
+  'an unknown value': [z.unknown(), login, login],
+}
+
+for (const [name, [type, value, expected]] of Object.entries(REFUSED)) {
+  test(`a diff of a refused revision with ${name}`, async t => {
+    const [db, stored] = await users(t, sync)
+    stored.put('a', { items: [value] })
+    const model = z.object({ required: z.int(), items: z.array(type) })
+    assert.deepEqual(valuesOf(db.collection('users', model).diffRevisions('a')), [
+      ['items', undefined, [expected]],
+    ])
+  })
+}
