@@ -5,10 +5,20 @@ from __future__ import annotations
 import asyncio
 import random
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
+import pytest
 from conftest import Server
-from pydantic import BaseModel, ConfigDict, Field, SecretStr, field_serializer
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    ConfigDict,
+    Field,
+    PlainSerializer,
+    SecretStr,
+    field_serializer,
+    model_validator,
+)
 
 import blockdb
 from blockdb import aio, results
@@ -108,3 +118,98 @@ def test_a_diff_has_the_masks_of_a_model_its_open_fields_and_erasures(db: blockd
     stored.erase("a", reason="request", revision=1)
     assert values(masked.diff_revisions("a"))[0] == ("card", "added", None, "*2")
     assert len(masked.diff()) == len(stored.diff())
+
+
+Number = Annotated[str, AfterValidator(lambda it: f"*{it[-1]}")]
+MASK = "**********"
+
+
+def test_a_visible_change_stays_if_both_values_look_the_same(db: blockdb.Database) -> None:
+    class Wallet(BaseModel):
+        card: Number
+        cards: list[Number]
+        lines: list[Line]
+        total: Annotated[Line, PlainSerializer(lambda it: f"{it.n} EUR")]
+
+    stored = db.create_collection("users", revisions=True)
+    for card in ("41", "51"):
+        lines, total = [{"n": 1, "pin": card}], {"n": int(card)}
+        stored.put("a", {"card": card, "cards": [card], "lines": lines, "total": total})
+    assert values(db.collection("users", Wallet).diff_revisions("a")) == [
+        ("card", "changed", "*1", "*1"),
+        ("cards", "changed", ["*1"], ["*1"]),
+        ("total", "changed", "41 EUR", "51 EUR"),
+    ]
+
+
+class Checked(BaseModel):
+    user: PublicUser
+
+    @model_validator(mode="after")
+    def _check(self) -> Checked:
+        return self
+
+
+class Account(BaseModel):
+    n: int
+    name: str = ""
+    card: Number | None = None
+    cards: dict[str, list[Number]] = {}
+    iban: str = ""
+    token: SecretStr | None = None
+    checked: Checked | None = None
+    one: PublicUser | None = None
+    many: list[PublicUser] = []
+    by_name: dict[str, PublicUser] = {}
+    free: Any = None
+
+    @field_serializer("iban")
+    def _last_digit(self, iban: str) -> str:
+        return iban[-1:]
+
+
+ADA, SHOWN = {"name": "Ada", "code": "secret"}, {"name": "Ada"}
+
+
+@pytest.mark.parametrize(
+    ("name", "stored", "shown"),
+    [
+        ("name", "Ada", "Ada"),
+        ("card", "secret", MASK),
+        ("cards", {"a": ["secret"]}, {"a": [MASK]}),
+        ("cards", "secret", MASK),
+        ("iban", "secret", MASK),
+        ("token", "secret", MASK),
+        ("checked", {"user": ADA}, {"user": {"name": MASK}}),
+        ("one", [ADA], [SHOWN]),
+        ("many", ADA, SHOWN),
+        ("many", [[ADA]], [[SHOWN]]),
+        ("by_name", [ADA], [SHOWN]),
+        ("by_name", ADA, {}),
+        ("name", ADA, {}),
+        ("free", {"a": [{"b": "c"}]}, {"a": [{"b": "c"}]}),
+    ],
+)
+def test_a_refused_revision_shows_nothing_that_the_model_might_hide(
+    db: blockdb.Database, name: str, stored: Any, shown: Any
+) -> None:
+    db.create_collection("users", revisions=True).put("a", {name: stored})
+    accounts = db.collection("users", Account)
+    record = accounts["a"]
+    assert dict(record) == {name: shown}
+    assert record.stored == {name: stored}
+    assert "secret" not in repr(record) + repr(accounts.diff_revisions("a"))
+
+
+def test_a_repair_stores_no_mask_and_chosen_fields_have_none(db: blockdb.Database) -> None:
+    class Upper(BaseModel):
+        n: int
+        tags: list[Annotated[str, AfterValidator(str.upper)]]
+
+    db.create_collection("users", revisions=True).put("a", {"tags": ["A"]})
+    users = db.collection("users", Upper)
+    assert [dict(each) for each in users.find(fields=["tags"])] == [{"tags": ["A"]}]
+    record = users["a"]
+    assert users.put("b", {**record, "n": 1}).stored == {"n": 1, "tags": ["A"]}  # type: ignore[arg-type]
+    record["tags"].append("B")
+    assert db["users"].put("c", record).stored == {"tags": ["A", "B"]}

@@ -12,6 +12,7 @@ from collections.abc import Callable, Generator
 from typing import Any
 
 from blockdb.models.building import Reader
+from blockdb.models.declared import Mask
 from blockdb.models.pairing import pair
 from blockdb.models.view import View
 
@@ -27,6 +28,7 @@ def hide_in_change(
     """Removes the hidden fields from a change of the engine. Yields the calls of `get`."""
     fields = change["fields"]
     shown: dict[str, Any] = {}
+    visible: dict[str, Any] = {}
     for side, revision in (("before", "from_revision"), ("after", "revision")):
         if not any(side in field for field in fields):
             continue
@@ -34,8 +36,11 @@ def hide_in_change(
         is_new = change["from_revision"] is None
         record = None if is_new else (yield get(change["key"], change[revision]))
         stored = _document(fields, side) if record is None else record.stored
-        shown[side] = _shown(stored, _view(read, stored))
-    change["fields"] = [each for field in fields if (each := _shown_field(field, shown))]
+        viewed = _view(read, stored)
+        shown[side] = _shown(stored, viewed)
+        visible[side] = _visible(stored, viewed)
+    changed = [_shown_field(each, shown) for each in fields if _is_visible(each, visible)]
+    change["fields"] = list({each["field"]: each for each in changed}.values())
 
 
 def _view(read: Reader, stored: dict[str, Any]) -> dict[str, Any]:
@@ -56,20 +61,47 @@ def _shown(stored: Any, viewed: Any) -> Any:
         paired = pair(dict(enumerate(viewed)), stored) if isinstance(stored, list) else {}
         origins = {place: stored[position] for place, position in paired.items()}
         return [_shown(origins.get(place, each), each) for place, each in enumerate(viewed)]
+    if isinstance(viewed, Mask):
+        return str(viewed)
     # A model can mask a text, or blank a value.
     is_text = isinstance(stored, str) and isinstance(viewed, str)
     is_masked = is_text or viewed is None or hasattr(viewed, "get_secret_value")
     return viewed if is_masked or isinstance(stored, (dict, list)) else stored
 
 
-def _shown_field(field: dict[str, Any], shown: dict[str, Any]) -> dict[str, Any] | None:
-    """Returns the change of a field between two shown documents; `None` if they do not show it."""
+def _visible(stored: Any, viewed: Any) -> Any:
+    """Returns a stored value without its hidden fields. It has no masks, so it is only compared."""
+    if isinstance(stored, dict) and isinstance(viewed, dict):
+        return {name: _visible(stored[name], it) for name, it in viewed.items() if name in stored}
+    if isinstance(stored, list) and isinstance(viewed, list):
+        items = {at: viewed[place] for place, at in pair(dict(enumerate(viewed)), stored).items()}
+        return [_visible(each, items.get(at)) for at, each in enumerate(stored)]
+    return stored
+
+
+def _is_visible(field: dict[str, Any], visible: dict[str, Any]) -> bool:
+    """Whether a change is more than one of hidden fields."""
+    values = _values(field, visible)
+    hides_nothing = all(value == field[side] for side, value in values.items())
+    return hides_nothing or values.get("before", _MISSING) != values.get("after", _MISSING)
+
+
+def _values(field: dict[str, Any], documents: dict[str, Any]) -> dict[str, Any]:
+    """Returns the values of a changed field in the documents before and after the change."""
     names = _names(field["field"])
-    values = {side: _value_at(document, names) for side, document in shown.items() if side in field}
-    if all(value == field[side] for side, value in values.items()):
-        return field
-    if values.get("before", _MISSING) == values.get("after", _MISSING):
-        return None
+    return {side: _value_at(each, names) for side, each in documents.items() if side in field}
+
+
+def _shown_field(field: dict[str, Any], shown: dict[str, Any]) -> dict[str, Any]:
+    """Returns the change of a field with the values that the model shows. They can be equal."""
+    tokens = _PATH_TOKEN.findall(field["field"])
+    for outer in ("".join(tokens[:at]) for at, token in enumerate(tokens) if token == "."):
+        # A model can show a whole object as one value, such as an amount as a text.
+        found = [_value_at(each, _names(outer)) for each in shown.values()]
+        if any(each is not _MISSING and not isinstance(each, dict) for each in found):
+            field = field | {"field": outer} | dict.fromkeys(shown)
+            break
+    values = _values(field, shown)
     return {name: each for name, each in (field | values).items() if each is not _MISSING}
 
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import copy
 import functools
 from collections import Counter, deque
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from typing import Any
 
 from blockdb import _native
 from blockdb.errors import InvalidArgument
 from blockdb.models.building import reader
 from blockdb.models.conversion import field_name
+from blockdb.models.declared import unmasked
 from blockdb.models.naming import is_model
 
 
@@ -56,6 +57,29 @@ def pair(items: dict[Any, Any], stored: list[Any]) -> dict[Any, int]:
     return found
 
 
+def pair_all(items: dict[int, Any], written: list[Any], stored: list[Any]) -> dict[int, int]:
+    """Like `pair`, also for plain values. The model writes `written` for the items.
+
+    If as many items as stored ones are left, they are paired in their order. The caller must check
+    the result, because the model may have sorted them.
+    """
+    if any(isinstance(each, (dict, list)) for each in stored):
+        found = pair(items, stored)
+    else:
+        is_complete = len(written) == len(stored)
+        found = {at: at for at, each in enumerate(written) if is_complete and each == stored[at]}
+        positions: dict[Any, deque[int]] = {}
+        for position, each in enumerate(stored):
+            if position not in found:
+                positions.setdefault(each, deque()).append(position)
+        for at, each in enumerate(written):
+            if at not in found and isinstance(each, Hashable) and positions.get(each):
+                found[at] = positions[each].popleft()
+    left = [at for at in items if at not in found]
+    free = sorted(set(range(len(stored))) - set(found.values()))
+    return found | dict(zip(left, free, strict=True)) if len(left) == len(free) else found
+
+
 def names_in_doubt(items: list[Any], stored: list[Any], paired: dict[Any, int]) -> set[str]:
     """Returns the unknown fields of the stored items that can belong to an item without a pair."""
     if len(paired) == len(items):
@@ -96,7 +120,7 @@ def _form(value: Any) -> Any:
     if isinstance(value, (list, tuple, deque)):
         return [_form(each) for each in value]
     try:
-        return _native.as_stored({"value": value})["value"]
+        return _native.as_stored({"value": unmasked(value)})["value"]
     except InvalidArgument:
         # Only the model around this value can write it.
         return value

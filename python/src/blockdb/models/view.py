@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any
 
 from blockdb import _native
 from blockdb.errors import InvalidArgument
-from blockdb.models.building import OBJECTS, Reader
+from blockdb.models.building import Reader
 from blockdb.models.conversion import fields
-from blockdb.models.naming import hidden_names, is_model, item_kinds, members, stored_kinds
+from blockdb.models.declared import declared, unmasked
 from blockdb.models.pairing import pair
 
 
@@ -29,7 +29,10 @@ class View:
     def __init__(self, read: Reader, document: Any, stored: dict[str, Any]) -> None:
         self._document = document
         self._model = read.args[0]
-        self._show(_declared([self._model], stored) if document is None else self._dump(), stored)
+        if document is None:
+            self._show(declared(self._model, stored, is_refused=True), stored)
+        else:
+            self._show(self._dump(), stored)
 
     def _show(self, dumped: dict[str, Any], stored: dict[str, Any]) -> None:
         self._dumped = dumped
@@ -47,11 +50,14 @@ class View:
         return dumped
 
     def refresh(self, stored: dict[str, Any]) -> None:
-        """Takes over the program's changes of `record.document`."""
+        """Takes over the program's changes of `record.document`.
+
+        The native record calls this before each use of chosen fields, and never for a refused one.
+        """
         if self._document is None:
             self.save_changes(stored)
-            if (declared := _declared([self._model], stored)) != self.fields:
-                self._show(declared, stored)
+            if (chosen := declared(self._model, stored, is_refused=False)) != self.fields:
+                self._show(chosen, stored)
         elif (dumped := self._dump()) != self._dumped:
             self.save_changes(stored)
             self._show(dumped, stored)
@@ -64,7 +70,7 @@ class View:
                 self._saved[name] = copy.deepcopy(each)
 
 
-class _Part(dict[str, Any]):
+class Part(dict[str, Any]):
     """A nested object that has further stored fields. Only their names reach them."""
 
     __slots__ = ("_stored",)
@@ -72,6 +78,9 @@ class _Part(dict[str, Any]):
     def __init__(self, shown: dict[str, Any], stored: dict[str, Any]) -> None:
         super().__init__(shown)
         self._stored = {name: each for name, each in stored.items() if name not in shown}
+
+    def with_values(self, shown: dict[str, Any]) -> Part:
+        return Part(shown, self._stored)
 
     def __missing__(self, name: str) -> Any:
         return self._stored[name]
@@ -96,38 +105,7 @@ def _shown(value: Any, stored: Any) -> Any:
         return value
     stored = stored if isinstance(stored, dict) else {}
     shown = {name: _shown(each, stored.get(name)) for name, each in value.items()}
-    return shown if stored.keys() <= shown.keys() else _Part(shown, stored)
-
-
-def _declared(kinds: list[Any], value: Any) -> Any:
-    """Copies a stored value without the fields that its types lack or hide.
-
-    This is for a part of a document, and for a record that is older than a required field.
-    """
-    if isinstance(value, list):
-        items = [item for kind in kinds for item in item_kinds(kind)]
-        return [_declared(items, each) for each in value]
-    if not isinstance(value, dict):
-        return value
-    models = [kind for kind in kinds if is_model(kind) or hasattr(kind, "__required_keys__")]
-    if not models:
-        parts = [get_args(kind)[1:] for kind in kinds if get_origin(kind) in OBJECTS]
-        inner = [each for part in parts for kind in part for each in members(kind)]
-        return {name: _declared(inner, each) for name, each in value.items()}
-    declared: dict[str, list[Any]] = {}
-    for model in models:
-        own = stored_kinds(model) if is_model(model) else get_type_hints(model)
-        for name, kind in own.items():
-            declared.setdefault(name, []).extend(members(kind))
-    hidden = {name for model in models for name in hidden_names(model)}
-    hidden |= {name for name, inner in declared.items() if any(map(_is_secret, inner))}
-    shown = [name for name in value if name in declared and name not in hidden]
-    return {name: _declared(declared[name], value[name]) for name in shown}
-
-
-def _is_secret(kind: Any) -> bool:
-    """Whether a type is a secret of pydantic, or a container of secrets."""
-    return hasattr(kind, "get_secret_value") or any(map(_is_secret, get_args(kind)))
+    return shown if stored.keys() <= shown.keys() else Part(shown, stored)
 
 
 def _merged(stored: Any, before: Any, after: Any) -> Any:
@@ -135,7 +113,7 @@ def _merged(stored: Any, before: Any, after: Any) -> Any:
     if before == after and stored is not None:
         return stored
     if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
-        # `in` would also find the further stored fields of a `_Part`.
+        # `in` would also find the further stored fields of a `Part`.
         kept = set(after)
         result = {name: it for name, it in stored.items() if name in kept or name not in before}
         for name, each in after.items():
@@ -150,6 +128,6 @@ def _with_hidden(value: Any) -> Any:
     if isinstance(value, list):
         return [_with_hidden(each) for each in value]
     if not isinstance(value, dict):
-        return copy.deepcopy(value)
-    hidden = copy.deepcopy(value._stored) if isinstance(value, _Part) else {}
+        return copy.deepcopy(unmasked(value))
+    hidden = copy.deepcopy(value._stored) if isinstance(value, Part) else {}
     return hidden | {name: _with_hidden(each) for name, each in value.items()}
