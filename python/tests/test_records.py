@@ -402,8 +402,10 @@ def test_unknown_fields_follow_the_items_that_a_model_sorts_and_filters(
     record = orders["o"]
     assert record["lines"][2]["tax"] == 4
     change(record.document)
-    for result in (orders.update("o", change), orders.put("o", record)):
-        taxes = [(line["sku"], line.get("tax")) for line in result.stored["lines"]]
+    updated = orders.update("o", change)
+    assert [line["sku"] for line in updated.stored["lines"]] == [1, "2", "3"]
+    for result in (updated, orders.put("o", record)):
+        taxes = [(int(line["sku"]), line.get("tax")) for line in result.stored["lines"]]
         assert taxes == [(1, None), (2, 2), (3, 3)]
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import dataclasses
-import pickle
+import enum
 import random
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta, timezone
@@ -13,15 +14,27 @@ from typing import Annotated, Any
 from uuid import UUID
 
 import pytest
+from conftest import Server
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainSerializer, model_validator
 
 import blockdb
+from blockdb import aio
 
 AT = datetime(2026, 1, 1, 0, 0, 0, 123456, timezone.utc)
 ID = UUID(int=10)
 
 State = Annotated[str, AfterValidator(lambda it: "open" if it.lower() == "open" else "other")]
 Rounded = Annotated[float, PlainSerializer(lambda it: round(it, 1))]
+Card = Annotated[str, AfterValidator(lambda it: f"****{it[-4:]}")]
+
+
+class Step(str, enum.Enum):
+    OPEN = "open"
+    UNKNOWN = "unknown"
+
+    @classmethod
+    def _missing_(cls, value: object) -> Step:
+        return cls.UNKNOWN
 
 
 class Line(BaseModel):
@@ -40,6 +53,14 @@ class Order(BaseModel):
     sizes: list[float]
     first: Line
     lines: list[Line]
+    card: Card
+    steps: list[Step]
+    by_name: dict[str, Step]
+    positive: Annotated[list[float], AfterValidator(lambda it: sorted(n for n in it if n > 0))]
+
+
+class CheckedOrder(Order):
+    model_config = ConfigDict(validate_assignment=True)
 
 
 @pytest.fixture
@@ -69,26 +90,45 @@ def random_order(pick: Callable[[list[Any]], Any]) -> dict[str, Any]:
         "sizes": pick([[1, 2.0], [1.0]]),
         "first": line(0),
         "lines": [line(pick([1, 2])) for _ in range(4)],
+        "card": pick(["4111111111111111", "****1111"]),
+        "steps": [pick(["open", "unknown", "paid", "refunded"]) for _ in range(3)],
+        "by_name": {"a": pick(["open", "paid"])},
+        "positive": pick([[2, -1, 1], [2, 1], [-1], [1.0]]),
     }
 
 
-def random_change(chance: random.Random, order: Order, expected: dict[str, Any]) -> None:
-    """Changes the object, and makes the same change to the exact stored fields."""
+def random_changes(chance: random.Random, order: Order, expected: dict[str, Any]) -> None:
+    """Changes the object, and makes the same changes to the exact stored fields."""
+    as_read = {id(each): dict(each) for each in (order, order.first, *order.lines)}
+    originals = {id(it): dict(it) for it in (expected, expected["first"], *expected["lines"])}
+    for _ in range(chance.randrange(6)):
+        random_change(chance, order, expected, as_read, originals)
+
+
+def random_change(
+    chance: random.Random, order: Order, expected: dict[str, Any], as_read: Any, originals: Any
+) -> None:
     place = chance.randrange(len(order.lines))
     line, fields = chance.choice(
         [(order.first, expected["first"]), (order.lines[place], expected["lines"][place])]
     )
-    match chance.randrange(10):
+
+    def assign(target: BaseModel, stored: dict[str, Any], name: str, value: Any) -> None:
+        setattr(target, name, value)
+        is_as_read = value == as_read[id(target)][name]
+        stored[name] = originals[id(stored)][name] if is_as_read else value
+
+    match chance.randrange(14):
         case 0:
-            order.n = expected["n"] = chance.choice([order.n, 1])
+            assign(order, expected, "n", chance.choice([0, 1]))
         case 1:
-            order.state = expected["state"] = chance.choice([order.state, "open"])
+            assign(order, expected, "state", chance.choice(["other", "open"]))
         case 2:
-            order.customer, expected["customerId"] = order.customer, str(ID)
+            order.customer, order.card = UUID(int=10), "****1111"
         case 3:
-            line.weight = fields["weight"] = chance.choice([line.weight, 12.0, 13.0])
+            assign(line, fields, "weight", chance.choice([12.0, 13.0]))
         case 4:
-            line.at = fields["at"] = line.at + timedelta(microseconds=chance.randrange(2))
+            assign(line, fields, "at", line.at + timedelta(microseconds=chance.randrange(2)))
         case 5:
             order.lines.reverse()
             expected["lines"].reverse()
@@ -96,28 +136,37 @@ def random_change(chance: random.Random, order: Order, expected: dict[str, Any])
             del order.lines[place], expected["lines"][place]
         case 7:
             order.sizes.append(3.0)
-            expected["sizes"] = list(order.sizes)
+            expected["sizes"].append(3.0)
         case 8:
             order.tags.add("c")
             expected["tags"] = sorted(order.tags)
-        case 9:
+        case 9 if order.ratio == 0.54:
+            # The model writes 0.5 for both values.
             order.ratio = expected["ratio"] = 0.5
+        case 10:
+            order.steps += [Step.OPEN]
+            expected["steps"].append("open")
+        case 11:
+            order.by_name = {**order.by_name, "b": Step.OPEN}
+            expected["by_name"]["b"] = "open"
+        case 12:
+            order.lines = list(order.lines)
+        case 13:
+            order.positive = list(order.positive)
 
 
+@pytest.mark.parametrize("model", [Order, CheckedOrder])
 @pytest.mark.parametrize("seed", range(3))
-def test_exactly_the_changed_and_the_assigned_values_differ(
-    db: blockdb.Database, seed: int
-) -> None:
+def test_exactly_the_changed_values_differ(db: blockdb.Database, model: Any, seed: int) -> None:
     chance = random.Random(seed)
     for _ in range(40):
         stored = random_order(chance.choice)
         expected = copy.deepcopy(stored)
 
         def change(order: Order, expected: dict[str, Any] = expected) -> None:
-            for _ in range(chance.randrange(5)):
-                random_change(chance, order, expected)
+            random_changes(chance, order, expected)
 
-        found = updated(db, Order, stored, change)
+        found = updated(db, model, stored, change)
         assert repr(found) == repr(db["orders"].put("expected", expected).stored), stored
 
 
@@ -140,28 +189,116 @@ class PlainTask:
         self.state = "open" if self.state == "OPEN" else self.state
 
 
-def test_a_repair_with_an_equal_value_is_stored(db: blockdb.Database) -> None:
-    stored, repaired = {"state": "OPEN", "weight": 1}, {"note": "none", "state": "open"}
-
-    def assign(task: Any) -> None:
-        task.state = "open"
-
+def test_an_equal_value_is_no_change_and_put_stores_the_values_of_the_model(
+    db: blockdb.Database,
+) -> None:
+    stored = {"state": "OPEN", "weight": 1}
+    changes: list[Callable[[Any], Any]] = [
+        lambda it: setattr(it, "state", "open"),
+        lambda it: it.model_copy(update={"state": "open"}),
+        lambda it: type(it)(state="open", weight=1.0),
+        lambda it: it.model_dump(),
+    ]
     for model in (Task, CheckedTask):
-        for change in (assign, lambda it: it.model_copy(update={"state": "open"})):
-            assert repr(updated(db, model, stored, change)) == repr({**repaired, "weight": 1})
-    anew = updated(db, Task, stored, lambda it: Task(state="open", weight=1.0))
-    assert repr(anew) == repr({**repaired, "weight": 1.0})
+        for change in changes:
+            found = updated(db, model, stored, change)
+            assert repr(found) == repr({"note": "none", **stored})
+    tasks = db.collection("orders", Task)
+    repaired = tasks.put("a", tasks["a"].document).stored
+    assert repr(repaired) == repr({"note": "none", "state": "open", "weight": 1.0})
     plain = {"id": ID.hex, "state": "OPEN"}
-    assert updated(db, PlainTask, plain, assign) == {"id": ID.hex, "state": "open"}
+    assert updated(db, PlainTask, plain, changes[0]) == plain
 
 
-def test_the_function_gets_an_ordinary_object(db: blockdb.Database) -> None:
-    def look(task: Task) -> None:
-        assert task == Task(state="open", weight=1) == pickle.loads(pickle.dumps(task))
-        assert copy.deepcopy(task).model_fields_set == {"state", "weight"}
-        assert task.model_dump(exclude_unset=True) == {"state": "open", "weight": 1}
+@dataclasses.dataclass(eq=False)
+class Job:
+    step: Step
+    note: str = "none"
 
-    assert updated(db, Task, {"state": "OPEN", "weight": 1}, look)["state"] == "OPEN"
+
+@dataclasses.dataclass(eq=False)
+class Plan:
+    jobs: list[Job]
+    steps: list[Step]
+
+
+def test_items_keep_their_stored_values_if_it_is_certain_which_they_are(
+    db: blockdb.Database,
+) -> None:
+    jobs = [{"step": step, "note": "none"} for step in ("paid", "refunded", "open")]
+    stored = {"jobs": [{"step": "paid"}, {"step": "refunded"}], "steps": ["paid", "refunded"]}
+
+    def change(plan: Plan) -> None:
+        plan.jobs.reverse()
+        plan.jobs += [Job(Step.OPEN)]
+        plan.steps.insert(0, Step.OPEN)
+
+    found = updated(db, Plan, stored, change)
+    assert found == {"jobs": [jobs[1], jobs[0], jobs[2]], "steps": ["open", "paid", "refunded"]}
+    assert updated(db, Plan, stored, copy.deepcopy) == {**stored, "jobs": jobs[:2]}
+    assert updated(db, Plan, stored, lambda it: it.steps.__delitem__(0))["steps"] == ["unknown"]
+
+
+def test_an_unchanged_list_or_dict_keeps_what_the_model_filters(db: blockdb.Database) -> None:
+    def without_old(given: Any) -> Any:
+        if isinstance(given, dict):
+            return {name: each for name, each in given.items() if name != "old"}
+        return [each for each in given if each.note != "old"]
+
+    class Board(BaseModel):
+        n: int
+        tasks: Annotated[list[Task], AfterValidator(without_old)]
+        counts: Annotated[dict[str, int], AfterValidator(without_old)]
+
+    old, new = {"state": "x", "weight": 1, "note": "old"}, {"state": "y", "weight": 2}
+    stored = {"n": 0, "tasks": [old, new], "counts": {"old": 1, "new": 2}}
+    found = updated(db, Board, stored, lambda it: setattr(it, "n", 1))
+    assert found == {**stored, "n": 1, "tasks": [old, {**new, "note": "none"}]}
+
+
+class Tasks(BaseModel):
+    tasks: list[Task]
+
+
+OLD_TASKS = {"tasks": [{"state": "on hold", "weight": "1"}]}
+NEW_TASKS = {"tasks": [{"note": "done", "state": "on hold", "weight": 1.0}]}
+DONE = {"properties": {"weight": {"type": "number"}, "note": {"const": "done"}}}
+RULE = {"anyOf": [{"not": {"required": ["note"]}}, DONE]}
+SCHEMA = {"properties": {"tasks": {"items": RULE}}}
+
+
+def finish(document: Tasks) -> None:
+    document.tasks[0].note = "done"
+
+
+def test_only_the_value_that_the_schema_refuses_is_replaced(db: blockdb.Database) -> None:
+    stored = db.create_collection("tasks", revisions=True)
+    for key in "abc":
+        stored.put(key, OLD_TASKS)
+    stored.set_schema(SCHEMA)
+    tasks = db.collection("tasks", Tasks)
+    assert tasks.update("a", finish).stored == NEW_TASKS
+    with db.transaction() as tx:
+        assert tx.collection("tasks", Tasks).update("b", finish) == "b"
+    assert tasks["b"].stored == NEW_TASKS
+    with pytest.raises(blockdb.SchemaViolation):
+        tasks.update("c", lambda it: None)
+
+
+def test_a_refused_value_is_also_replaced_when_awaited(server: Server) -> None:
+    async def main() -> None:
+        async with await aio.connect(server.url) as db:
+            stored = await db.create_collection("orders", revisions=True)
+            for key in "ab":
+                await stored.put(key, OLD_TASKS)
+            await stored.set_schema(SCHEMA)
+            tasks = db.collection("orders", Tasks)
+            await tasks.update("a", finish)
+            async with db.transaction() as tx:
+                await tx.collection("orders", Tasks).update("b", finish)
+            assert [each.stored async for each in tasks.find()] == [NEW_TASKS] * 2
+
+    asyncio.run(main())
 
 
 class Amount(BaseModel):
@@ -194,7 +331,7 @@ class Sorted(BaseModel):
 
 def test_a_list_that_the_model_sorts_or_filters_loses_no_change(db: blockdb.Database) -> None:
     later = AT + timedelta(microseconds=1)
-    stored = {"lines": [{"id": id, "weight": id, "at": AT} for id in (2, 1)], "sizes": [-1]}
+    stored = {"lines": [{"id": id, "weight": id, "at": AT} for id in (2, 1)], "sizes": [-1, 1]}
 
     def change(order: Sorted) -> None:
         order.lines[0].at = later

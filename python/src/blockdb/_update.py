@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import inspect
+import re
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, Generic, TypeVar
@@ -13,12 +15,12 @@ from blockdb import results
 from blockdb._calls import then
 from blockdb._native import Record, Transaction, as_stored
 from blockdb._types import D, Key
-from blockdb.errors import InvalidArgument
+from blockdb.errors import DuplicateKey, Error, InvalidArgument, SchemaViolation, TooLarge
 from blockdb.models import before_update
 from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
 from blockdb.models.naming import stored_names
-from blockdb.models.unchanged import UnchangedValues
+from blockdb.models.unchanged import Kept, UnchangedValues, with_kept
 from blockdb.models.unknown import UnknownFields
 from blockdb.models.writing import refuse_part
 
@@ -63,8 +65,53 @@ class RunningUpdates:
             del self._calls[place]
 
 
+_REFUSALS = (SchemaViolation, DuplicateKey, TooLarge)
+"""The errors that a kept value can cause. A transaction continues after them."""
+
+_SUSPECTS_MAX = 16
+"""How many kept values a refused update leaves out one by one. Each costs a write."""
+
+
+class Attempt:
+    """Surrounds a write of `fields`, and notes an error after which another write is tried."""
+
+    def __init__(self, fields: Any, tolerated: tuple[type[Error], ...]) -> None:
+        self.fields = fields
+        self.refusal: Error | None = None
+        self._tolerated = tolerated
+
+    def __enter__(self) -> Any:
+        return self.fields
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        self.refusal = error if isinstance(error, self._tolerated) else None
+        return self.refusal is not None
+
+
+def _reduced(kept: Kept, refusal: Error) -> Iterator[Kept]:
+    """Yields the kept values without each suspect, and then without all suspects.
+
+    An error can name a whole object, or nothing, although only one value is its cause.
+    """
+    named = [_dotted(each.path) for each in refusal.errors]
+
+    def is_named(path: tuple[Any, ...]) -> bool:
+        own = _dotted(".".join(map(str, path)))
+        return any(own.startswith(each) or each.startswith(own) for each in named)
+
+    suspects = list(filter(is_named, kept)) or list(kept)
+    for dropped in [*({path} for path in suspects[:_SUSPECTS_MAX]), set(suspects)]:
+        if rest := {path: each for path, each in kept.items() if path not in dropped}:
+            yield rest
+
+
+def _dotted(path: str) -> str:
+    """Writes the path of an error with dots only, as in `lines.0.count.`."""
+    return re.sub(r"[./\[\]\\]+", ".", f"{path}.").lstrip(".")
+
+
 class Update(Generic[D]):
-    """One attempt of an update."""
+    """One run of the function of an update."""
 
     def __init__(
         self, found: Record[D] | None, default: D | None, key: Key, name: str, read: Reader | None
@@ -104,19 +151,31 @@ class Update(Generic[D]):
             )
         return function(self.document)
 
-    def result(self, returned: Any) -> Any:
-        """Returns the fields to store, given what the function has returned.
+    def attempts(self, returned: Any) -> Iterator[Attempt]:
+        """Yields the writes to try, given what the function has returned.
 
-        The model has checked them, so the write needs none.
+        The collection can refuse a kept value, for example if its schema relates it to a changed
+        one. The next attempt then has the model's value. The model has checked each attempt.
         """
         refuse_part(returned)
         document = self._changed(returned)
-        if self._read is None:
-            return document
-        written = as_stored(document, self._read)
-        if self._unknown is not None:
-            self._unknown.add_to(written, document)
-        return written if self._unchanged is None else self._unchanged.put_into(written, document)
+        written = document if self._read is None else as_stored(document, self._read)
+        whole = written
+        if self._unknown:
+            whole = copy.deepcopy(written)
+            self._unknown.add_to(whole, document)
+        if self._unchanged is not None:
+            kept = self._unchanged.find(document, written, whole)
+            if kept:
+                yield (attempt := Attempt(with_kept(whole, kept), _REFUSALS))
+                if attempt.refusal is None:
+                    return
+                for fewer in _reduced(kept, attempt.refusal):
+                    harmless = self._unchanged.harmless(fewer, document, whole)
+                    yield (attempt := Attempt(with_kept(whole, harmless), _REFUSALS))
+                    if attempt.refusal is None:
+                        return
+        yield Attempt(whole, ())
 
     def _changed(self, returned: Any) -> Any:
         if returned is None or returned is self.document:

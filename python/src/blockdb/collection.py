@@ -307,7 +307,8 @@ class Collection(Generic[D]):
         """Changes a record: calls `function` with its document, and appends the result.
 
         The function returns the new document, or changes the given one and returns `None`.
-        A part of the given document is refused as its result.
+        A part of the given document is refused as its result. With a model, each field that the
+        function does not change keeps its stored value.
 
         Concurrent updates of a key take turns, so none is lost. If the key does not exist, the
         function gets `default`; without it, `NotFound` is raised. After an abort the function
@@ -328,8 +329,9 @@ class Collection(Generic[D]):
             update = Update(found, default, key, self.name, self._model)
             if update.needs_schema:
                 update.look_up_schema(tx._native)
-            changed = update.result(update.call(function))
-            tx._native.put(self.name, key, changed, None, None)
+            for attempt in update.attempts(update.call(function)):
+                with attempt as fields:
+                    tx._native.put(self.name, key, fields, None, None)
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:

@@ -320,9 +320,11 @@ class TransactionCollection(Generic[D]):
             update = Update(self.get(key, for_update=True), default, key, self.name, self._model)
             if update.needs_schema:
                 update.look_up_schema(self._native)
-            changed = update.result(update.call(function))
-            self._write_counter.count += 1
-            return self._native.put(self.name, key, changed, None, None)
+            for attempt in update.attempts(update.call(function)):
+                self._write_counter.count += 1
+                with attempt as fields:
+                    written_key = self._native.put(self.name, key, fields, None, None)
+            return written_key
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document."""

@@ -201,7 +201,9 @@ class Collection(Generic[D]):
                 await start(update.look_up_schema, native)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
-            await start(native.put, twin.name, key, update.result(changed), None, None)
+            for attempt in update.attempts(changed):
+                with attempt as fields:
+                    await start(native.put, twin.name, key, fields, None, None)
             return await start(tx._twin._commit_record, twin.name, key, twin._model)
 
         async def begin() -> Transaction:

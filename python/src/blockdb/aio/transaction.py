@@ -118,7 +118,10 @@ class TransactionCollection(Generic[D]):
             changed = await changed if isinstance(changed, Awaitable) else changed
             self._twin._write_counter.count += 1
             put = self._twin._native.put
-            return await start(put, self.name, key, update.result(changed), None, None)
+            for attempt in update.attempts(changed):
+                with attempt as fields:
+                    written_key = await start(put, self.name, key, fields, None, None)
+            return written_key
 
     @_write
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:

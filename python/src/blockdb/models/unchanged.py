@@ -1,202 +1,207 @@
 """Keeps the stored values of the fields that the function of `update` has not changed.
 
-A model converts values when it reads them, such as the integer 12 to a float. The stored value
-replaces the converted one only if all of this holds:
-
-1. The model writes exactly the same for the field before and after the function.
-2. The function has not assigned the field, because a repair may assign an equal value.
-3. The model reads the same document with the stored value as without it.
-
-In doubt, the model's value is written, as by `put`.
+A model converts values when it reads them, and can lose a part of them, as a mask does. A value is
+unchanged if the model writes the same for it before and after the function. Its stored value is
+then kept, provided that the model reads from the result the document that the function has made.
 """
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Iterator
+import functools
+import operator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, get_args
 
 from blockdb import _native
-from blockdb.models.building import Reader, reader
-from blockdb.models.naming import is_model, stored_names
+from blockdb.models.building import Reader
+from blockdb.models.naming import class_of, hidden_names, stored_kinds
+from blockdb.models.pairing import pair, pair_all
 from blockdb.models.unknown import parts_of
+from blockdb.models.writing import validated
 
 _Path: TypeAlias = tuple[Any, ...]
 
-_Kept: TypeAlias = tuple[_Path, Any]
-"""A place in the new document, and the stored value that belongs there."""
-
-_SHARED = (str, bytes, int, Enum, type(None))
-"""Python can use one object for equal values of these types, so identity shows no assignment."""
-
-
-class _FieldsSet(set[str]):
-    """Replaces the `model_fields_set` of a pydantic object, to which each assignment adds."""
-
-    def __init__(self, names: Iterable[str] = (), assigned: Iterable[str] = ()) -> None:
-        super().__init__(names)
-        self.assigned = set(assigned)
-
-    def add(self, name: str) -> None:
-        self.update([name])
-
-    def update(self, *groups: Iterable[str]) -> None:
-        names = set[str]().union(*groups)
-        self.assigned |= names
-        super().update(names)
-
-    def __copy__(self) -> _FieldsSet:
-        return _FieldsSet(self, self.assigned)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return set, (list(self),)
-
-    def __repr__(self) -> str:
-        return repr(set(self))
+Kept: TypeAlias = dict[_Path, Any]
+"""Places in the new document, each with the stored value that belongs there."""
 
 
 @dataclass
-class _Converted:
-    """A value that the model writes in another form than the stored one, before the function."""
+class _Before:
+    """A value before the function: as the model has read it, as it writes it, and as stored."""
 
     value: Any
     written: Any
     stored: Any
-    parts: dict[Any, _Converted] = field(default_factory=dict)
-    """The converted fields or items. Without them, the value is only kept as a whole."""
-    items: list[Any] = field(default_factory=list)
-    """The items of an array without objects."""
+    is_map: bool
+    """Whether the value is a dict whose keys are data, and not the fields of a class."""
+    parts: dict[Any, _Before] = field(default_factory=dict)
+    """The fields by their names, or the items by their positions in `stored`."""
 
 
 class UnchangedValues:
-    """The values of `stored` that the model has converted when it made `document` of them."""
+    """The values of `stored`, of which the model has made `document`."""
 
     def __init__(self, read: Reader, document: Any, stored: dict[str, Any]) -> None:
         self._read = read
-        self._root = _converted(document, _native.as_stored(document), stored)
+        self._by_identity: dict[int, _Before] = {}
+        written = _native.as_stored(document)
+        self._root = None if _is_same(written, stored) else self._note(document, written, stored)
 
-    def put_into(self, written: dict[str, Any], document: Any) -> dict[str, Any]:
-        """Returns `written`, which is made of the changed `document`, with the stored values."""
-        if self._root is None or type(document) is not type(self._root.value):
-            return written
-        kept = list(_unchanged((), self._root, document, written))
+    def _note(self, value: Any, written: Any, stored: Any, kind: Any = None) -> _Before:
+        content = value.root if getattr(value, "__pydantic_root_model__", False) else value
+        is_map = isinstance(content, Mapping) and not _has_typed_dict(kind)
+        before = _Before(value, written, stored, is_map)
+        if isinstance(written, dict) or isinstance(value, list):
+            self._by_identity[id(value)] = before
+        if isinstance(written, dict) and isinstance(stored, dict):
+            values, kinds = parts_of(value), stored_kinds(type(value))
+            for name in filter(stored.__contains__, written):
+                forms = (values.get(name, written[name]), written[name], stored[name])
+                before.parts[name] = self._note(*forms, kinds.get(name, kind))
+        elif isinstance(written, list) and isinstance(stored, list):
+            items = _items(value, written)
+            for at, position in sorted(pair_all(items, written, stored).items()):
+                before.parts[position] = self._note(items[at], written[at], stored[position], kind)
+        return before
+
+    def find(self, document: Any, written: dict[str, Any], whole: dict[str, Any]) -> Kept:
+        """Returns the stored values that belong into `whole`.
+
+        The model writes `written` for the changed `document`. `whole` also has the unknown fields.
+        """
+        if self._root is None:
+            return {}
+        return self.harmless(self._kept((), self._root, document, written, whole), document, whole)
+
+    def _kept(self, path: _Path, before: _Before, value: Any, written: Any, whole: Any) -> Kept:
+        is_unchanged = _is_same(written, before.written)
+        stored = before.stored
+        if isinstance(written, dict) and isinstance(stored, dict):
+            if is_unchanged and before.is_map and not stored.keys() <= written.keys():
+                return {path: stored}
+            values, origins = parts_of(value), before.parts
+        elif isinstance(written, list) and isinstance(stored, list):
+            values = _items(value, written)
+            origins = dict(_same_items(list(before.parts.values()), values, written))
+        else:
+            return {path: stored} if is_unchanged and not _is_same(written, stored) else {}
+
+        kept: Kept = {}
+        for place, each in parts_of(written).items():
+            # An object takes its stored values along when the function moves it.
+            origin = self._by_identity.get(id(values.get(place)), origins.get(place))
+            if origin is not None:
+                kept |= self._kept((*path, place), origin, values.get(place), each, whole)
+
+        is_list = is_unchanged and isinstance(stored, list)
+        if is_list and not (list(before.parts) == [*range(len(stored))] == [*range(len(written))]):
+            # The model has sorted or filtered the list. Its items still get their defaults.
+            inner = {place[len(path) :]: each for place, each in kept.items()}
+            items = with_kept(functools.reduce(operator.getitem, path, whole), inner)
+            found = {id(origin): items[at] for at, origin in origins.items()}
+            parts = {position: id(part) for position, part in before.parts.items()}
+            return {path: [found.get(parts.get(at, 0), each) for at, each in enumerate(stored)]}
+        return kept
+
+    def harmless(self, kept: Kept, document: Any, whole: dict[str, Any]) -> Kept:
+        """Returns the part of `kept` with which the model still reads `document` from `whole`."""
         if not kept:
-            return written
-        if self._reads_alike(whole := _with(written, kept), written, document):
-            return whole
-        # The model converts one field by another, such as an amount by its unit.
-        accepted = written
-        for name in dict.fromkeys(path[0] for path, _ in kept):
-            candidate = _with(accepted, [each for each in kept if each[0][0] == name])
-            if self._reads_alike(candidate, written, document):
-                accepted = candidate
+            return kept
+        made, read = validated(self._read, document)
+        expected = read(copy.deepcopy(whole))
+        accepted: Kept = {}
+        groups = [kept]
+        while groups:
+            group = groups.pop()
+            if _reads_alike(read, with_kept(whole, accepted | group), made, expected):
+                accepted |= group
+            elif len(group) > 1:
+                groups += _halves(group)
         return accepted
 
-    def _reads_alike(
-        self, candidate: dict[str, Any], written: dict[str, Any], document: Any
-    ) -> bool:
-        try:
-            found, expected = (self._read(copy.deepcopy(each)) for each in (candidate, written))
-            # A serializer can lose a difference, which only the objects show.
-            is_equal = bool(found == document or found == expected)
-            return is_equal and _is_same(_native.as_stored(found), _native.as_stored(expected))
-        except Exception:
-            # A validator may raise anything for a mix of stored and new values.
-            return False
+
+def with_kept(whole: Any, kept: Kept) -> Any:
+    """Returns a copy of a written value with the stored values."""
+    holder = [copy.deepcopy(whole)]
+    for path, stored in kept.items():
+        *outer, last = (0, *path)
+        functools.reduce(operator.getitem, outer, holder)[last] = copy.deepcopy(stored)
+    return holder[0]
 
 
-def _converted(value: Any, written: Any, stored: Any) -> _Converted | None:
-    """Notes a value before the function runs. Returns `None` if nothing of it can be kept."""
-    if _is_same(written, stored):
-        return None
-    noted = _Converted(value, written, stored)
-    if not _has_objects(written):
-        if isinstance(written, list):
-            noted.items = list(value) if isinstance(value, Iterable) else []
-            # `clear` or `add` could have no visible effect on an array that the model has changed.
-            shared = [each for each in noted.items if isinstance(each, _SHARED)]
-            is_complete = isinstance(stored, list) and len(stored) == len(written)
-            if not is_complete or any(getattr(it, "value", it) not in stored for it in shared):
-                return None
-        return noted
+def _items(value: Any, written: list[Any]) -> dict[int, Any]:
+    """Returns the items of a list by their positions in `written`. The model can sort them."""
     values = parts_of(value)
-    if isinstance(written, dict) and isinstance(stored, dict):
-        places: list[Any] = [name for name in written if name in stored and name in values]
-    elif isinstance(stored, list) and len(stored) == len(written) == len(values):
-        places = [at for at in values if _is_read_from(values[at], written[at], stored[at])]
-    else:
-        return None
-    for place in places:
-        if (part := _converted(values[place], written[place], stored[place])) is not None:
-            noted.parts[place] = part
-    if not noted.parts:
-        return None
-    # With `validate_assignment`, pydantic adds to the set without calling its methods.
-    if hasattr(value, "model_dump") and not value.model_config.get("validate_assignment"):
-        object.__setattr__(value, "__pydantic_fields_set__", _FieldsSet(value.model_fields_set))
-    return noted
+    found = {at: values[place] for place, at in pair(values, written).items()}
+    return dict(enumerate(written)) | found
 
 
-def _is_read_from(item: Any, written: Any, stored: Any) -> bool:
-    """Whether an item of a list comes from this stored item. A model can sort the list."""
-    read = reader(type(item)) if is_model(type(item)) else None
+def _same_items(
+    before: list[_Before], items: dict[int, Any], written: list[Any]
+) -> Iterator[tuple[int, _Before]]:
+    """Finds the items that a list had before: the same objects, then equal ones in their order."""
+    counts = Counter(id(each.value) for each in before)
+    unique = {id(each.value): each for each in before if counts[id(each.value)] == 1}
+    places: dict[str, list[int]] = defaultdict(list)
+    taken = set()
+    for at, form in enumerate(written):
+        origin = unique.get(id(items[at]))
+        if origin and (isinstance(form, (dict, list)) or _is_same(form, origin.written)):
+            taken.add(id(origin))
+            yield at, origin
+        else:
+            places[repr(form)].append(at)
+    equals: dict[str, list[_Before]] = defaultdict(list)
+    for each in before:
+        if id(each) not in taken:
+            equals[repr(each.written)].append(each)
+    for text, origins in equals.items():
+        # If one of several equal items has left, nothing shows which one it was.
+        if len(places[text]) >= len(origins) or len({repr(it.stored) for it in origins}) == 1:
+            yield from zip(places[text], origins, strict=False)
+
+
+def _halves(kept: Kept) -> list[Kept]:
+    """Splits values between objects first, because the fields of one can depend on each other."""
+    levels = (list(dict.fromkeys(places)) for places in zip(*kept, strict=False))
+    depth, places = next((depth, it) for depth, it in enumerate(levels) if len(it) > 1)
+    halves = (set(places[len(places) // 2 :]), set(places[: len(places) // 2]))
+    return [{path: it for path, it in kept.items() if path[depth] in half} for half in halves]
+
+
+def _reads_alike(read: Reader, candidate: dict[str, Any], made: Any, expected: Any) -> bool:
     try:
-        found = None if read is None else read(copy.deepcopy(stored))
-        return bool(found == item) and _is_same(_native.as_stored(found), written)
+        return _is_either(read(candidate), made, expected)
     except Exception:
-        # Only the model around the item can read it.
+        # A validator may raise anything for a mix of stored and new values.
         return False
 
 
-def _unchanged(path: _Path, before: _Converted, value: Any, written: Any) -> Iterator[_Kept]:
-    """Returns the stored values within `value`, which is `before.value` or a copy of the root."""
-    if not before.parts:
-        items = list(value) if before.items else []
-        has_same_items = list(map(id, items)) == list(map(id, before.items))
-        if has_same_items and _is_same(written, before.written):
-            yield path, before.stored
-        return
-    values = parts_of(value)
-    if isinstance(before.written, list):
-        # The function can move the items, and the model can sort them again.
-        origins = {id(part.value): part for part in before.parts.values()}
-        is_complete = isinstance(written, list) and len(written) == len(values)
-        for place, item in values.items() if is_complete else ():
-            if id(item) in origins and _is_read_from(item, _native.as_stored(item), written[place]):
-                yield from _unchanged((*path, place), origins[id(item)], item, written[place])
-    elif isinstance(written, dict):
-        assigned = _assigned_names(value)
-        for name, part in before.parts.items():
-            may_be_assigned = (
-                isinstance(part.value, _SHARED) if assigned is None else name in assigned
-            )
-            if name in written and values.get(name, ...) is part.value and not may_be_assigned:
-                yield from _unchanged((*path, name), part, part.value, written[name])
+def _is_either(found: Any, made: Any, expected: Any) -> bool:
+    """Whether each part of `found` is as the function has made it, or as the model corrects it.
+
+    This compares objects, because a serializer can lose a difference. `==` is not enough: a class
+    can lack it, or compare attributes that are not stored.
+    """
+    if not (parts := parts_of(found)):
+        return any(found == each or _is_same(found, each) for each in (made, expected))
+
+    def parts_if_alike(other: Any) -> dict[Any, Any]:
+        own = parts_of(other)
+        return own if class_of(other) is class_of(found) and own.keys() == parts.keys() else {}
+
+    made_parts, expected_parts = parts_if_alike(made), parts_if_alike(expected)
+    return all(
+        _is_either(parts[place], made_parts.get(place, ...), expected_parts.get(place, ...))
+        for place in parts.keys() - hidden_names(type(found))
+    )
 
 
-def _assigned_names(value: Any) -> set[str] | None:
-    """The stored names of an object's assigned fields; `None` if its class does not show them."""
-    fields_set = getattr(value, "__pydantic_fields_set__", None)
-    if not isinstance(fields_set, _FieldsSet) or value.__pydantic_root_model__:
-        return None
-    names = stored_names(value) or {}
-    return {names.get(name, name) for name in fields_set.assigned}
-
-
-def _with(document: dict[str, Any], kept: list[_Kept]) -> dict[str, Any]:
-    result = copy.deepcopy(document)
-    for (*outer, last), stored in kept:
-        parent: Any = result
-        for place in outer:
-            parent = parent[place]
-        parent[last] = stored
-    return result
-
-
-def _has_objects(value: Any) -> bool:
-    return any(map(_has_objects, value)) if isinstance(value, list) else isinstance(value, dict)
+def _has_typed_dict(kind: Any) -> bool:
+    return hasattr(kind, "__required_keys__") or any(map(_has_typed_dict, get_args(kind)))
 
 
 def _is_same(one: Any, other: Any) -> bool:
