@@ -15,7 +15,7 @@ from blockdb import results
 from blockdb._calls import then
 from blockdb._native import Record, Transaction, as_stored
 from blockdb._types import D, Key
-from blockdb.errors import DuplicateKey, Error, InvalidArgument, SchemaViolation, TooLarge
+from blockdb.errors import Error, InvalidArgument, SchemaViolation
 from blockdb.models import before_update
 from blockdb.models.building import Reader
 from blockdb.models.conversion import as_text
@@ -65,8 +65,8 @@ class RunningUpdates:
             del self._calls[place]
 
 
-_REFUSALS = (SchemaViolation, DuplicateKey, TooLarge)
-"""The errors that a kept value can cause. A transaction continues after them."""
+_REFUSALS = (SchemaViolation,)
+"""The errors after which a kept value is given up. A transaction continues after them."""
 
 _SUSPECTS_MAX = 16
 """How many kept values a refused update leaves out one by one. Each costs a write."""
@@ -154,7 +154,7 @@ class Update(Generic[D]):
     def attempts(self, returned: Any) -> Iterator[Attempt]:
         """Yields the writes to try, given what the function has returned.
 
-        The collection can refuse a kept value, for example if its schema relates it to a changed
+        The schema can refuse a kept value, for example if it relates this value to a changed
         one. The next attempt then has the model's value. The model has checked each attempt.
         """
         refuse_part(returned)
