@@ -185,7 +185,8 @@ impl TaskStep {
             let is_xtask_variable = name.to_str().is_some_and(|name| {
                 ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"].iter().any(|p| name.starts_with(p))
             });
-            if is_xtask_variable {
+            let is_set_by_step = self.env.iter().any(|(own, _)| name == own.as_str());
+            if is_xtask_variable && !is_set_by_step {
                 command.env_remove(name);
             }
         }
