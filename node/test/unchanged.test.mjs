@@ -194,7 +194,7 @@ const CASES = {
     it => (it.sum = 12),
     { unit: 'cent', sum: 12, state: 'old' },
   ],
-  'an equal assignment is no change': [Sum, euros, it => (it.state = 'unknown'), euros],
+  'an equal assignment changes nothing': [Sum, euros, it => (it.state = 'unknown'), euros],
   'another value with the same mask is a change': [
     z.object({ card: Card }),
     { card: '41111' },

@@ -189,7 +189,7 @@ class PlainTask:
         self.state = "open" if self.state == "OPEN" else self.state
 
 
-def test_an_equal_value_is_no_change_and_put_stores_the_values_of_the_model(
+def test_an_equal_value_changes_nothing_and_put_stores_the_values_of_the_model(
     db: blockdb.Database,
 ) -> None:
     stored = {"state": "OPEN", "weight": 1}

@@ -4,8 +4,7 @@
 use std::io::Read;
 
 use blockdb::internals::access::{AccessRequest, NewTenant, NewToken};
-use blockdb::{Code, RequestId, doc};
-use blockdb_test_support::wait;
+use blockdb::{Code, doc};
 use serde_json::json;
 
 use crate::serving::TestServer;
@@ -128,26 +127,4 @@ fn a_tenant_is_held_to_its_limits_and_sees_no_other() {
         .read_to_string(&mut text)
         .unwrap();
     assert!(text.contains(r#"blockdb_tenant_refused_total{tenant="acme"}"#), "{text}");
-}
-
-#[test]
-fn the_repeat_of_a_stored_write_succeeds_although_the_tenant_is_full() {
-    let server = TestServer::with_auth(|_| {});
-    let tenant =
-        NewTenant { name: "acme".to_owned(), records_max: Some(1), ..NewTenant::default() };
-    server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
-    server.db.create_collection("acme.orders", Default::default()).unwrap();
-    let token = server.issue_token(NewToken {
-        name: "acme-app".to_owned(),
-        roles: vec!["writer".to_owned()],
-        tenant: Some("acme".to_owned()),
-        ..NewToken::default()
-    });
-    let orders = server.connect_with_token(&token).unwrap().collection("acme.orders");
-    let insert = |name: &str| orders.insert_once(doc! {}, &RequestId::from_name(name).unwrap());
-    let first = insert("first").unwrap();
-    wait::until("the tenant is full", || orders.insert(doc! {}).is_err());
-
-    assert_eq!(insert("first").unwrap(), first);
-    assert_eq!(insert("second").unwrap_err().code(), Code::StorageFull);
 }

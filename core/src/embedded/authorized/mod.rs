@@ -21,7 +21,7 @@ use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
-use crate::api::request::{RequestId, is_request_id_reused};
+use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::server_engine::ServerEngine;
 use crate::api::transaction::CommitInfo;
@@ -30,7 +30,6 @@ use crate::backup::BackupReport;
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{BulkStop, Code, Error, Result};
-use crate::host::suspension::run_blocking;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
@@ -73,18 +72,6 @@ impl AuthorizedEngine {
         match &self.guard.principal.tenant {
             Some(tenant) => tenant.remaining_quota(&self.database),
             None => Ok(TenantQuota::UNLIMITED),
-        }
-    }
-
-    /// Refuses a write beyond the quota, unless its request id has a result. Such a write stores nothing.
-    fn check_quota(&self, records: u64, bytes: u64, request: Option<&RequestId>) -> Result<()> {
-        let Err(quota_error) = self.remaining_quota()?.check(records, bytes) else { return Ok(()) };
-        let Some(request) = request else { return Err(quota_error) };
-        match run_blocking(|| self.engine.find_commit(request, None)) {
-            Ok(None) => Err(quota_error),
-            // The lookup lacks the hash of the content, so the same write counts as another one.
-            Err(error) if !is_request_id_reused(&error) => Err(error),
-            _ => Ok(()),
         }
     }
 }
@@ -169,7 +156,7 @@ impl Engine for AuthorizedEngine {
             }
         }
         if record_count > 0 {
-            self.check_quota(record_count, bytes, request)?;
+            self.remaining_quota()?.check(record_count, bytes)?;
         }
         self.engine.run(list, options, request).map_err(|error| {
             let names = list.operations().map(|(_, name, _)| name);
@@ -233,7 +220,7 @@ impl Engine for AuthorizedEngine {
     // `Keyed` is a document with an optional key.
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         check!(self, "insert", name);
-        self.check_quota(1, item.document.len_bytes() as u64, request)?;
+        self.remaining_quota()?.check(1, item.document.len_bytes() as u64)?;
         self.engine
             .insert(name, item, request)
             .map_err(|error| self.guard.redact_error(name, error))
@@ -248,7 +235,7 @@ impl Engine for AuthorizedEngine {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         check!(self, "put", name);
-        self.check_quota(1, document.len_bytes() as u64, request)?;
+        self.remaining_quota()?.check(1, document.len_bytes() as u64)?;
         self.engine
             .put(name, key, document, expected_revision, request)
             .map_err(|error| self.guard.redact_error(name, error))
