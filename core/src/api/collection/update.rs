@@ -73,10 +73,10 @@ impl Collection {
         // These calls must not run again because of a wait, so they block the thread.
         suspension::run_blocking(|| {
             let records = self.engine.find_commit(id, None)?.map(|commit| commit.records);
-            let written =
-                records.iter().flatten().rfind(|it| it.collection == self.name() && it.key == key);
-            let written =
-                written.ok_or_else(|| request_id_reused_error("it wrote other records"))?;
+            let written = match records.as_deref() {
+                Some([only]) if only.collection == self.name() && only.key == key => only,
+                _ => return Err(request_id_reused_error("it wrote other records")),
+            };
             let record = self.get_revision(key, written.revision)?;
             record.ok_or_else(|| key_not_found_error(self.name(), key))
         })
