@@ -213,7 +213,8 @@ export class Database<M extends Mode = 'async'> {
     name = 'default',
     model?: Model<D, I>,
   ): Collection<D, M, I> {
-    const begin = (options: TransactionOptions, limit?: Limit) => this.#begin(options, limit)
+    const begin = (options: TransactionOptions, limit?: Limit) =>
+      this.#begin(options, limit, 'begin_update')
     return new Collection<D, M, I>(this.#line, this.#handle, textOf('name', name), begin, model)
   }
 
@@ -362,11 +363,15 @@ export class Database<M extends Mode = 'async'> {
     return this.#begin(options)
   }
 
-  #begin(options: TransactionOptions, limit?: Limit): Answer<M, Transaction<M>> {
+  #begin(
+    options: TransactionOptions,
+    limit?: Limit,
+    operation: 'begin' | 'begin_update' = 'begin',
+  ): Answer<M, Transaction<M>> {
     const terms = this.#termsOf(options, limit)
     const request = {
       handle: this.#handle,
-      operation: 'begin',
+      operation,
       with: () => begun(options),
       options: { signal: options?.signal } as Waiting,
       limit,

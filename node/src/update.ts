@@ -9,7 +9,7 @@ import { readCommitted } from './models.js'
 import type { Record } from './records.js'
 import type { Transaction, TransactionCollection, TransactionOptions } from './transaction.js'
 
-/** Begins a transaction of a database. */
+/** Begins the transaction of an update. */
 export type Begin<M extends Mode> = (
   options: TransactionOptions,
   limit?: Limit,

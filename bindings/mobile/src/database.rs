@@ -278,6 +278,16 @@ impl NativeDatabase {
         Ok(Arc::new(NativeTransaction(transaction)))
     }
 
+    /// Begins the transaction of an update.
+    pub fn begin_update(&self, request_id: Option<String>) -> Result<Arc<NativeTransaction>> {
+        let options = TransactionOptions::default();
+        let transaction = match request_id {
+            None => self.0.begin(options)?,
+            Some(name) => self.0.begin_once(options, &RequestId::from_name(&name)?.of_update())?,
+        };
+        Ok(Arc::new(NativeTransaction(transaction)))
+    }
+
     /// Runs a JSON list of operations as one atomic transaction.
     pub fn run(
         &self,

@@ -423,7 +423,8 @@ impl Database {
             options.timeout_ms = timeout_ms.clamp(options.timeout_ms, TRANSACTION_MS_MAX);
             timeout = TransactionTimeout::Total { timeout_ms, started: Instant::now() };
         }
-        Transaction::begin(py, self.0.get().or_raise(py)?, options, timeout, request_id.0)
+        let request_id = request_id.0.map(blockdb::RequestId::of_update);
+        Transaction::begin(py, self.0.get().or_raise(py)?, options, timeout, request_id)
     }
 
     fn run(

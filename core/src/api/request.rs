@@ -85,6 +85,13 @@ impl RequestId {
         Ok(RequestId::named("", name))
     }
 
+    /// The id under which an update with this id commits. An update is a transaction, and the engine cannot compare
+    /// transactions. With the same id, it would take another transaction for the first attempt of the update.
+    #[doc(hidden)]
+    pub fn of_update(self) -> Self {
+        RequestId { lane: derive_slot("\0update", &self.lane), ..self }
+    }
+
     /// Restricts the id to one caller. No other caller gets its response, even with the same slot and number.
     pub fn by(self, caller: &str) -> Self {
         RequestId { lane: derive_slot(caller, &self.lane), ..self }

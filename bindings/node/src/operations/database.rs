@@ -35,9 +35,12 @@ pub fn execute_database_operation(
                 None => db.run(&list, options)?,
             })
         }
-        "begin" => {
+        "begin" | "begin_update" => {
             let options = request.transaction_options()?;
             let tx = match request.read_optional(RequestDecoder::request_id)? {
+                Some(id) if operation == "begin_update" => {
+                    db.begin_once(options, &id.of_update())?
+                }
                 Some(id) => db.begin_once(options, &id)?,
                 None => db.begin(options)?,
             };

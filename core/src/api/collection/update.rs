@@ -72,7 +72,8 @@ impl Collection {
     pub fn record_of_update(&self, key: &str, id: &RequestId) -> Result<Record> {
         // These calls must not run again because of a wait, so they block the thread.
         suspension::run_blocking(|| {
-            let records = self.engine.find_commit(id, None)?.map(|commit| commit.records);
+            let records =
+                self.engine.find_commit(&id.of_update(), None)?.map(|commit| commit.records);
             let written = match records.as_deref() {
                 Some([only]) if only.collection == self.name() && only.key == key => only,
                 _ => return Err(request_id_reused_error("it wrote other records")),
@@ -91,7 +92,7 @@ impl Collection {
     pub(in crate::api) fn begin_update(&self, id: Option<&RequestId>) -> Result<Transaction> {
         let options = TransactionOptions::default();
         match id {
-            Some(id) => self.db().begin_once(options, id),
+            Some(id) => self.db().begin_once(options, &id.of_update()),
             None => Ok(Transaction::from_session(self.engine.begin(options)?, options)),
         }
     }

@@ -89,7 +89,7 @@ public struct Collection: Sendable {
     private func commitUpdate<D: Encodable & Sendable>(
         _ key: String, _ requestId: String?, _ place: Calls.Place, _ change: @Sendable (Record?) async throws -> D
     ) async throws -> Record {
-        var open = try await Database(native, calls).begin(requestId: requestId)
+        var open = try await Database(native, calls).beginUpdate(requestId: requestId)
         while true {
             do {
                 let own = open.collection(name)

@@ -231,6 +231,12 @@ public final class Database: Sendable {
             }, calls)
     }
 
+    /// Begins the transaction of an update.
+    func beginUpdate(requestId: String?) async throws -> Transaction {
+        let native = native
+        return Transaction(try await calls.away { try native.beginUpdate(requestId: requestId) }, calls)
+    }
+
     /// Runs a list of operations as one atomic transaction, with a single call. Each has `op` (`insert`, `put` or
     /// `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp` and
     /// `results`, in the same order. See `Collection.insert` for `requestId`.

@@ -97,8 +97,13 @@ class RetriesTest {
         runBlocking {
             Database.open("$folder/data").use { db ->
                 val events = db.collection("events")
-                val cursor = events.changes().first().cursor
-                val error = assertFailsWith<BlockDBException> { events.watch(after = 0).collect { db.dropCollection("events") } }
+                var cursor: String? = "no record was received"
+                val error = assertFailsWith<BlockDBException> {
+                    events.watch(after = 0).collect {
+                        cursor = it.cursor
+                        db.dropCollection("events")
+                    }
+                }
                 assertEquals(cursor, error.cursor)
             }
         }

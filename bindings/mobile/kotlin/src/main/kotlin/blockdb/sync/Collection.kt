@@ -81,7 +81,7 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
 
     /** Begins the transaction of an update. */
     internal fun begin(requestId: String?): Transaction =
-        Transaction(crossing { native.begin(false, 30_000, 30_000, requestId) })
+        Transaction(crossing { native.beginUpdate(requestId) })
 
     /** Returns the record that the committed update with this [requestId] has written. */
     internal fun recordOfUpdate(key: String, requestId: String): Record =
