@@ -5,10 +5,10 @@
 // document with the kept values. So a wrong match cannot undo a change.
 
 import { types } from 'node:util'
-import type { BlockDBError } from './errors.js'
+import { type BlockDBError, invalid } from './errors.js'
 import type { Steps } from './line.js'
 import type { Update } from './models.js'
-import { hasFields, hasParts, pairItems, positionsOf, textOf } from './pairing.js'
+import { hasFields, hasParts, positionsOf, textOf } from './pairing.js'
 import type { Reader } from './reader.js'
 import type { Document } from './record.js'
 import { readRecord } from './records.js'
@@ -26,6 +26,9 @@ interface Origin {
   /** Set if both are arrays. `positions` has the position in `stored` of each item. */
   list?: { items: Origin[]; positions: (number | undefined)[] }
 }
+
+/** The origins of the objects that the function gets. */
+type Known = ReadonlyMap<unknown, Origin | undefined>
 
 /** One value after the function has run, in the three forms that `Update` describes. */
 type Forms = Pick<Update, 'given' | 'parsed' | 'whole'>
@@ -195,7 +198,7 @@ export class Unchanged {
       }
       return kept
     }
-    const earlier = originsOf(given, origin?.list?.items ?? [])
+    const earlier = originsOf(given, origin?.list?.items ?? [], this.#origins)
     const sources = positionsOf(given, parsed)
     return sources.map((source, at) =>
       source === undefined ? whole[at] : keep(at, source, earlier[source]),
@@ -209,8 +212,8 @@ function isUnchanged({ given, parsed }: Forms, origin: Origin | undefined): bool
   return textOf(given) === origin.text && (parsed === given || textOf(parsed) === origin.text)
 }
 
-/** Returns the origin of each item of a changed list, or `undefined` if it is not certain. */
-function originsOf(items: unknown[], earlier: Origin[]): (Origin | undefined)[] {
+/** Returns the origin of each item of a changed list, or `undefined` if it is not certain. Throws if a value can be lost. */
+function originsOf(items: unknown[], earlier: Origin[], known: Known): (Origin | undefined)[] {
   const origins: (Origin | undefined)[] = items.map(() => undefined)
   const unused = new Set(earlier)
   const unpaired = () => [...items.keys()].filter(at => origins[at] === undefined)
@@ -235,17 +238,108 @@ function originsOf(items: unknown[], earlier: Origin[]): (Origin | undefined)[] 
   )
   pairBy(origin => origin.text, textOf)
 
-  // `map` with a spread puts a changed copy in the place of an item. Its other fields must confirm this.
-  if (items.length !== earlier.length) return origins
-  const copies = unpaired().filter(at => hasParts(items[at]))
-  const { sources } = pairItems(
-    [...unused].map(origin => origin.read),
-    copies.map(at => items[at]),
-  )
-  for (const [index, at] of copies.entries()) {
-    if (sources[index] === earlier[at]?.read) origins[at] = earlier[at]
+  // Each remaining object is new, or a changed copy of a removed item, as `map` with a spread makes it.
+  if (unused.size === 0) return origins
+  const texts = new Set(earlier.map(origin => origin.text))
+  const isMade = (item: unknown) => hasParts(item) && !known.get(item) && !texts.has(textOf(item))
+  const made = unpaired().filter(at => isMade(items[at]))
+  if (made.length === 0) return origins
+  for (const { at, origin } of copiesAmong(made, items, earlier, unused)) {
+    origins[at] = origin
+    unused.delete(origin)
   }
+  const added = made.filter(at => origins[at] === undefined).map(at => items[at])
+  checkNothingLost(added, [...unused], known)
   return origins
+}
+
+/**
+ * Returns those of the positions `made` that have a changed copy of a `removed` item. Only the fields that the model does
+ * not convert count. One must have a value that only these two items share, and at least half must be equal.
+ */
+function copiesAmong(made: number[], items: unknown[], earlier: Origin[], removed: Set<Origin>) {
+  const keyOf = (name: string, text: string) => JSON.stringify([name, text])
+  const keysOf = (item: unknown) => partsIn(item).map(([name, part]) => keyOf(name, textOf(part)))
+  const keys = items.map(keysOf)
+  const later = groupedBy(keys.flat(), key => key)
+  const fields = earlier.flatMap(origin =>
+    [...partsOf(origin)].map(([name, part]) => ({ origin, part, key: keyOf(name, part.text) })),
+  )
+  const owners = groupedBy(fields, field => field.key)
+
+  const pairs = made.flatMap(at => {
+    const candidates = (keys[at] as string[]).flatMap(key => {
+      const sharing = owners.get(key)
+      if (sharing?.length !== 1 || later.get(key)?.length !== 1) return []
+      const { origin, part } = sharing[0] as (typeof fields)[number]
+      return removed.has(origin) && !isConverted(part.stored, part.read) ? [origin] : []
+    })
+    const similar = [...new Set(candidates)].filter(origin => isHalfEqual(items[at], origin))
+    return similar.map(origin => ({ at, origin }))
+  })
+  // An item with two possible partners gets neither.
+  const byPosition = groupedBy(pairs, pair => pair.at)
+  const byOrigin = groupedBy(pairs, pair => pair.origin)
+  return pairs.filter(
+    ({ at, origin }) => byPosition.get(at)?.length === 1 && byOrigin.get(origin)?.length === 1,
+  )
+}
+
+/** Whether at least half of the fields are equal. Converted fields and defaults do not count. */
+function isHalfEqual(item: unknown, origin: Origin): boolean {
+  const parts = new Map(partsIn(item))
+  const plain = [...partsOf(origin)].filter(([, part]) => !isConverted(part.stored, part.read))
+  const equal = plain.filter(([name, part]) => textOf(parts.get(name)) === part.text)
+  const added = [...parts.keys()].filter(name => !Object.hasOwn(origin.read as object, name))
+  return 2 * equal.length >= plain.length + added.length
+}
+
+/** Throws if an `added` item has what the model shows for a lossy value of a `removed` one, in the same field. */
+function checkNothingLost(added: unknown[], removed: Origin[], known: Known): void {
+  // A path leads through a list without a position.
+  const lossy = new Set<string>()
+  function note(origin: Origin, path: string[]): void {
+    if (isLossy(origin)) lossy.add(JSON.stringify([path, origin.text]))
+    for (const [name, part] of partsOf(origin)) note(part, origin.list ? path : [...path, name])
+  }
+  for (const origin of removed) note(origin, [])
+  if (lossy.size === 0) return
+
+  const outer = new Set<unknown>()
+  function check(value: unknown, path: string[]): void {
+    // An object that the function has only moved keeps its own stored values.
+    if (known.get(value) || outer.has(value)) return
+    if (lossy.has(JSON.stringify([path, textOf(value)]))) {
+      const place = path.length === 0 ? 'a value' : `the field "${path.join('.')}"`
+      throw invalid(
+        `the update removes an item of a list and adds one that can be its copy. The model reads ${place} of ` +
+          'both as the same, but another value is stored, which a copy would lose; change the item in place, ' +
+          'or remove and add the items in two writes',
+      )
+    }
+    outer.add(value)
+    for (const [name, part] of partsIn(value)) {
+      check(part, Array.isArray(value) ? path : [...path, name])
+    }
+    outer.delete(value)
+  }
+  for (const item of added) check(item, [])
+}
+
+/** Whether the model reads a text as another text, apart from case and surrounding space, or a list as a shorter one. */
+function isLossy({ stored, read, list }: Origin): boolean {
+  if (list) return list.items.length < (stored as unknown[]).length
+  if (typeof stored !== 'string' || typeof read !== 'string') return false
+  return stored.trim().toLowerCase() !== read.trim().toLowerCase()
+}
+
+/** Returns the origins of the fields of an object, or of the items of a list. */
+function partsOf({ fields, list }: Origin): Map<string, Origin> {
+  return fields ?? new Map(Object.entries(list?.items ?? []))
+}
+
+function partsIn(value: unknown): [string, unknown][] {
+  return hasParts(value) ? Object.entries(value).filter(([, part]) => part !== undefined) : []
 }
 
 /** Returns the top-level fields in which `kept` has stored values. */

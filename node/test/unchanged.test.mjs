@@ -134,6 +134,10 @@ const CONVERTING = [
   [z.object({ a: z.int() }).nullable().catch(null), [{ a: 'x' }], { a: 1 }],
 ]
 
+const removeItem = it => it.items.shift()
+const addItem = it =>
+  it.items.push({ sku: 9 + it.items.length, n: 1, card: '****1111', state: 'unknown' })
+
 test('with random converting models, exactly the changed values differ', t => {
   const { db, stored, assertStored } = prepare(t)
   for (let seed = 1; seed <= 400; seed++) {
@@ -157,20 +161,23 @@ test('with random converting models, exactly the changed values differ', t => {
       it => (it.inner[name] = kinds[name][2]),
       it => (it.inner = { ...it.inner }),
       it => it.items.reverse(),
-      it => it.items.shift(),
+      removeItem,
       it => it.items[0].n++,
-      it => it.items.push({ sku: 9 + it.items.length, n: 1, card: '****1111', state: 'unknown' }),
+      addItem,
     ]
     const copyItems = it => (it.items = it.items.map(each => ({ ...each, n: 5 })))
     const chosen = pick([pick(...changes), pick(...changes)], [pick(...changes)], [copyItems])
     const change = it => chosen.forEach(each => each(it))
     const key = String(seed)
     stored.put(key, exact)
-    db.collection('orders', model).update(
-      key,
-      pick(change, it => (change(it), { ...it })),
-    )
-    change(exact)
+    const copying = it => (change(it), { ...it })
+    const update = () => db.collection('orders', model).update(key, pick(change, copying))
+    if (chosen.includes(removeItem) && chosen.includes(addItem)) {
+      assert.throws(update, { code: 'invalid_argument' })
+    } else {
+      update()
+      change(exact)
+    }
     assertStored(key, exact, `seed ${seed}: ${chosen.join('; ')}`)
   }
 })
@@ -258,6 +265,101 @@ for (const [name, [model, document, change, expected]] of Object.entries(CASES))
     assertStored('o', expected)
   })
 }
+
+const Entry = z.object({
+  id: z.int(),
+  q: z.int(),
+  state: State,
+  code: z.string().trim().toLowerCase().optional(),
+  price: z.coerce.number().optional(),
+  tags: z
+    .array(z.enum(['a']))
+    .catch(() => [])
+    .optional(),
+  pay: z.object({ card: Card }).optional(),
+})
+const Entries = z.object({ all: z.array(Entry) })
+const entry = (id, q, state = 'open', rest = {}) => ({ id, q, state, ...rest })
+const held = [entry(1, 1, 'hold'), entry(2, 1, 'refund'), entry(3, 1, 'lost')]
+const withQ = q => each => ({ ...each, q })
+const paid = { pay: { card: '41111' } }
+
+/** A stored list, the function that makes the new one, and the list that is stored then or the field that is refused. */
+const LISTS = {
+  'copies in other positions': [
+    held,
+    all => all.slice(1).map(withQ(2)),
+    held.slice(1).map(withQ(2)),
+  ],
+  'reversed copies': [held, all => all.map(withQ(2)).reverse(), held.map(withQ(2)).reverse()],
+  'a copy and a new item': [
+    [held[0]],
+    all => [entry(9, 5, 'unknown'), withQ(2)(all[0])],
+    [entry(9, 5, 'unknown'), entry(1, 2, 'hold')],
+  ],
+  'an appended item': [
+    held,
+    all => [...all, entry(9, 1, 'unknown')],
+    [...held, entry(9, 1, 'unknown')],
+  ],
+  'fewer clones': [held, all => structuredClone(all).slice(1), held.slice(1)],
+  'a new item with another state': [[held[0]], () => [entry(9, 5)], [entry(9, 5)]],
+  'a new item with the same state': [[held[0]], () => [entry(9, 5, 'unknown')], 'state'],
+  'a value that a third item shares': [held, all => all.with(0, entry(9, 1, 'unknown')), 'state'],
+  'more different fields than equal ones': [
+    [entry(1, 1, 'hold', { code: 'a' })],
+    () => [entry(9, 1, 'unknown', { code: 'b' })],
+    'state',
+  ],
+  'a copy of either of two items': [
+    [entry(1, 2, 'hold'), entry(2, 1, 'refund')],
+    all => all.slice(1).map(withQ(2)),
+    'state',
+  ],
+  'two copies of one item': [[held[0]], all => [withQ(2)(all[0]), withQ(3)(all[0])], 'state'],
+  'the same shortened list': [
+    [entry(1, 1, 'open', { tags: ['b'] })],
+    () => [entry(9, 5, 'open', { tags: [] })],
+    'tags',
+  ],
+  'the same nested mask': [
+    [entry(1, 1, 'open', paid)],
+    () => [entry(9, 5, 'open', { pay: { card: '****1111' } })],
+    'pay.card',
+  ],
+  'a moved nested object': [
+    [entry(1, 1, 'open', paid)],
+    ([{ pay }]) => [entry(9, 5, 'open', { pay })],
+    [entry(9, 5, 'open', paid)],
+  ],
+  'conversions that lose nothing': [
+    [entry(1, 1, 'open', { code: ' A ', price: '7' })],
+    () => [entry(9, 5, 'open', { code: 'a', price: 7 })],
+    [entry(9, 5, 'open', { code: 'a', price: 7 })],
+  ],
+}
+
+for (const [name, [all, change, expected]] of Object.entries(LISTS)) {
+  const isRefused = typeof expected === 'string'
+  test(`a changed list with ${name} is ${isRefused ? 'refused' : 'stored'}`, t => {
+    const { db, stored, assertStored } = prepare(t)
+    stored.put('o', { all })
+    const update = () =>
+      db.collection('orders', Entries).update('o', it => ({ all: change(it.all) }))
+    const message = isRefused && new RegExp(`"${expected}".*in place.*two writes`)
+    if (isRefused) assert.throws(update, { code: 'invalid_argument', message })
+    else update()
+    assertStored('o', { all: isRefused ? all : expected })
+  })
+}
+
+test('without a model, a new item gets nothing from the one that it replaces', t => {
+  const { stored, assertStored } = prepare(t)
+  stored.put('o', { all: [entry(1, 1, 'hold', { price: new Float(7) })] })
+  const all = [entry(9, 5, 'open', { price: 7 })]
+  stored.update('o', () => ({ all }))
+  assertStored('o', { all })
+})
 
 test('a computed default is stored as the function has seen it', t => {
   const { db, stored, assertStored } = prepare(t)
