@@ -1,11 +1,12 @@
 // The part of a refused revision that a difference can show. The model cannot run on such a revision, so the types of
-// zod 4 must tell which fields it would hide, and which texts it could mask.
+// zod 4 must tell which fields it would hide, and which values it could mask.
 
 import { copyOf, hasFields, hasParts } from './pairing.js'
 import { readersOf } from './zod.js'
 
-/** Replaces a text that passes through the caller's own code, because this code can be a mask. */
+/** Replaces a text or a number that passes through the caller's own code, because this code can be a mask. */
 const MASK = '**********'
+const MASKABLE = ['string', 'number', 'bigint']
 
 /** The types that accept any fields and items. */
 const OPEN = ['any', 'unknown', 'custom', 'transform']
@@ -40,7 +41,7 @@ export function declaredIn(stored: unknown, model: object, isShown: boolean): un
       })
       return Object.fromEntries(fields)
     }
-    if (typeof value !== 'string' || !isShown) return value
+    if (!MASKABLE.includes(typeof value) || !isShown) return value
     // An earlier model can have had one text in the place of a list of masked ones.
     return isMasked || hasOwnCode(definition?.element) ? MASK : value
   }
@@ -112,7 +113,7 @@ function accepts(type: any, value: unknown): boolean {
   }
 }
 
-/** Combines two results for one stored value. A text is masked if one of them has masked it. */
+/** Combines two results for one stored value. A value is masked if one of them has masked it. */
 function combined(one: any, other: any, fields: 'both' | 'either'): unknown {
   if (one === undefined) return fields === 'both' ? undefined : other
   if (other === undefined) return fields === 'both' ? undefined : one

@@ -119,12 +119,15 @@ test('a diff has a change of a visible field whose values look the same', async 
 const MASK = '**********'
 const Login = z.object({ password: z.string(), n: z.int() })
 const login = { password: 'secret', n: 1 }
-const maskedLogin = { password: MASK, n: 1 }
+const maskedLogin = { password: MASK, n: MASK }
 
 /** The type of an item, its stored value in a refused revision, and the value in a diff. */
 const REFUSED = {
   'a plain text': [z.string().min(9), 'open', 'open'],
   'a transform': [Card.optional(), 'secret', MASK],
+  'a plain number': [z.int().min(9), 4, 4],
+  'a transform of a number': [z.int().transform(n => n % 100), 4111, MASK],
+  'a transform of a large integer': [Card, 2n ** 60n, MASK],
   'an overwrite': [z.string().overwrite(() => '*'), 'secret', MASK],
   'a member of a union': [z.union([z.int(), z.lazy(() => Card)]), 'secret', MASK],
   'a transform of an object': [Login.transform(({ n }) => ({ n })), login, maskedLogin],
