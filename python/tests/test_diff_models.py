@@ -190,26 +190,27 @@ ADA, SHOWN = {"name": "Ada", "code": "secret"}, {"name": "Ada"}
         ("free", {"a": [{"b": "c"}]}, {"a": [{"b": "c"}]}),
     ],
 )
-def test_a_refused_revision_shows_nothing_that_the_model_might_hide(
+def test_the_diff_of_a_refused_revision_shows_nothing_that_the_model_might_hide(
     db: blockdb.Database, name: str, stored: Any, shown: Any
 ) -> None:
     db.create_collection("users", revisions=True).put("a", {name: stored})
     accounts = db.collection("users", Account)
+    assert "secret" not in repr(accounts.diff_revisions("a"))
+    (change,) = accounts.diff()
+    if not isinstance(shown, dict):
+        assert values(change) == [(name, "added", None, shown)]
     record = accounts["a"]
-    assert dict(record) == {name: shown}
     assert record.stored == {name: stored}
-    assert "secret" not in repr(record) + repr(accounts.diff_revisions("a"))
+    assert "code" not in repr(record) + repr(dict(record))
+    if MASK not in repr(shown):
+        assert dict(record) == {name: shown}
 
 
-def test_a_repair_stores_no_mask_and_chosen_fields_have_none(db: blockdb.Database) -> None:
-    class Upper(BaseModel):
-        n: int
-        tags: list[Annotated[str, AfterValidator(str.upper)]]
-
-    db.create_collection("users", revisions=True).put("a", {"tags": ["A"]})
-    users = db.collection("users", Upper)
-    assert [dict(each) for each in users.find(fields=["tags"])] == [{"tags": ["A"]}]
-    record = users["a"]
-    assert users.put("b", {**record, "n": 1}).stored == {"n": 1, "tags": ["A"]}  # type: ignore[arg-type]
-    record["tags"].append("B")
-    assert db["users"].put("c", record).stored == {"tags": ["A", "B"]}
+def test_a_refused_record_has_its_stored_texts_but_not_its_secrets(db: blockdb.Database) -> None:
+    stored = {"card": "41", "checked": {"user": ADA}, "token": "secret"}
+    db.create_collection("users", revisions=True).put("a", stored)
+    record = db.collection("users", Account)["a"]
+    assert dict(record) == {"card": "41", "checked": {"user": SHOWN}}
+    assert record["card"] == "41"
+    assert MASK not in repr(record)
+    assert "secret" not in repr(record)

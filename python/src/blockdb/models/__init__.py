@@ -7,7 +7,7 @@
 | `conversion` | converts objects and values to what a document stores |
 | `building` | converts a document to an object |
 | `changes` | limits a difference to the fields that a model shows |
-| `declared` | limits a record that the model cannot read to the declared fields, and masks texts |
+| `declared` | limits a record that the model cannot read to the declared fields |
 | `naming` | knows the stored names and the types of a model's fields |
 | `pairing` | finds the items of a list in its stored form |
 | `unchanged` | keeps the stored values of the fields that an update does not change |

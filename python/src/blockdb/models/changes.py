@@ -12,11 +12,13 @@ from collections.abc import Callable, Generator
 from typing import Any
 
 from blockdb.models.building import Reader
-from blockdb.models.declared import Mask
+from blockdb.models.declared import declared
 from blockdb.models.pairing import pair
 from blockdb.models.view import View
 
 _MISSING = object()
+
+_MASK = "**********"
 
 _PATH_TOKEN = re.compile(r"\\[.$\\, -]|.", re.DOTALL)
 """A character of a path, with the backslash that makes it a part of a name."""
@@ -36,21 +38,21 @@ def hide_in_change(
         is_new = change["from_revision"] is None
         record = None if is_new else (yield get(change["key"], change[revision]))
         stored = _document(fields, side) if record is None else record.stored
-        viewed = _view(read, stored)
-        shown[side] = _shown(stored, viewed)
-        visible[side] = _visible(stored, viewed)
+        shown[side], visible[side] = _shown_and_visible(read, stored)
     changed = [_shown_field(each, shown) for each in fields if _is_visible(each, visible)]
     change["fields"] = list({each["field"]: each for each in changed}.values())
 
 
-def _view(read: Reader, stored: dict[str, Any]) -> dict[str, Any]:
-    """Returns the fields that `dict(record)` has."""
+def _shown_and_visible(read: Reader, stored: dict[str, Any]) -> tuple[Any, Any]:
+    """Returns the fields of a revision that the model does not hide, with and without masks."""
     try:
         document = read(copy.deepcopy(stored))
     except Exception:
-        # The view of a refused revision has the fields that the model declares.
-        document = None
-    return View(read, document, stored).fields
+        # The model cannot mask a revision that it refuses.
+        masked = declared(read.args[0], stored, is_refused=True, mask=lambda _: _MASK)
+        return masked, declared(read.args[0], stored, is_refused=True, mask=lambda text: text)
+    viewed = View(read, document, stored).fields
+    return _shown(stored, viewed), _visible(stored, viewed)
 
 
 def _shown(stored: Any, viewed: Any) -> Any:
@@ -61,8 +63,6 @@ def _shown(stored: Any, viewed: Any) -> Any:
         paired = pair(dict(enumerate(viewed)), stored) if isinstance(stored, list) else {}
         origins = {place: stored[position] for place, position in paired.items()}
         return [_shown(origins.get(place, each), each) for place, each in enumerate(viewed)]
-    if isinstance(viewed, Mask):
-        return str(viewed)
     # A model can mask a text, or blank a value.
     is_text = isinstance(stored, str) and isinstance(viewed, str)
     is_masked = is_text or viewed is None or hasattr(viewed, "get_secret_value")

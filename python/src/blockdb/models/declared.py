@@ -5,7 +5,7 @@ This is for a record that the model refuses, and for one whose fields a query ha
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from types import UnionType
 from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin, get_type_hints
 
@@ -18,24 +18,17 @@ _CODE = object()
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 
 
-class Mask(str):
-    """Stands for a text that the model might have masked. A write stores the text again."""
-
-    stored: str
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return str, (str(self),)
-
-
-def unmasked(value: Any) -> Any:
-    """Returns the stored text for a `Mask`. Other values are returned unchanged."""
-    return value.stored if isinstance(value, Mask) else value
-
-
-def declared(model: Any, stored: dict[str, Any], *, is_refused: bool) -> dict[str, Any]:
+def declared(
+    model: Any,
+    stored: dict[str, Any],
+    *,
+    is_refused: bool,
+    mask: Callable[[str], str] | None = None,
+) -> dict[str, Any]:
     """Copies stored fields without those that the model lacks or hides.
 
-    In a refused record, each text that would pass through the user's code becomes a `Mask`.
+    `mask` replaces each text that would pass through the user's code, and each secret. Without
+    it, secrets are left out.
     """
 
     def shown(given: list[Any], value: Any, has_code: bool) -> Any:
@@ -45,14 +38,15 @@ def declared(model: Any, stored: dict[str, Any], *, is_refused: bool) -> dict[st
         items = [each for kind in kinds for each in _item_kinds(kind)]
         entries = [each for kind in kinds for each in _entry_kinds(kind)]
         if not isinstance(value, (list, dict)):
-            is_masked = is_refused and isinstance(value, str)
+            if mask is None or not isinstance(value, str):
+                return value
             # An earlier version can have had one text in place of a list of them.
-            return _mask(value) if is_masked and (has_code or _holds_code(given)) else value
+            return mask(value) if has_code or _holds_code(given) else value
         if isinstance(value, list):
             # An earlier version can have had a list in place of one object or of a dict.
             return [shown(items or entries or kinds, each, has_code) for each in value]
         if models := [kind for kind in kinds if _has_fields(kind)]:
-            fields = _fields(models, with_secrets=is_refused)
+            fields = _fields(models, with_secrets=mask is not None)
             names = [name for name in value if name in fields]
             return {name: shown(fields[name], value[name], has_code) for name in names}
         if items and not entries and not any(map(_is_open, kinds)):
@@ -68,12 +62,6 @@ def declared(model: Any, stored: dict[str, Any], *, is_refused: bool) -> dict[st
 
     result: dict[str, Any] = shown([model], stored, False)
     return result
-
-
-def _mask(text: str) -> Mask:
-    mask = Mask("**********")
-    mask.stored = text
-    return mask
 
 
 def _holds_code(given: list[Any]) -> bool:
@@ -156,7 +144,8 @@ def _fields(models: list[Any], *, with_secrets: bool) -> dict[str, list[Any]]:
             found.setdefault(name, []).append(Annotated[kind, _CODE] if is_decorated else kind)
     hidden = {name for model in models for name in hidden_names(model)}
     if not with_secrets:
-        hidden |= {name for name, kinds in found.items() if any(map(_has_secret, kinds))}
+        layers = [(name, it) for name in found for kind in found[name] for it in _layers(kind)]
+        hidden |= {name for name, kind in layers if _has_secret(kind)}
     return {name: kinds for name, kinds in found.items() if name not in hidden}
 
 

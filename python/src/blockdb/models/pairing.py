@@ -12,7 +12,6 @@ from blockdb import _native
 from blockdb.errors import InvalidArgument
 from blockdb.models.building import reader
 from blockdb.models.conversion import field_name
-from blockdb.models.declared import unmasked
 from blockdb.models.naming import is_model
 
 
@@ -120,7 +119,7 @@ def _form(value: Any) -> Any:
     if isinstance(value, (list, tuple, deque)):
         return [_form(each) for each in value]
     try:
-        return _native.as_stored({"value": unmasked(value)})["value"]
+        return _native.as_stored({"value": value})["value"]
     except InvalidArgument:
         # Only the model around this value can write it.
         return value

@@ -15,7 +15,7 @@ from blockdb import _native
 from blockdb.errors import InvalidArgument
 from blockdb.models.building import Reader
 from blockdb.models.conversion import fields
-from blockdb.models.declared import declared, unmasked
+from blockdb.models.declared import declared
 from blockdb.models.pairing import pair
 
 
@@ -79,9 +79,6 @@ class Part(dict[str, Any]):
         super().__init__(shown)
         self._stored = {name: each for name, each in stored.items() if name not in shown}
 
-    def with_values(self, shown: dict[str, Any]) -> Part:
-        return Part(shown, self._stored)
-
     def __missing__(self, name: str) -> Any:
         return self._stored[name]
 
@@ -128,6 +125,6 @@ def _with_hidden(value: Any) -> Any:
     if isinstance(value, list):
         return [_with_hidden(each) for each in value]
     if not isinstance(value, dict):
-        return copy.deepcopy(unmasked(value))
+        return copy.deepcopy(value)
     hidden = copy.deepcopy(value._stored) if isinstance(value, Part) else {}
     return hidden | {name: _with_hidden(each) for name, each in value.items()}

@@ -12,11 +12,9 @@ from blockdb import _native
 from blockdb.errors import InvalidArgument, NotFound
 from blockdb.models.building import Reader, reader
 from blockdb.models.conversion import field_name, fields
-from blockdb.models.declared import unmasked
 from blockdb.models.naming import class_of, hidden_names, stored_kinds, stored_names
 from blockdb.models.pairing import refuse_doubt
 from blockdb.models.unknown import Places, UnknownFields, is_rearranged
-from blockdb.models.view import Part
 
 
 def validated(read: Reader, given: Any) -> tuple[Any, Any]:
@@ -26,7 +24,7 @@ def validated(read: Reader, given: Any) -> tuple[Any, Any]:
         is_record = isinstance(given, _native.Record)
         if isinstance(given, Mapping) and hasattr(model, "model_validate") and not is_record:
             return read(_plain(dict(given))), read
-        return read(_native.as_stored(given if is_record else _plain(given))), read
+        return read(_native.as_stored(given)), read
     own = None if type(given) is model else stored_names(given)
     if own is None or set(own.values()) <= stored_kinds(model).keys():
         return given, read
@@ -36,14 +34,12 @@ def validated(read: Reader, given: Any) -> tuple[Any, Any]:
 
 
 def _plain(value: Any) -> Any:
-    """Replaces masks, and records, which pydantic would read without the caller's changes."""
+    """Replaces the records in a value. pydantic would read them without the caller's changes."""
     if type(value) is dict:
         return {name: _plain(each) for name, each in value.items()}
-    if type(value) is Part:
-        return value.with_values({name: _plain(each) for name, each in value.items()})
     if type(value) is list:
         return [_plain(each) for each in value]
-    return _native.as_stored(value) if type(value) is _native.Record else unmasked(value)
+    return _native.as_stored(value) if type(value) is _native.Record else value
 
 
 def whole(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
