@@ -339,3 +339,84 @@ def test_a_list_that_the_model_sorts_or_filters_loses_no_change(db: blockdb.Data
 
     lines = [{"id": 1, "weight": 1, "at": later}, {"id": 2, "weight": 2, "at": AT}]
     assert updated(db, Sorted, stored, change) == {"lines": lines, "sizes": []}
+
+
+class Item(BaseModel):
+    id: int
+    step: Step
+    count: int = 1
+
+
+class Cart(BaseModel):
+    items: list[Item]
+    done: list[Item] = []
+
+
+PAID, SENT = {"id": 1, "step": "paid", "count": 1}, {"id": 2, "step": "sent", "count": 1}
+
+
+def test_a_changed_copy_of_an_item_keeps_its_stored_values(db: blockdb.Database) -> None:
+    def change(cart: Cart) -> None:
+        cart.items = [each.model_copy(update={"count": 2}) for each in reversed(cart.items)]
+
+    found = updated(db, Cart, {"items": [PAID, SENT]}, change)
+    assert found["items"] == [{**SENT, "count": 2}, {**PAID, "count": 2}]
+
+
+def test_an_item_in_doubt_is_refused_only_if_it_could_lose_a_value(db: blockdb.Database) -> None:
+    stored = {"items": [PAID, SENT], "done": []}
+    new = {"id": 7, "step": "unknown", "count": 1}
+
+    def replace(step: Step) -> Callable[[Cart], None]:
+        return lambda it: it.items.__setitem__(0, Item(id=7, step=step))
+
+    def move(cart: Cart) -> None:
+        cart.done.append(cart.items.pop())
+        cart.items.append(Item(id=7, step=Step.UNKNOWN))
+
+    with pytest.raises(blockdb.InvalidArgument, match=r"items\.0\.step: .* in place"):
+        updated(db, Cart, stored, replace(Step.UNKNOWN))
+    assert db["orders"]["a"].stored == stored
+    assert updated(db, Cart, stored, replace(Step.OPEN))["items"] == [{**new, "step": "open"}, SENT]
+    assert updated(db, Cart, stored, move) == {"items": [PAID, new], "done": [SENT]}
+    assert updated(db, Cart, stored, lambda it: Cart(items=it.items[1:]))["items"] == [SENT]
+
+
+def test_an_assigned_value_is_a_change_even_if_its_mask_is_the_same(db: blockdb.Database) -> None:
+    class Wallet(BaseModel):
+        card: Card
+        cards: Annotated[list[Card], AfterValidator(sorted)]
+
+    def change(wallet: Wallet) -> None:
+        wallet.card = wallet.cards[0] = "99994242"
+        wallet.cards.append("99990000")
+
+    found = updated(db, Wallet, {"card": "11114242", "cards": ["11114242", "11115555"]}, change)
+    assert found == {"card": "****4242", "cards": ["****0000", "****4242", "11115555"]}
+
+
+def test_a_value_that_the_model_cannot_write_can_be_replaced(db: blockdb.Database) -> None:
+    stored = {"id": 1, "weight": "1", "at": "2026-01-01 10:00:00", "new": 1}
+    assert updated(db, Line, stored, lambda it: setattr(it, "at", AT)) == {**stored, "at": AT}
+
+
+def test_the_number_of_reads_does_not_grow_with_a_list(db: blockdb.Database) -> None:
+    reads = []
+
+    def counted(card: str) -> str:
+        reads.append(card)
+        return card
+
+    class Bill(BaseModel):
+        amounts: list[Amount]
+        card: Annotated[Card, AfterValidator(counted)]
+
+    def change(bill: Bill) -> None:
+        for each in bill.amounts:
+            each.value = 5
+
+    amounts = [{"unit": "euro", "value": 2, "weight": n} for n in range(100)]
+    found = updated(db, Bill, {"amounts": amounts, "card": "11114242"}, change)
+    assert len(reads) < 80
+    assert found["card"] == "11114242"
+    assert {(each["unit"], each["value"]) for each in found["amounts"]} == {("cent", 5)}

@@ -79,6 +79,13 @@ def pair_all(items: dict[int, Any], written: list[Any], stored: list[Any]) -> di
     return found | dict(zip(left, free, strict=True)) if len(left) == len(free) else found
 
 
+def pair_written(items: dict[int, Any], written: list[Any]) -> dict[int, int]:
+    """Like `pair`, for the list that the model writes for the items. It can sort plain values."""
+    if any(isinstance(each, (dict, list)) for each in written):
+        return pair(items, written)
+    return pair_all(items, _form(list(items.values())), written)
+
+
 def names_in_doubt(items: list[Any], stored: list[Any], paired: dict[Any, int]) -> set[str]:
     """Returns the unknown fields of the stored items that can belong to an item without a pair."""
     if len(paired) == len(items):
@@ -120,8 +127,8 @@ def _form(value: Any) -> Any:
         return [_form(each) for each in value]
     try:
         return _native.as_stored({"value": value})["value"]
-    except InvalidArgument:
-        # Only the model around this value can write it.
+    except Exception:
+        # Only the model around this value can write it, or its serializer refuses it.
         return value
 
 

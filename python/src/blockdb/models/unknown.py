@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -10,8 +11,8 @@ from typing import Any, TypeAlias
 
 from blockdb import _native
 from blockdb.models.building import Reader
-from blockdb.models.conversion import field_name
-from blockdb.models.naming import class_of, stored_names
+from blockdb.models.conversion import field_name, fields
+from blockdb.models.naming import class_of, hidden_names, stored_names
 from blockdb.models.pairing import names_in_doubt, pair, refusal
 
 _Path: TypeAlias = tuple[Any, ...]
@@ -86,7 +87,7 @@ class UnknownFields:
         self._by_identity: dict[int, _Origin] = {}
         self._in_doubt: dict[_Path, set[str]] = {}
         """The lists in which the model's items are not found, each with its unknown fields."""
-        self._root = self._origin((), document, _native.as_stored(document), stored)
+        self._root = self._origin((), document, as_written(document), stored)
 
     def __bool__(self) -> bool:
         return bool(self._in_doubt) or any(each.unknown for each in self._by_identity.values())
@@ -227,6 +228,21 @@ def parts_of(value: Any) -> dict[Any, Any]:
         return {field_name(name): each for name, each in value.items()}
     names = stored_names(value) or {}
     return {stored: getattr(value, name, None) for name, stored in names.items()}
+
+
+def as_written(value: Any) -> Any:
+    """Returns what the model writes for a value that it has read.
+
+    A part that it cannot write, such as a time without a zone, stays. The program may replace it.
+    """
+    # A serializer may raise anything.
+    with contextlib.suppress(Exception):
+        return _native.as_stored({"value": value})["value"]
+    with contextlib.suppress(Exception):
+        value = fields(value) or value
+    hidden = hidden_names(type(value))
+    parts = {place: as_written(it) for place, it in parts_of(value).items() if place not in hidden}
+    return list(parts.values()) if isinstance(value, (list, tuple, deque)) else parts or value
 
 
 def _declared_names(value: Any) -> set[str]:
