@@ -244,11 +244,8 @@ function originsOf(items: unknown[], earlier: Origin[], known: Known): (Origin |
   const isMade = (item: unknown) => hasParts(item) && !known.get(item) && !texts.has(textOf(item))
   const made = unpaired().filter(at => isMade(items[at]))
   if (made.length === 0) return origins
-  for (const { at, origin } of copiesAmong(made, items, earlier, unused)) {
-    origins[at] = origin
-    unused.delete(origin)
-  }
-  const added = made.filter(at => origins[at] === undefined).map(at => items[at])
+  for (const { at, origin } of copiesAmong(made, items, earlier, unused)) origins[at] = origin
+  const added = made.map(at => ({ item: items[at], partner: origins[at] }))
   checkNothingLost(added, [...unused], known)
   return origins
 }
@@ -274,15 +271,12 @@ function copiesAmong(made: number[], items: unknown[], earlier: Origin[], remove
       const { origin, part } = sharing[0] as (typeof fields)[number]
       return removed.has(origin) && !isConverted(part.stored, part.read) ? [origin] : []
     })
-    const similar = [...new Set(candidates)].filter(origin => isHalfEqual(items[at], origin))
-    return similar.map(origin => ({ at, origin }))
+    // An item with two possible partners gets neither.
+    const [origin, other] = new Set(candidates)
+    return origin && !other && isHalfEqual(items[at], origin) ? [{ at, origin }] : []
   })
-  // An item with two possible partners gets neither.
-  const byPosition = groupedBy(pairs, pair => pair.at)
   const byOrigin = groupedBy(pairs, pair => pair.origin)
-  return pairs.filter(
-    ({ at, origin }) => byPosition.get(at)?.length === 1 && byOrigin.get(origin)?.length === 1,
-  )
+  return pairs.filter(({ origin }) => byOrigin.get(origin)?.length === 1)
 }
 
 /** Whether at least half of the fields are equal. Converted fields and defaults do not count. */
@@ -294,22 +288,26 @@ function isHalfEqual(item: unknown, origin: Origin): boolean {
   return 2 * equal.length >= plain.length + added.length
 }
 
-/** Throws if an `added` item has what the model shows for a lossy value of a `removed` one, in the same field. */
-function checkNothingLost(added: unknown[], removed: Origin[], known: Known): void {
-  // A path leads through a list without a position.
-  const lossy = new Set<string>()
-  function note(origin: Origin, path: string[]): void {
-    if (isLossy(origin)) lossy.add(JSON.stringify([path, origin.text]))
-    for (const [name, part] of partsOf(origin)) note(part, origin.list ? path : [...path, name])
-  }
-  for (const origin of removed) note(origin, [])
+/**
+ * Throws if an `added` item has what the model shows for a lossy value of a `removed` one without a copy, in the same field.
+ * A pair can be wrong, so a copy must not have the lossy value of any item but its partner.
+ */
+function checkNothingLost(
+  added: { item: unknown; partner: Origin | undefined }[],
+  removed: Origin[],
+  known: Known,
+): void {
+  const lossyIn = (origins: Origin[]) => new Set(origins.flatMap(it => valuesIn(it, [], isLossy)))
+  const lossy = lossyIn(removed)
   if (lossy.size === 0) return
+  const partners = new Set(added.map(({ partner }) => partner))
+  const left = lossyIn(removed.filter(origin => !partners.has(origin)))
 
   const outer = new Set<unknown>()
-  function check(value: unknown, path: string[]): void {
+  function check(value: unknown, path: string[], isAtRisk: (key: string) => boolean): void {
     // An object that the function has only moved keeps its own stored values.
     if (known.get(value) || outer.has(value)) return
-    if (lossy.has(JSON.stringify([path, textOf(value)]))) {
+    if (isAtRisk(JSON.stringify([path, textOf(value)]))) {
       const place = path.length === 0 ? 'a value' : `the field "${path.join('.')}"`
       throw invalid(
         `the update removes an item of a list and adds one that can be its copy. The model reads ${place} of ` +
@@ -319,11 +317,22 @@ function checkNothingLost(added: unknown[], removed: Origin[], known: Known): vo
     }
     outer.add(value)
     for (const [name, part] of partsIn(value)) {
-      check(part, Array.isArray(value) ? path : [...path, name])
+      check(part, Array.isArray(value) ? path : [...path, name], isAtRisk)
     }
     outer.delete(value)
   }
-  for (const item of added) check(item, [])
+  for (const { item, partner } of added) {
+    const inherited = new Set(partner && valuesIn(partner, [], () => true))
+    check(item, [], key => (partner ? lossy : left).has(key) && !inherited.has(key))
+  }
+}
+
+/** Returns the chosen values on all levels, each as a text with its path. A path leads through a list without a position. */
+function valuesIn(origin: Origin, path: string[], isChosen: (origin: Origin) => boolean): string[] {
+  const inner = [...partsOf(origin)].flatMap(([name, part]) =>
+    valuesIn(part, origin.list ? path : [...path, name], isChosen),
+  )
+  return isChosen(origin) ? [JSON.stringify([path, origin.text]), ...inner] : inner
 }
 
 /** Whether the model reads a text as another text, apart from case and surrounding space, or a list as a shorter one. */

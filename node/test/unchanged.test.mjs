@@ -412,3 +412,17 @@ test('a float is not kept where the schema needs an integer', t => {
   stored.update('o', it => ({ ...it, unit: 'pieces' }))
   assertStored('o', { unit: 'pieces', n: 12 })
 })
+
+test('copies that exchange their plain values are refused', t => {
+  const { db, stored, assertStored } = prepare(t)
+  const number = z.string().transform(text => `****${text.slice(-4)}`)
+  const model = z.object({ cards: z.array(z.object({ isDefault: z.boolean(), number })) })
+  const cards = [
+    { isDefault: true, number: '11112222' },
+    { isDefault: false, number: '33334444' },
+  ]
+  stored.put('o', { cards })
+  const flip = it => ({ cards: it.cards.map(card => ({ ...card, isDefault: !card.isDefault })) })
+  assert.throws(() => db.collection(stored.name, model).update('o', flip), /in place/)
+  assertStored('o', { cards })
+})

@@ -382,6 +382,27 @@ def test_an_item_in_doubt_is_refused_only_if_it_could_lose_a_value(db: blockdb.D
     assert updated(db, Cart, stored, lambda it: Cart(items=it.items[1:]))["items"] == [SENT]
 
 
+def test_copies_that_exchange_their_only_plain_value_are_refused(db: blockdb.Database) -> None:
+    class Entry(BaseModel):
+        is_default: bool
+        number: Card
+
+    class Wallet(BaseModel):
+        cards: list[Entry]
+
+    def flip(wallet: Wallet) -> None:
+        wallet.cards = [
+            Entry(is_default=not it.is_default, number=it.number) for it in wallet.cards
+        ]
+
+    cards = [
+        {"is_default": True, "number": "11112222"},
+        {"is_default": False, "number": "33334444"},
+    ]
+    with pytest.raises(blockdb.InvalidArgument, match="in place"):
+        updated(db, Wallet, {"cards": cards}, flip)
+
+
 def test_an_assigned_value_is_a_change_even_if_its_mask_is_the_same(db: blockdb.Database) -> None:
     class Wallet(BaseModel):
         card: Card

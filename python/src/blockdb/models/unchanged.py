@@ -154,10 +154,14 @@ class UnchangedValues:
         found = _pair_copies(vanished, new, _unique_fields(earlier) & _unique_fields(written))
 
         paired = set(map(id, found.values()))
-        lossy = {it for each in vanished if id(each) not in paired for it in self._lossy((), each)}
-        for at in sorted(new.keys() - found.keys()):
+        lossy = {it for each in vanished for it in self._lossy((), each)}
+        left = {it for each in vanished if id(each) not in paired for it in self._lossy((), each)}
+        for at in new if lossy else ():
+            # A pair can be wrong, so a copy must not have the lossy value of any other item.
+            inherited = set(_values((), found[at].written)) if at in found else set()
+            at_risk = lossy if at in found else left
             for names, text in _values((), new[at]):
-                if (names, text) in lossy:
+                if (names, text) in at_risk and (names, text) not in inherited:
                     raise InvalidArgument(
                         f"field {'.'.join(map(str, (*path, at, *names)))}: cannot tell whether "
                         "this item is a copy of a removed one, whose stored value the model reads "
@@ -260,11 +264,13 @@ def _pair_copies(
     pairs = []
     for at, form in new.items():
         own = {(name, repr(each)) for name, each in form.items()}
-        for owner in {owners[each] for each in own if each in owners}:
+        candidates = {owners[each] for each in own if each in owners}
+        if len(candidates) == 1:
+            (owner,) = candidates
             if 2 * len(own & plain[owner]) >= len(plain[owner]):
                 pairs.append((at, owner))
-    by_copy, by_owner = Counter(at for at, _ in pairs), Counter(owner for _, owner in pairs)
-    return {at: vanished[owner] for at, owner in pairs if by_copy[at] == by_owner[owner] == 1}
+    by_owner = Counter(owner for _, owner in pairs)
+    return {at: vanished[owner] for at, owner in pairs if by_owner[owner] == 1}
 
 
 def _unique_fields(items: list[Any]) -> set[tuple[str, str]]:
