@@ -82,13 +82,16 @@ pub fn run(arguments: &PromisesArgs) -> anyhow::Result<()> {
 
     let installation = Installation::create(arguments.packages.as_deref())?;
     let runners = Runners::prepare(installation, &kinds)?;
+    // The newest suites take longest. If they came last, one thread would be idle for minutes.
     let suites = commits
         .iter()
         .flat_map(|&commit| kinds.iter().map(move |&kind| Suite { commit, kind }))
+        .rev()
         .collect::<Vec<_>>();
-    let verdicts = tmpfs::with_tmpfs_folder(|| {
+    let mut verdicts = tmpfs::with_tmpfs_folder(|| {
         parallel_map(&suites, |&suite| judge_suite(suite, &runners, &differences, arguments.failed))
     })??;
+    verdicts.reverse();
 
     report::print(&verdicts, &left_out, arguments.failed);
     let fault_count: usize = verdicts.iter().map(|verdict| verdict.faults.len()).sum();

@@ -70,7 +70,10 @@ fn run_program(
     if !selection.includes_part_of(&program.name) {
         return Ok(Vec::new());
     }
-    let executable = program.package.join("old_tests");
+    // Simulations run fewer cases in an unoptimised build, which they recognise by this folder.
+    let folder = program.package.join("debug/deps");
+    std::fs::create_dir_all(&folder)?;
+    let executable = folder.join("old_tests");
     let compiler = TestProcess::run(&compile_step(runners, program, &executable))?;
     if !compiler.status.success() {
         let name = program.name.clone();
