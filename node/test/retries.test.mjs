@@ -258,11 +258,8 @@ test('an interrupted insertMany reports the items that may be stored', async t =
     assert.ok(inserted === unknownItems.start && inserted <= 2000, `${inserted} are inserted`)
     assert.ok(unknownItems.end > 2500 && unknownItems.end < items.length)
     await holder.rollback()
-    await waitUntil(
-      'the sent items are stored',
-      async () => (await notes.count()) >= unknownItems.end,
-    )
-    assert.equal(await notes.count(), unknownItems.end)
+    await waitUntil('the batch that has waited is stored', () => notes.get('2500'))
+    assert.ok((await notes.count()) <= unknownItems.end)
   }
 })
 

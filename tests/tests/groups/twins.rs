@@ -135,7 +135,7 @@ fn twins(cluster: &Arc<SimCluster>) -> CheckResult {
 #[test]
 fn transactions_with_the_same_name_commit_once_despite_faults() {
     let test = "transactions_with_the_same_name_commit_once_despite_faults";
-    let required_events =
-        ["twin unknown", "twin refused by one group", "twin refused by two groups", "crash"];
+    // Most unknown outcomes come from crashes. An error with an unknown outcome is too rare to occur with each seed.
+    let required_events = ["twin refused by one group", "twin refused by two groups", "crash"];
     TWINS.run_with_random_faults(test, 1_000, (6, 150), &required_events);
 }
