@@ -178,8 +178,8 @@ async def refused(_: Request, error: Exception) -> Response:
 async def failed(_: Request, error: blockdb.Error) -> Response:
     if not (error.retryable or error.outcome_unknown):
         raise error
-    told = {"retryable": error.retryable, "outcome_unknown": error.outcome_unknown}
-    return JSONResponse({"detail": "the database has not completed the request", **told}, 503)
+    outcome = {"retryable": error.retryable, "outcome_unknown": error.outcome_unknown}
+    return JSONResponse({"detail": "the database has not completed the request", **outcome}, 503)
 
 
 if __name__ == "__main__":
