@@ -5,8 +5,9 @@ use crate::server::TestServer;
 use crate::step::TaskStep;
 use crate::workspace;
 
-/// Limits in CI: examples per operation and phase, and the total time in seconds.
-const LIMIT_ARGS: [&str; 4] = ["--max-examples", "30", "--max-time", "45"];
+/// A fixed seed and number of examples, so that neither chance nor the machine's speed chooses the requests.
+/// Without these options, the script draws a new seed.
+const REPEATABLE_ARGS: [&str; 3] = ["--seed=1", "--max-examples=10", "--generation-database=none"];
 
 fn script_step(name: &str) -> TaskStep {
     let script = workspace::root().join("tests/openapi/run.sh");
@@ -22,5 +23,5 @@ pub fn install_packages() -> anyhow::Result<()> {
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
     let server = TestServer::start("openapi-data")?;
-    script_step("openapi").arg(&server.url).args(LIMIT_ARGS.map(str::to_owned)).run()
+    script_step("openapi").arg(&server.url).args(REPEATABLE_ARGS.map(str::to_owned)).run()
 }

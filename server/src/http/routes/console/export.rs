@@ -17,8 +17,8 @@ use crate::http::routes::file_download;
 use crate::http::routes::queries::parse_filter;
 use crate::http::routes::warning_header::AsOfWarnings;
 use crate::http::schema::{
-    self, binary_schema, bool_schema, field_paths_schema, or_null, schema_ref_or_null,
-    strict_object_schema,
+    self, array_of, binary_schema, bool_schema, or_null, schema_ref_or_null, strict_object_schema,
+    text_schema,
 };
 
 /// The routes of this module.
@@ -39,7 +39,8 @@ pub fn routes() -> Vec<Route> {
         )
         .json_body(strict_object_schema(json!({
             "filter?": schema_ref_or_null("Filter"),
-            "fields?": or_null(field_paths_schema()),
+            // A column of an imported table can have an empty name.
+            "fields?": or_null(array_of(text_schema())),
             "as_of?": or_null(schema::time_schema()),
             "as_of_seq?": schema::nullable_count_schema(),
             "all_revisions?": bool_schema(),
