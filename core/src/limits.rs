@@ -225,8 +225,16 @@ pub const RAFT_MEMBERS_MAX: usize = 256;
 /// up.
 pub const RAFT_CONFIGS_MAX: usize = 16;
 /// Bytes of Raft log entries read at a time, unless a single entry is larger. Lagging followers get
-/// messages of this size, and applying needs no more memory.
+/// messages of this size.
 pub const RAFT_READ_BYTES_MAX: usize = 1 << 20;
+/// Bytes of committed entries that wait on a follower while it applies an earlier one. Above this,
+/// the follower delays its response to the leader. A new leader must apply them before it can write.
+pub const RAFT_BACKLOG_BYTES_MAX: usize = 8 << 20;
+/// The same limit as a number of entries. Each of them can take a place in a queue of openraft.
+pub const RAFT_BACKLOG_ENTRIES_MAX: u64 = 4096;
+/// Bytes of large entries that the followers of all groups of a node apply at the same time, unless
+/// a single entry is larger.
+pub const RAFT_APPLY_BYTES_MAX: usize = 16 << 20;
 /// Bytes of Raft log entries per write, unless a single entry is larger. A larger append needs
 /// several writes but only one sync.
 pub const RAFT_WRITE_BYTES_MAX: usize = 4 << 20;

@@ -25,10 +25,11 @@ pub mod groups {
 
 /// The members of a group: who they are, and how they join, leave and return.
 pub mod members {
+    pub use crate::raft::membership::leader_transfer::{drain, transfer_leadership};
     pub use crate::raft::membership::members::{
-        NO_QUORUM_ADVICE, check_removal, confirm_leadership, copy_sources, drain, fatal_error,
+        NO_QUORUM_ADVICE, check_removal, confirm_leadership, copy_sources, fatal_error,
         find_member_addresses, is_responsive, leader, local_member, member_records, other_members,
-        promote_learners_loop, remove, status, transfer_leadership, voters,
+        promote_learners_loop, remove, status, voters,
     };
     pub use crate::raft::membership::node_records::{
         NodeRecord, NodeRole, load_for_applied_members,
@@ -63,7 +64,9 @@ pub mod raft {
     pub use crate::raft::leader::leases::ReadLeases;
     pub use crate::raft::leader::read_index::{ReadIndex, VoterAck};
     pub use crate::raft::leader::request_coalescing::RequestCoalescer;
-    pub use crate::raft::{AnnouncedCommitIndex, RaftLog, TypeConfig};
+    pub use crate::raft::{
+        AnnouncedCommitIndex, AppliedPositions, ApplyBudget, RaftLog, TypeConfig,
+    };
     pub use crate::shard::commit::call_write_tracker::track_commits;
     pub use crate::shard::epoch::EpochWritePermit;
 }

@@ -17,6 +17,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, SnapshotPolicy};
 use tokio::sync::Notify;
 
+use super::apply_budget::ApplyBudget;
 use super::leader::leases::ReadLeases;
 use super::leader::{heartbeats, role_watch};
 use super::log::raft_log::RaftLog;
@@ -28,6 +29,7 @@ use super::types::{GroupTypeConfig, NodeId, RaftCommand};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
+use crate::limits::RAFT_BACKLOG_ENTRIES_MAX;
 use crate::shard::Shard;
 use crate::shard::replica::consensus::Consensus;
 
@@ -103,6 +105,8 @@ pub fn settings_from_timing(timing: &RaftTiming) -> Result<RaftSettings> {
         max_in_snapshot_log_to_keep: u64::MAX,
         // Time limit for the request that a node copies all data.
         install_snapshot_timeout: response_timeout_ms,
+        // While this queue is full, Raft answers no heartbeat. It has room for the largest backlog (`log/backlog.rs`).
+        state_machine_channel_size: Some(2 * RAFT_BACKLOG_ENTRIES_MAX),
         ..Config::default()
     };
     let config = config.validate();
@@ -307,6 +311,8 @@ pub struct RaftStartParams<C: GroupTypeConfig, N, W> {
     pub announced_commit: AnnouncedCommitIndex,
     /// The leases of this node, if it uses them. `ReadIndex` needs them too.
     pub leases: Option<Arc<ReadLeases<C>>>,
+    /// The memory for applying large entries. All groups of a node share it.
+    pub apply_budget: ApplyBudget,
     /// How the shard's threads wait for the runtime.
     pub runtime: W,
     /// Time limit for agreeing on a command.
@@ -328,7 +334,9 @@ where
     let RaftStartParams {
         node_id, settings, network, log, retained_log_bytes, lag_bytes_max, ..
     } = params;
-    let RaftStartParams { announced_commit, leases, runtime, proposal_timeout, .. } = params;
+    let RaftStartParams {
+        announced_commit, leases, apply_budget, runtime, proposal_timeout, ..
+    } = params;
     // Start Raft with the shard as its state machine.
     let blocking_runtime = runtime.clone();
     let spawn_blocking: BlockingSpawner =
@@ -336,10 +344,18 @@ where
     let sync_shard = shard.clone();
     let store: LogStore = log
         .store()?
+        .with_placeholders()
         .with_sync_scheduler(sync_scheduler(runtime.clone(), move || sync_shard.is_leader()));
-    let state_machine = ShardStateMachine::<C>::new(shard.clone(), store.reader(), spawn_blocking);
+    let state_machine =
+        ShardStateMachine::<C>::new(shard.clone(), store.reader(), spawn_blocking, apply_budget);
     let RaftSettings { openraft_config, heartbeat_interval, response_timeout } = settings;
-    let network = RaftNetworkAdapter { network, response_timeout, announced_commit, leases };
+    let network = RaftNetworkAdapter {
+        network,
+        log: store.reader(),
+        response_timeout,
+        announced_commit,
+        leases,
+    };
     let node = RaftNode::<C>::new(node_id, openraft_config, network, store, state_machine).await;
     let node = node.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
     if log.has_erasure_entry() {

@@ -6,10 +6,11 @@
 //! |---|---|
 //! | `log/` | the Raft log of a replica |
 //! | `peer/` | connections between nodes |
-//! | `leader/` | heartbeats, confirming the leadership for reads, and leases |
+//! | `leader/` | heartbeats, confirming the leadership for reads, leases, and choosing a successor |
 //! | `membership/` | bootstrapping, joining, leaving and recovering a cluster |
 //! | `state_transfer/` | copying and comparing the files of nodes |
 
+mod apply_budget;
 pub mod consensus;
 pub mod leader;
 mod local_replica;
@@ -21,6 +22,8 @@ mod state_machine;
 pub mod state_transfer;
 mod types;
 
+pub use apply_budget::ApplyBudget;
+pub use leader::applied_positions::AppliedPositions;
 pub use log::encoding::check_membership;
 pub use log::raft_log::{RaftLog, RaftLogOptions};
 pub use log::reader::RaftLogReadHandle;

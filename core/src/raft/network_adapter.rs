@@ -23,7 +23,8 @@
 //! **Time limits** of heartbeats and of requests with entries are one heartbeat interval in openraft. In a slow
 //! network, the answers would arrive later, and no entry could be committed. So these requests have a longer limit.
 //!
-//! **Responses** wait until every node with a lease has the entries, too (`leader/leases`).
+//! **Responses** wait until every node with a lease has the entries, too (`leader/leases`). They become errors if the
+//! follower stays too far behind (`leader/lag_limit.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,7 +46,9 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
+use super::leader::lag_limit::fail_if_too_far_behind;
 use super::leader::leases::ReadLeases;
+use super::log::reader::RaftLogReadHandle;
 use super::types::{GroupTypeConfig, NodeId, RaftLogEntry, RaftPayload};
 use crate::shard::replica::raft_entry::batch_entry_count;
 
@@ -112,7 +115,7 @@ where
 }
 
 /// The responses of another node to requests with entries.
-type AppendResponses<'s, C> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
+pub(super) type AppendResponses<'s, C> = BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>;
 
 /// Delays each response of the node `target` until `leases` release it.
 fn delay_for_lease_holders<C: GroupTypeConfig>(
@@ -134,6 +137,7 @@ fn delay_for_lease_holders<C: GroupTypeConfig>(
 /// Creates the connections of a node, which make these changes.
 pub(super) struct RaftNetworkAdapter<C: GroupTypeConfig, N> {
     pub network: N,
+    pub log: RaftLogReadHandle,
     /// Time limit for the response to a heartbeat or to a request with entries.
     pub response_timeout: Duration,
     pub announced_commit: AnnouncedCommitIndex,
@@ -147,6 +151,7 @@ impl<C: GroupTypeConfig, N> RaftNetworkAdapter<C, N> {
         ConnectionAdapter {
             target,
             peer,
+            log: self.log.clone(),
             response_timeout: self.response_timeout,
             announced_commit,
             leases,
@@ -182,6 +187,7 @@ where
 pub(super) struct ConnectionAdapter<C: GroupTypeConfig, N> {
     target: NodeId,
     peer: N,
+    log: RaftLogReadHandle,
     response_timeout: Duration,
     announced_commit: AnnouncedCommitIndex,
     leases: Option<Arc<ReadLeases<C>>>,
@@ -224,12 +230,14 @@ where
         let requests =
             Box::pin(piggyback_commits::<C, S>(requests, delay_max).inspect(record_commit));
         let option = RPCOption::new(self.response_timeout);
-        let responses = NetStreamAppend::stream_append(&mut self.peer, requests, option);
+        let log = self.log.clone();
+        let responses = NetStreamAppend::stream_append(&mut self.peer, requests, option)
+            .map_ok(move |it| fail_if_too_far_behind::<C>(it, log));
         match (self.leases.clone(), self.target) {
             (Some(leases), target) => {
                 Box::pin(responses.map_ok(move |it| delay_for_lease_holders(it, target, leases)))
             }
-            (None, _) => responses,
+            (None, _) => Box::pin(responses),
         }
     }
 

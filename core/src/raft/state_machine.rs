@@ -5,6 +5,9 @@
 //!
 //! Small entries are applied on the thread of Raft. Large ones take long, so another thread applies them, and Raft can
 //! answer the other nodes meanwhile.
+//!
+//! openraft passes only placeholders (`log/reader.rs`). Each entry is read from the log when it is applied, so the
+//! memory does not depend on the number of entries that wait.
 
 use std::io;
 use std::marker::PhantomData;
@@ -17,16 +20,17 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
+use super::apply_budget::ApplyBudget;
 use super::log::encoding::{membership_from_bytes, membership_to_bytes};
 use super::log::reader::RaftLogReadHandle;
 use super::log::store::to_io_error;
 use super::log::sync_queue::BlockingSpawner;
-use super::types::{GroupTypeConfig, LogId, RaftCommand, RaftPayload};
+use super::types::{GroupTypeConfig, LogId, RaftPayload};
 use crate::error::{Code, Error, Result};
 use crate::shard::Shard;
 use crate::shard::member::{MemberState, RaftPosition};
 
-/// Commands up to this size are applied on the thread of Raft. A batch of 256 small writes fits, and takes about a
+/// Entries up to this size are applied on the thread of Raft. A batch of 256 small writes fits, and takes about a
 /// millisecond.
 const INLINE_APPLY_BYTES_MAX: usize = 128 << 10;
 
@@ -35,20 +39,33 @@ pub struct ShardStateMachine<C> {
     shard: Arc<Shard>,
     log: RaftLogReadHandle,
     spawn_blocking: BlockingSpawner,
+    budget: ApplyBudget,
     _type_config: PhantomData<fn() -> C>,
 }
 
 impl<C> Clone for ShardStateMachine<C> {
     fn clone(&self) -> Self {
-        ShardStateMachine::new(self.shard.clone(), self.log.clone(), self.spawn_blocking.clone())
+        ShardStateMachine {
+            shard: self.shard.clone(),
+            log: self.log.clone(),
+            spawn_blocking: self.spawn_blocking.clone(),
+            budget: self.budget.clone(),
+            _type_config: PhantomData,
+        }
     }
 }
 
 impl<C> ShardStateMachine<C> {
     /// Creates the state machine of a shard. The shard must have been opened as a node of a cluster, and `log` must be
-    /// the log of its group. Large entries are applied by `spawn_blocking`.
-    pub fn new(shard: Arc<Shard>, log: RaftLogReadHandle, spawn_blocking: BlockingSpawner) -> Self {
-        ShardStateMachine { shard, log, spawn_blocking, _type_config: PhantomData }
+    /// the log of its group. Large entries are applied by `spawn_blocking`, within `budget`.
+    pub fn new(
+        shard: Arc<Shard>,
+        log: RaftLogReadHandle,
+        spawn_blocking: BlockingSpawner,
+        budget: ApplyBudget,
+    ) -> Self {
+        log.mark_applied(shard.current_state().applied_index);
+        ShardStateMachine { shard, log, spawn_blocking, budget, _type_config: PhantomData }
     }
 
     /// Returns the shard.
@@ -56,19 +73,37 @@ impl<C> ShardStateMachine<C> {
         &self.shard
     }
 
-    /// Applies the command at `log_position`. Returns when it is applied.
-    async fn apply_command(&self, log_position: RaftPosition, command: RaftCommand) -> Result<()> {
-        if command.entry_bytes().len() <= INLINE_APPLY_BYTES_MAX {
-            return self.shard.apply_replicated(log_position, command.entry_bytes());
-        }
+    /// Applies the entry `id`, which has `size_bytes`, on another thread. Returns when it is applied.
+    async fn apply_large_entry(&self, id: LogId, size_bytes: usize) -> Result<()> {
+        // A leader already holds its batch in memory, and its writers must not wait for other groups.
+        let reservation = match self.shard.is_leader() {
+            true => None,
+            false => Some(self.budget.reserve(size_bytes).await),
+        };
         let (sender, receiver) = oneshot::channel();
         let shard = self.shard.clone();
+        let log = self.log.clone();
         (self.spawn_blocking)(Box::new(move || {
+            let result = apply_entry(&shard, &log, id);
+            drop(reservation);
             // Sending fails only if Raft has stopped meanwhile.
-            let _ = sender.send(shard.apply_replicated(log_position, command.entry_bytes()));
+            let _ = sender.send(result);
         }));
         receiver.await.map_err(|_| Error::new(Code::Internal, "applying an entry panicked"))?
     }
+}
+
+/// Reads the entry `id` from `log`, and applies it to `shard`.
+fn apply_entry(shard: &Shard, log: &RaftLogReadHandle, id: LogId) -> Result<()> {
+    let position = to_position(id);
+    match log.read_entry(id)?.payload {
+        RaftPayload::Normal(command) => shard.apply_replicated(position, command.entry_bytes())?,
+        RaftPayload::Membership(members) => {
+            shard.apply_non_command_entry(position, Some(membership_to_bytes(&members)?.into()));
+        }
+        RaftPayload::Blank => shard.apply_non_command_entry(position, None),
+    }
+    Ok(())
 }
 
 /// Converts the position of an entry for openraft.
@@ -112,18 +147,22 @@ impl<C: GroupTypeConfig> RaftStateMachine<C> for ShardStateMachine<C> {
             // stored, so let that task run first.
             yield_now().await;
         }
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let log_position = to_position(entry.log_id);
-            match entry.payload {
-                RaftPayload::Normal(command) => {
-                    self.apply_command(log_position, command).await.map_err(to_io_error)?;
+        let mut bytes_since_yield = 0;
+        while let Some((placeholder, responder)) = entries.try_next().await? {
+            let id = placeholder.log_id;
+            let size_bytes = self.log.entry_size_bytes(id).map_err(to_io_error)?;
+            if size_bytes > INLINE_APPLY_BYTES_MAX {
+                self.apply_large_entry(id, size_bytes).await.map_err(to_io_error)?;
+            } else {
+                // Many small entries take as long as a large one, and heartbeats need this thread.
+                bytes_since_yield += size_bytes;
+                if bytes_since_yield > INLINE_APPLY_BYTES_MAX {
+                    yield_now().await;
+                    bytes_since_yield = size_bytes;
                 }
-                RaftPayload::Membership(members) => {
-                    let bytes = membership_to_bytes(&members).map_err(to_io_error)?;
-                    self.shard.apply_non_command_entry(log_position, Some(bytes.into()));
-                }
-                RaftPayload::Blank => self.shard.apply_non_command_entry(log_position, None),
+                apply_entry(&self.shard, &self.log, id).map_err(to_io_error)?;
             }
+            self.log.mark_applied(id.index);
             if let Some(responder) = responder {
                 responder.send(());
             }

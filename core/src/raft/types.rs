@@ -93,6 +93,11 @@ impl RaftCommand {
         Ok(RaftCommand(entry))
     }
 
+    /// Returns a command without content, which stands for an entry in the log. A shard refuses to apply it.
+    pub(super) fn placeholder() -> Self {
+        RaftCommand(Bytes::from_static(&ENTRY_HEADER))
+    }
+
     /// Returns the entry.
     pub fn entry_bytes(&self) -> &Bytes {
         &self.0

@@ -11,9 +11,10 @@ use openraft::{ChangeMembers, RaftNetworkFactory};
 
 use super::rpc::transport::{GroupChange, GroupMembership, RaftGroup};
 use crate::error::{Code, Error, Result};
-use crate::raft::GroupTypeConfig;
 use crate::raft::consensus::{RaftNode, RaftRuntime};
 use crate::raft::leader::read_index::ReadIndex;
+use crate::raft::leader::successor::wait_for_successor;
+use crate::raft::{AppliedPositions, GroupTypeConfig};
 use crate::shard::epoch::EpochWritePermit;
 use crate::shard::state::directory::{ReplicaId, replica_node_id};
 
@@ -28,6 +29,8 @@ pub struct OpenRaftGroup<C: GroupTypeConfig, N: RaftNetworkFactory<C>, W> {
     pub node: RaftNode<C>,
     /// Confirms its leadership.
     pub read_index: Arc<ReadIndex<C, N>>,
+    /// How far the other replicas have applied the log, while this one leads.
+    pub applied_positions: AppliedPositions,
     /// The same process in group 0, which knows the addresses of all nodes.
     pub group_zero_node: RaftNode<C>,
     /// How threads wait for the runtime of Raft.
@@ -44,6 +47,7 @@ impl<C: GroupTypeConfig, N: RaftNetworkFactory<C>, W> OpenRaftGroup<C, N, W> {
         let retain_as_learner = matches!(change, GroupChange::Demote(_));
         let change = match change {
             GroupChange::TransferLeadership(to) => {
+                wait_for_successor(&self.node, &self.applied_positions, &[to]).await?;
                 return self.node.trigger().transfer_leader(to).await.map_err(unavailable_error);
             }
             GroupChange::AddLearner(id) => {

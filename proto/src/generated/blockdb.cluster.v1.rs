@@ -208,6 +208,9 @@ pub struct AppendResponse {
     /// Set by a light node: the id of the only collection that it stores.
     #[prost(bytes = "bytes", tag = "4")]
     pub only: ::prost::bytes::Bytes,
+    /// Index of the newest log entry that the follower has applied. Nodes of earlier versions do not send it.
+    #[prost(uint64, optional, tag = "5")]
+    pub applied: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `AppendResponse`.
 pub mod append_response {
@@ -464,12 +467,17 @@ pub struct NodeStatus {
     /// `leader`, `voter`, `learner` or `light`. A light node has only the system collection of group 0.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
-    /// Number of log entries that the node does not have yet. Only the leader knows it, for the other nodes.
+    /// Number of log entries that the node has not applied yet. Only the leader knows it, for the other nodes. For a node
+    /// of an earlier version, it counts only the entries that the node has not stored.
     #[prost(uint64, optional, tag = "5")]
     pub behind: ::core::option::Option<u64>,
     /// Time since the leader last received a response from the node, in milliseconds. Only the leader knows it.
     #[prost(uint64, optional, tag = "6")]
     pub silent_ms: ::core::option::Option<u64>,
+    /// Index of the newest log entry that the node has applied. Each node knows it for itself. The leader also knows it for
+    /// the other nodes, except for those of earlier versions.
+    #[prost(uint64, optional, tag = "7")]
+    pub applied: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
@@ -776,7 +784,8 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends entries to the log of a follower.
+        /// Appends entries to the log of a follower. The response to a request with entries waits while the follower has too
+        /// many committed entries to apply.
         pub async fn append(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendRequest>,
@@ -1146,7 +1155,8 @@ pub mod peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
-        /// Appends entries to the log of a follower.
+        /// Appends entries to the log of a follower. The response to a request with entries waits while the follower has too
+        /// many committed entries to apply.
         async fn append(
             &self,
             request: tonic::Request<super::AppendRequest>,

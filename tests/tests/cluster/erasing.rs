@@ -112,7 +112,7 @@ impl SimCluster {
     }
 
     /// Lets each node do its background work, write its memtables to tables, and make a restart point.
-    fn run_background_on_all_nodes(&mut self) -> Result<(), String> {
+    pub(super) fn run_background_on_all_nodes(&mut self) -> Result<(), String> {
         self.advance_ms(250)?;
         for node in NODES {
             let Some(db) = self.ready_db(node).cloned() else { continue };

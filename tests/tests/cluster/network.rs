@@ -13,12 +13,14 @@ use blockdb::internals::raft::leader::leases::ReadLease;
 use blockdb::internals::raft::leader::read_index::ReadIndex;
 use blockdb::internals::raft::membership::rejoin::{PeerLogReport, RejoinGate};
 use blockdb::internals::raft::{
-    LeaderId, MemberAddresses, MissingEntries, NodeId, RaftCommand, RaftLog, RaftLogEntry,
-    RaftPayload, Vote,
+    AppliedPositions, LeaderId, MemberAddresses, MissingEntries, NodeId, RaftCommand, RaftLog,
+    RaftLogEntry, RaftPayload, Vote,
 };
 use blockdb_tests::runtime::SimRuntime;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
-use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{
+    Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
 use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
@@ -63,6 +65,10 @@ pub struct NetworkState {
     pub logs_and_rejoin_gates: BTreeMap<NodeId, (RaftLog, Arc<RejoinGate>)>,
     /// The read index of each node that can be asked for leases.
     pub read_indexes: BTreeMap<NodeId, Weak<ReadIndex<Types, SimNetworkFactory>>>,
+    /// For each node, how far the others have applied the log according to their responses.
+    applied_positions: BTreeMap<NodeId, AppliedPositions>,
+    /// Nodes that do not report their applied position, like those of earlier versions.
+    pub nodes_without_position: BTreeSet<NodeId>,
     /// Blocked links.
     pub blocked_links: BTreeSet<Link>,
     /// Messages per thousand that break their connection.
@@ -114,6 +120,8 @@ impl SimNetwork {
             running_nodes: BTreeMap::new(),
             logs_and_rejoin_gates: BTreeMap::new(),
             read_indexes: BTreeMap::new(),
+            applied_positions: BTreeMap::new(),
+            nodes_without_position: BTreeSet::new(),
             blocked_links: BTreeSet::new(),
             connection_breaks_per_thousand: 0,
             delay_ms_max: 1,
@@ -133,6 +141,11 @@ impl SimNetwork {
     /// The network as `from` sees it.
     pub fn factory_for(&self, from: NodeId) -> SimNetworkFactory {
         SimNetworkFactory { network: self.clone(), from }
+    }
+
+    /// How far the other nodes have applied the log, as `node` knows it.
+    pub fn applied_positions(&self, node: NodeId) -> AppliedPositions {
+        self.state().applied_positions.entry(node).or_default().clone()
     }
 
     /// Returns node `to`, if it runs and its rejoin gate admits the message.
@@ -297,15 +310,24 @@ impl RaftNetworkV2<Types> for SimConnection {
         let leader = request.vote.leader_id.voted_for;
         let admits = move |it: &RejoinGate| it.may_follow(leader);
         let network = self.network.clone();
-        let to = self.link.1;
+        let (from, to) = self.link;
         let append = move |node: RaftNode<Types>| async move {
-            let log = network.state().logs_and_rejoin_gates.get(&to).map(|(log, _)| log.clone());
-            match log.and_then(|log| leadership_probe::respond_to_probe(&request, &log)) {
-                Some(response) => Ok(response),
-                None => node.append_entries(request).await.map(without_hint),
+            let log = network.state().logs_and_rejoin_gates[&to].0.clone();
+            let has_entries = !request.entries.is_empty();
+            let response = match leadership_probe::respond_to_probe(&request, &log) {
+                Some(response) => response,
+                None => without_hint(node.append_entries(request).await?),
+            };
+            drop(node);
+            if has_entries && log.wait_for_backlog().await.is_err() {
+                return Err(RaftError::Fatal(Fatal::Stopped));
             }
+            let reports_position = !network.state().nodes_without_position.contains(&to);
+            Ok((response, reports_position.then(|| log.applied_index())))
         };
-        self.call(&option, admits, append).await
+        let (response, applied_index) = self.call(&option, admits, append).await?;
+        self.network.applied_positions(from).record(to, applied_index);
+        Ok(response)
     }
 
     async fn vote(

@@ -15,7 +15,9 @@ use blockdb::internals::raft::leader::leases::ReadLeases;
 use blockdb::internals::raft::leader::read_index::ReadIndex;
 use blockdb::internals::raft::membership::bootstrap;
 use blockdb::internals::raft::membership::rejoin::RejoinTask;
-use blockdb::internals::raft::{AnnouncedCommitIndex, MemberAddresses, Membership, NodeId};
+use blockdb::internals::raft::{
+    AnnouncedCommitIndex, ApplyBudget, MemberAddresses, Membership, NodeId,
+};
 use blockdb::internals::shard::Shard;
 use blockdb::{Code, CollectionOptions, Db, Error, IndexOptions, Options, Result, Tuning};
 use blockdb_tests::simulation::insert_outcomes::InsertOutcomes;
@@ -29,6 +31,9 @@ use super::runtime::ClusterRuntime;
 // Completeness proofs after a copy of the ledgers.
 #[path = "answers.rs"]
 mod answers;
+// Followers that store entries faster than they apply them.
+#[path = "backlog.rs"]
+mod backlog;
 #[path = "checks.rs"]
 mod checks;
 #[path = "clients.rs"]
@@ -67,6 +72,7 @@ struct Machine {
     disk: SimDisk,
     clock: SimClock,
     start_count: u64,
+    apply_budget: ApplyBudget,
     running: Option<RunningNode>,
 }
 
@@ -172,7 +178,16 @@ impl SimCluster {
         for (node, disk) in bootstrapped_disks() {
             let disk = disk.process_crash_image();
             let clock = SimClock::new(START_US);
-            machines.insert(*node, Machine { disk, clock, start_count: 0, running: None });
+            machines.insert(
+                *node,
+                Machine {
+                    disk,
+                    clock,
+                    start_count: 0,
+                    apply_budget: ApplyBudget::default(),
+                    running: None,
+                },
+            );
         }
         let mut cluster = SimCluster {
             network: SimNetwork::new(mix_seeds(seed, 101)),
@@ -236,6 +251,7 @@ impl SimCluster {
             network: self.network.factory_for(node),
             announced_commit: announced.clone(),
             leases: leases.clone(),
+            apply_budget: machine.apply_budget.clone(),
             log: log.clone(),
             retained_log_bytes,
             lag_bytes_max,

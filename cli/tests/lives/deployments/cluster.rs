@@ -12,7 +12,9 @@ use blockdb::internals::raft::consensus::{
 };
 use blockdb::internals::raft::membership::rejoin::RejoinTask;
 use blockdb::internals::raft::membership::{bootstrap, quorum_loss};
-use blockdb::internals::raft::{AnnouncedCommitIndex, MemberAddresses, Membership, NodeId};
+use blockdb::internals::raft::{
+    AnnouncedCommitIndex, ApplyBudget, MemberAddresses, Membership, NodeId,
+};
 use blockdb::{Code, Db};
 use blockdb_tests::simulation::mix_seeds;
 
@@ -159,6 +161,7 @@ impl Cluster {
             network: self.network.factory_for(id),
             announced_commit: AnnouncedCommitIndex::default(),
             leases: None,
+            apply_budget: ApplyBudget::default(),
             log: log.clone(),
             retained_log_bytes: 64 << 20,
             lag_bytes_max: 64 << 20,

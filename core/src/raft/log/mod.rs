@@ -35,6 +35,7 @@
 //! The log does its I/O on the caller's thread and has no threads of its own, so that simulations control all threads
 //! and the time.
 
+mod backlog;
 pub(super) mod committer_role;
 pub(super) mod encoding;
 pub(super) mod entry_cache;

@@ -118,6 +118,10 @@ impl RaftLog {
         self.inner.group.group_number
     }
 
+    pub(super) fn group(&self) -> &RaftLogGroup {
+        &self.inner.group
+    }
+
     /// Returns the store. Fails with `locked` while another store exists, because a log has only one writer.
     pub fn store(&self) -> Result<LogStore> {
         let group = &self.inner.group;
@@ -149,7 +153,7 @@ impl RaftLog {
     /// 0.
     pub(in crate::raft) fn last_entry_and_membership(&self) -> (Option<LogId>, u64) {
         let state = self.inner.group.state.lock();
-        (state.last_log_id(), state.last_membership_index)
+        (state.last_log_id(), state.membership_indexes.last().copied().unwrap_or(0))
     }
 
     /// Records that the entries up to `index` are to be deleted.

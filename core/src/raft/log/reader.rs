@@ -1,7 +1,12 @@
 //! Reading the log of a group, for openraft. The newest entries come from memory, older ones from disk. The size of a
 //! read is limited: a limited read returns the first part of the requested entries, and a stream holds one such part
-//! at a time. Only `try_get_log_entries` returns all entries at once, as its contract requires. openraft requests at
-//! most 64 entries from it.
+//! at a time.
+//!
+//! **Placeholders.** openraft limits the entries that it holds for the state machine by their number, and not by their
+//! size. It collects `entries_stream` into memory, 1,024 entries or more ahead of the state machine. At a start, it
+//! reads 64 entries at a time with `try_get_log_entries`. So on a node, these two methods return placeholders instead of
+//! commands, and the state machine reads each entry when it applies it. Replication uses only `limited_get_log_entries`,
+//! which always returns the stored entries.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -9,7 +14,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, Stream, StreamExt};
 use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, RaftLogReader};
 use openraft::{OptionalSend, RaftTypeConfig};
@@ -18,17 +23,41 @@ use super::inner::RaftLogInner;
 use super::store::to_io_error;
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_READ_BYTES_MAX;
-use crate::raft::types::{GroupTypeConfig, LeaderId, LogId, RaftLogEntry, Vote};
+use crate::raft::types::{
+    GroupTypeConfig, LeaderId, LogId, RaftCommand, RaftLogEntry, RaftPayload, Vote,
+};
 
 /// Reads the log of one group. Several readers may read while the log is written.
 #[derive(Clone, Debug)]
 pub struct RaftLogReadHandle {
     inner: Arc<RaftLogInner>,
+    /// Whether `entries_stream` and `try_get_log_entries` return placeholders.
+    uses_placeholders: bool,
 }
 
 impl RaftLogReadHandle {
-    pub(in crate::raft) fn new(inner: Arc<RaftLogInner>) -> Self {
-        RaftLogReadHandle { inner }
+    pub(in crate::raft) fn new(inner: Arc<RaftLogInner>, uses_placeholders: bool) -> Self {
+        RaftLogReadHandle { inner, uses_placeholders }
+    }
+
+    /// Records that the state machine has applied the entries up to `index`.
+    pub(in crate::raft) fn mark_applied(&self, index: u64) {
+        self.inner.group.mark_applied(index);
+    }
+
+    /// Returns the size of the entry `id` in the log. Fails if the log does not contain it.
+    pub(in crate::raft) fn entry_size_bytes(&self, id: LogId) -> Result<usize> {
+        let state = self.inner.group.state.lock();
+        match state.entry_index.contains(id) {
+            true => Ok(state.entry_index.frame_handle_at(id.index).size_bytes as usize),
+            false => Err(missing_entry_error(id)),
+        }
+    }
+
+    /// Returns the entry `id`. Fails if the log does not contain it.
+    pub(in crate::raft) fn read_entry(&self, id: LogId) -> Result<RaftLogEntry> {
+        let entry = self.read_limited(id.index, id.index + 1)?.pop();
+        entry.filter(|entry| entry.log_id == id).ok_or_else(|| missing_entry_error(id))
     }
 
     /// Returns the newest vote.
@@ -59,6 +88,37 @@ impl RaftLogReadHandle {
         self.inner.read(bounds(range), usize::MAX, |_| Ok(()))
     }
 
+    /// Returns all existing entries in a range, with placeholders instead of commands. The other entries stay, because
+    /// openraft searches them for the members.
+    fn read_without_commands(&self, range: impl RangeBounds<u64>) -> Result<Vec<RaftLogEntry>> {
+        let mut cursor = EntryCursor::new(self, range);
+        let mut entries = Vec::new();
+        while let Some(entry) = cursor.next()? {
+            entries.push(match entry.payload {
+                RaftPayload::Normal(_) => placeholder_entry(entry.log_id),
+                RaftPayload::Blank | RaftPayload::Membership(_) => entry,
+            });
+        }
+        Ok(entries)
+    }
+
+    /// Returns placeholders for all existing entries in a range. Only new changes of the members are read, because
+    /// openraft returns their content to the caller that has proposed them.
+    fn placeholders(&self, range: impl RangeBounds<u64>) -> Vec<io::Result<RaftLogEntry>> {
+        let (start, end) = bounds(range);
+        let state = self.inner.group.state.lock();
+        let entries = &state.entry_index;
+        let ids: Vec<_> = (start.max(entries.first_index())..end.min(entries.end_index()))
+            .map(|index| (entries.log_id_at(index), state.membership_indexes.contains(&index)))
+            .collect();
+        drop(state);
+        let to_entry = |(id, is_membership)| match is_membership {
+            true => self.read_entry(id).map_err(to_io_error),
+            false => Ok(placeholder_entry(id)),
+        };
+        ids.into_iter().map(to_entry).collect()
+    }
+
     /// Returns the first part of the entries from `start` on. Fails if `start` was purged, because the caller assumes
     /// that the first returned entry is the requested one.
     fn read_limited(&self, start: u64, end: u64) -> Result<Vec<RaftLogEntry>> {
@@ -82,6 +142,14 @@ impl RaftLogReadHandle {
             }
         }
     }
+}
+
+fn placeholder_entry(log_id: LogId) -> RaftLogEntry {
+    RaftLogEntry { log_id, payload: RaftPayload::Normal(RaftCommand::placeholder()) }
+}
+
+fn missing_entry_error(id: LogId) -> Error {
+    Error::new(Code::NotFound, format!("the Raft log does not contain entry {id}"))
 }
 
 /// Returns the first index of a range, and the index after its last.
@@ -191,6 +259,9 @@ impl<C: GroupTypeConfig> RaftLogReader<C> for RaftLogReadHandle {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
+        if self.uses_placeholders {
+            return stream::iter(self.placeholders(range)).left_stream();
+        }
         stream::unfold(EntryCursor::new(self, range), |mut cursor| async move {
             match cursor.next() {
                 Ok(entry) => entry.map(|entry| (Ok(entry), cursor)),
@@ -200,13 +271,17 @@ impl<C: GroupTypeConfig> RaftLogReader<C> for RaftLogReadHandle {
                 }
             }
         })
+        .right_stream()
     }
 
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftLogEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.read_all(range).map_err(to_io_error)
+        match self.uses_placeholders {
+            true => self.read_without_commands(range).map_err(to_io_error),
+            false => self.read_all(range).map_err(to_io_error),
+        }
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -1,7 +1,9 @@
 //! The state of the log in memory, shared by all threads that use the log.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use tokio::sync::Notify;
 
 use super::state::RaftLogState;
 use crate::error::{Code, Error, Result};
@@ -18,6 +20,10 @@ pub(in crate::raft) struct RaftLogGroup {
     failure: Mutex<Option<(Code, String)>>,
     /// Whether a [`LogStore`](crate::raft::LogStore) exists.
     pub has_log_store: AtomicBool,
+    /// The last entry that the state machine has applied.
+    pub applied_index: AtomicU64,
+    /// Wakes the requests that wait for a smaller backlog.
+    pub applied_or_failed: Notify,
 }
 
 impl RaftLogGroup {
@@ -25,12 +31,20 @@ impl RaftLogGroup {
         let state = Mutex::new(state);
         let failure = Mutex::new(None);
         let has_store = AtomicBool::new(false);
-        Arc::new(RaftLogGroup { group_number: number, state, failure, has_log_store: has_store })
+        Arc::new(RaftLogGroup {
+            group_number: number,
+            state,
+            failure,
+            has_log_store: has_store,
+            applied_index: AtomicU64::new(0),
+            applied_or_failed: Notify::new(),
+        })
     }
 
     /// Makes all later calls fail. Keeps the first cause.
     pub fn poison(&self, cause: &Error) {
         self.failure.lock().get_or_insert_with(|| (cause.code(), cause.to_string()));
+        self.applied_or_failed.notify_waiters();
     }
 
     /// Fails if the group has failed before.

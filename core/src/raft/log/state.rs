@@ -3,6 +3,7 @@
 //! operations update it. The rules for valid operations are checked here. This module does no I/O.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use super::encoding::{HardState, RaftDecodeError, decode_entry};
 use super::entry_cache::RaftEntryCache;
@@ -23,8 +24,8 @@ pub(in crate::raft) struct RaftLogState {
     pub entry_cache: RaftEntryCache,
     /// Entries up to this one are to be deleted. They still exist while another node receives them.
     pub scheduled_purge_index: u64,
-    /// The last entry that changes the members, if it was added since the log was opened. Otherwise 0.
-    pub last_membership_index: u64,
+    /// The entries that change the members, of those that were added since the log was opened.
+    pub membership_indexes: BTreeSet<u64>,
 }
 
 impl RaftLogState {
@@ -37,7 +38,7 @@ impl RaftLogState {
             entry_index: index,
             entry_cache: RaftEntryCache::new(cache_bytes),
             scheduled_purge_index: 0,
-            last_membership_index: 0,
+            membership_indexes: BTreeSet::new(),
         }
     }
 
@@ -113,7 +114,7 @@ impl RaftLogState {
     /// Adds a written entry.
     pub fn push(&mut self, entry: RaftLogEntry, position: FrameHandle) {
         if matches!(entry.payload, RaftPayload::Membership(_)) {
-            self.last_membership_index = entry.log_id.index;
+            self.membership_indexes.insert(entry.log_id.index);
         }
         self.entry_index.push(entry.log_id, position);
         self.entry_cache.push(entry);
@@ -121,9 +122,7 @@ impl RaftLogState {
 
     /// Applies a truncation.
     pub fn truncate(&mut self, truncate_from: u64) {
-        if self.last_membership_index >= truncate_from {
-            self.last_membership_index = 0;
-        }
+        self.membership_indexes.retain(|index| *index < truncate_from);
         self.entry_index.truncate(truncate_from);
         self.entry_cache.truncate(truncate_from);
     }

@@ -26,16 +26,25 @@ pub struct LogStore {
     inner: Arc<RaftLogInner>,
     /// Entries that are synced in the background. `None` if every append waits for its sync.
     sync_queue: Option<Arc<RaftSyncQueue>>,
+    /// Whether openraft gets placeholders for the entries that it passes to the state machine.
+    uses_placeholders: bool,
 }
 
 impl LogStore {
     pub(in crate::raft) fn new(inner: Arc<RaftLogInner>) -> Self {
-        LogStore { inner, sync_queue: None }
+        LogStore { inner, sync_queue: None, uses_placeholders: false }
     }
 
     /// Lets `scheduler` sync all entries that are appended from now on. They can be read before they are durable.
     pub fn with_sync_scheduler(mut self, scheduler: SyncScheduler) -> Self {
         self.sync_queue = Some(RaftSyncQueue::new(scheduler));
+        self
+    }
+
+    /// Gives openraft placeholders for the entries that it passes to the state machine, which then has to read them
+    /// from the log. `reader.rs` gives the reason.
+    pub(in crate::raft) fn with_placeholders(mut self) -> Self {
+        self.uses_placeholders = true;
         self
     }
 
@@ -65,7 +74,7 @@ impl LogStore {
 
     /// Creates a reader of the group's log.
     pub fn reader(&self) -> RaftLogReadHandle {
-        RaftLogReadHandle::new(self.inner.clone())
+        RaftLogReadHandle::new(self.inner.clone(), self.uses_placeholders)
     }
 }
 

@@ -16,6 +16,7 @@ use super::retirement::RetirementReason;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::raft::consensus::RaftNode;
+use crate::raft::leader::applied_positions::AppliedPositions;
 use crate::raft::log::encoding::membership_from_bytes;
 use crate::raft::peer::{Recipient, identity_target};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
@@ -24,7 +25,7 @@ use crate::shard::member::{self, ReplicaIdentity};
 use crate::sorting::SizeOptimizedSort;
 
 /// A new node gets its vote when it is no more than this many entries behind.
-const CAUGHT_UP_LAG_ENTRIES_MAX: u64 = 100;
+pub(super) const CAUGHT_UP_LAG_ENTRIES_MAX: u64 = 100;
 /// A node that is further behind is reported.
 const LAG_WARNING_ENTRIES: u64 = 10_000;
 /// A node without a response for this long is reported.
@@ -277,76 +278,6 @@ pub async fn remove(
     Ok(())
 }
 
-/// Transfers the leadership to `node_id`, or to any other voter if `node_id` is 0. Returns when that node leads.
-pub async fn transfer_leadership(node: &RaftNode<TypeConfig>, node_id: NodeId) -> Result<()> {
-    let initial_metrics = raft_metrics(node);
-    if node_id == initial_metrics.id {
-        return Ok(());
-    }
-    let voters: Vec<NodeId> = initial_metrics
-        .membership_config
-        .voter_ids()
-        .filter(|voter| *voter != initial_metrics.id)
-        .collect();
-    let suitability = |voter: &&NodeId| {
-        let matched =
-            initial_metrics.replication.as_ref().and_then(|all| all.get(*voter).copied().flatten());
-        (has_recent_response(&initial_metrics, **voter), matched.map_or(0, |matched| matched.index))
-    };
-    let target = match node_id {
-        0 => voters.iter().max_by_key(suitability).copied(),
-        node_id => voters.iter().find(|voter| **voter == node_id).copied(),
-    };
-    let target = target.ok_or_else(|| {
-        let sole_voter_message = "no other node can lead, because this one is the only voter: add another one with `blockdb --db FOLDER serve --join ADDRESS`";
-        Error::invalid(match initial_metrics.membership_config.get_node(&node_id) {
-            _ if node_id == 0 => sole_voter_message.to_owned(),
-            Some(_) => format!("node {node_id} cannot lead, because it is a learner"),
-            None => format!("the cluster has no node {node_id}"),
-        })
-    })?;
-    node.trigger().transfer_leader(target).await.map_err(unavailable_error)?;
-    let deadline = TypeConfig::now() + Duration::from_secs(5);
-    while TypeConfig::now() < deadline {
-        let current_metrics = raft_metrics(node);
-        if current_metrics.current_leader == Some(target) {
-            return Ok(());
-        }
-        TypeConfig::sleep(Duration::from_millis(5)).await;
-    }
-    Err(unavailable_error(format!("node {target} did not take the lead within 5 seconds")))
-}
-
-/// Transfers the leadership to the voter `node_id` if it has caught up.
-pub async fn transfer_if_caught_up(node: &RaftNode<TypeConfig>, node_id: NodeId) -> Result<()> {
-    let metrics = raft_metrics(node);
-    let last_log_index = metrics.last_log_index.unwrap_or(0);
-    let matched = metrics.replication.as_ref().and_then(|all| all.get(&node_id).copied().flatten());
-    let has_caught_up =
-        matched.is_some_and(|log_id| log_id.index + CAUGHT_UP_LAG_ENTRIES_MAX >= last_log_index);
-    match has_caught_up && has_recent_response(&metrics, node_id) {
-        true => transfer_leadership(node, node_id).await,
-        false => Err(unavailable_error(format!("node {node_id} has not caught up"))),
-    }
-}
-
-/// Prepares `node` for maintenance. It transfers the leadership to another node, and does not become a candidate until
-/// it restarts.
-pub async fn drain(node: &RaftNode<TypeConfig>) -> Result<()> {
-    let config = node.runtime_config();
-    config.elect(false);
-    let initial_metrics = raft_metrics(node);
-    if initial_metrics.current_leader != Some(initial_metrics.id) {
-        return Ok(());
-    }
-    let transfer_result = transfer_leadership(node, 0).await;
-    if transfer_result.is_err() {
-        // No other node took the leadership, so the cluster still needs this one.
-        config.elect(true);
-    }
-    transfer_result
-}
-
 /// Returns the time since the leader got the last response of a node, in milliseconds.
 pub(in crate::raft) fn ms_since_last_response(metrics: &Metrics, node_id: NodeId) -> Option<u64> {
     let last_ack_time = metrics.heartbeat.as_ref()?.get(&node_id)?.as_ref()?;
@@ -378,6 +309,7 @@ fn has_majority(metrics: &Metrics) -> bool {
 /// yet.
 pub fn status(
     node: &RaftNode<TypeConfig>,
+    positions: &AppliedPositions,
     local_identity: ReplicaIdentity,
     joining: &BTreeSet<NodeId>,
 ) -> wire::StatusResponse {
@@ -385,6 +317,7 @@ pub fn status(
     let membership = &metrics.membership_config;
     let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
     let last_log_index = metrics.last_log_index.unwrap_or(0);
+    let applied = metrics.last_applied.map_or(0, |applied| applied.index);
     let is_leader = metrics.current_leader == Some(local_identity.node_id);
     let node_status = |(node_id, addresses): (&NodeId, &MemberAddresses)| {
         let role = match () {
@@ -392,18 +325,21 @@ pub fn status(
             () if voters.contains(node_id) => "voter",
             () => "learner",
         };
-        let matched =
-            metrics.replication.as_ref().and_then(|all| all.get(node_id).copied().flatten());
+        let progress = positions.progress_of(&metrics, *node_id);
         let is_follower = is_leader && *node_id != local_identity.node_id;
         wire::NodeStatus {
             node: *node_id,
             peer_address: addresses.peer_address().to_owned(),
             client_address: addresses.client_address().to_owned(),
             role: role.to_owned(),
-            // `behind` counts the entries that the node lacks; `silent_ms` is the time since its last response.
-            behind: is_follower
-                .then(|| last_log_index.saturating_sub(matched.map_or(0, |log_id| log_id.index))),
+            // `behind` counts the entries that the node has not applied; `silent_ms` is the time since its last response.
+            behind: is_follower.then(|| last_log_index.saturating_sub(progress.unwrap_or(0))),
             silent_ms: ms_since_last_response(&metrics, *node_id).filter(|_| is_follower),
+            applied: match *node_id == local_identity.node_id {
+                true => Some(applied),
+                // Without a confirmed entry, the report may be from an earlier term.
+                false => progress.and(positions.reported_by(*node_id)),
+            },
         }
     };
     let nodes: Vec<wire::NodeStatus> = membership.nodes().map(node_status).collect();
@@ -412,7 +348,7 @@ pub fn status(
         node: local_identity.node_id,
         term: metrics.current_term,
         leader: metrics.current_leader.unwrap_or(0),
-        applied: metrics.last_applied.map_or(0, |applied| applied.index),
+        applied,
         problems: problems(&metrics, &nodes, voters.len(), joining),
         nodes,
     }

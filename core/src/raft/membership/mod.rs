@@ -3,6 +3,7 @@
 
 pub mod add_node;
 pub mod bootstrap;
+pub mod leader_transfer;
 pub mod members;
 pub mod node_records;
 mod offline_replica;

@@ -51,11 +51,22 @@ impl AppendHandler {
         }
     }
 
-    /// Appends the entries of a request.
+    /// Appends the entries of a request. If it has any, the response waits while too many stored entries are not applied.
     pub async fn append(
         &self,
         request: wire::AppendRequest,
     ) -> Result<wire::AppendResponse, Status> {
+        let has_entries = !request.entries.is_empty();
+        // The entries are stored first, so that the request takes no memory during the wait.
+        let response = self.store(request).await?;
+        if has_entries {
+            self.log.wait_for_backlog().await.map_err(unavailable_status)?;
+        }
+        Ok(wire::AppendResponse { applied: Some(self.log.applied_index()), ..response })
+    }
+
+    /// Stores the part of the entries that this node keeps.
+    async fn store(&self, request: wire::AppendRequest) -> Result<wire::AppendResponse, Status> {
         let recipient = Recipient { node: self.identity, group: self.log.group_number() };
         check_target(recipient, request.target.as_ref())?;
         // `is_reduced` means that the leader has stripped the data of all other collections from the entries.

@@ -22,6 +22,7 @@ use super::convert::{self, Recipient};
 use super::requests::ReadIndexCalls;
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
+use crate::raft::leader::applied_positions::AppliedPositions;
 use crate::raft::types::{MemberAddresses, NodeId, TypeConfig, Vote};
 use crate::shard::member::ReplicaIdentity;
 
@@ -42,6 +43,8 @@ pub struct PeerNetwork {
     vote_channels: PeerChannelCache,
     /// Whether all other short messages use these connections too.
     shares_channels: bool,
+    /// Receives the applied positions in the responses of other nodes.
+    applied_positions: AppliedPositions,
 }
 
 impl PeerNetwork {
@@ -55,6 +58,7 @@ impl PeerNetwork {
             certificate,
             vote_channels: PeerChannelCache::default(),
             shares_channels: false,
+            applied_positions: AppliedPositions::default(),
         }
     }
 
@@ -68,6 +72,11 @@ impl PeerNetwork {
     /// system calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
     pub fn with_shared_channels(self, channels: PeerChannelCache) -> Self {
         PeerNetwork { vote_channels: channels, shares_channels: true, ..self }
+    }
+
+    /// Records in `applied_positions` how far the other nodes have applied the log.
+    pub fn with_applied_positions(self, applied_positions: AppliedPositions) -> Self {
+        PeerNetwork { applied_positions, ..self }
     }
 
     /// Creates a connection to the node `target` for short messages.
@@ -86,6 +95,7 @@ impl PeerNetwork {
             append_client: AppendClient::default(),
             read_index_calls: ReadIndexCalls::default(),
             light_node_collection_id: None,
+            applied_positions: self.applied_positions.clone(),
         }
     }
 }
@@ -129,6 +139,8 @@ pub struct PeerConnection {
     /// Set if the other node is a light node, which stores only the system collection of group 0: the id of that
     /// collection, from its last response.
     light_node_collection_id: Option<CollectionId>,
+    /// Receives the applied position in each response, shared with `PeerNetwork`.
+    applied_positions: AppliedPositions,
 }
 
 fn unreachable_error(detail: impl ToString) -> Unreachable<TypeConfig> {
@@ -200,6 +212,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let certificate = self.certificate.load_full();
         let response = self.append_client.send(client, certificate, wire_request, timeout).await;
         let response = response.map_err(|status| rpc_error_from_status(&status))?;
+        self.applied_positions.record(self.recipient.node.node_id, response.applied);
         // A light node names its only collection in the field `only`. Other nodes leave the field empty.
         self.light_node_collection_id =
             <[u8; 16]>::try_from(&response.only[..]).ok().map(CollectionId);

@@ -136,12 +136,13 @@ pub fn encode_append_response(
             (Outcome::HigherVote, None, Some(encode_vote(higher)))
         }
     };
-    // A light node later sets `only` to the id of the one collection that it stores.
+    // The caller adds its applied position. A light node also sets `only` to the id of the one collection that it stores.
     wire::AppendResponse {
         outcome: outcome.into(),
         last: last_appended,
         vote: higher_vote,
         only: Default::default(),
+        applied: None,
     }
 }
 

@@ -26,7 +26,7 @@ use crate::raft::leader::leases::ReadLease;
 use crate::raft::leader::read_index::{ReadIndex, VoterAck};
 use crate::raft::log::raft_log::RaftLog;
 use crate::raft::membership::rejoin::RejoinGate;
-use crate::raft::membership::{add_node, members};
+use crate::raft::membership::{add_node, leader_transfer};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
 use crate::raft::state_transfer::{copy_sender, ledger_comparison};
 use crate::raft::types::TypeConfig;
@@ -353,7 +353,9 @@ impl PeerService {
         if self.is_preferred_leader {
             return Err(unavailable_status("this node is configured to prefer the lead, too"));
         }
-        members::transfer_if_caught_up(&self.node, node).await.map_err(unavailable_status)?;
+        leader_transfer::transfer_if_caught_up(&self.node, self.state.applied_positions(), node)
+            .await
+            .map_err(unavailable_status)?;
         Ok(Response::new(wire::Empty {}))
     }
 

@@ -1,6 +1,7 @@
 //! The state that the peer service of a node shares with its server.
 
 use crate::host::sync::Mutex;
+use crate::raft::leader::applied_positions::AppliedPositions;
 use crate::raft::types::NodeId;
 
 /// What a node knows from the requests of others, and what it reports to them.
@@ -9,6 +10,8 @@ use crate::raft::types::NodeId;
 pub struct PeerServiceState {
     /// The nodes that are copying the data of this node, with one element for each running copy.
     copy_receivers: Mutex<Vec<NodeId>>,
+    /// How far the other nodes have applied the log. The connections of Raft write it while this node leads.
+    applied_positions: AppliedPositions,
     /// Counts the leadership transfers that this node has seen.
     transfers: Mutex<LeaderTransferStats>,
     /// The latest findings of the health checks. The server writes them, and the service reports
@@ -30,6 +33,11 @@ struct LeaderTransferStats {
 }
 
 impl PeerServiceState {
+    /// Returns how far the other nodes have applied the log.
+    pub fn applied_positions(&self) -> &AppliedPositions {
+        &self.applied_positions
+    }
+
     /// Whether this node sends its data to `node` at the moment.
     pub fn is_copying_to(&self, node: NodeId) -> bool {
         self.copy_receivers.lock().contains(&node)

@@ -1,5 +1,6 @@
 //! Tests of the Raft log, on simulated disks and on real files.
 
+mod backlog;
 mod concurrent;
 mod crash;
 mod damage;

@@ -45,7 +45,7 @@ impl ReadinessChecks {
         report.add("write", write);
         report.add("disk_space", disk);
         if let Some(cluster) = &server.cluster {
-            report.add("cluster", check_leader(cluster.leader_contact()));
+            report.add("cluster", check_leader(cluster.leader_contact(), cluster.applied_index()));
         }
         report
     }
@@ -87,15 +87,19 @@ fn check_write(database: &Database) -> Result<String> {
     Ok("the log accepts writes and syncs them".to_owned())
 }
 
-/// Reports whether this node has contact with a leader, and how long the last confirmation took.
-fn check_leader(contact: &LeaderContact) -> CheckResult {
+/// Reports whether this node has contact with a leader, how long the last confirmation took, and how far this node has
+/// applied the log. A node that is behind stays ready, because it passes calls to the leader.
+fn check_leader(contact: &LeaderContact, applied_index: u64) -> CheckResult {
     let leaderless_for = contact.time_without_leader();
     // A node is retired when its membership in the cluster has ended.
     let retirement_error = contact.retirement_error();
     let ok = leaderless_for.is_zero() && retirement_error.is_none();
     let detail = match retirement_error {
         Some(retirement_error) => retirement_error.detail().to_owned(),
-        None if ok => "a majority of the nodes confirms the leader".to_owned(),
+        None if ok => format!(
+            "a majority of the nodes confirms the leader; this node has applied the log up to entry {applied_index} of {}",
+            contact.leader_index().max(applied_index)
+        ),
         None => format!("no contact with a leader for {} s", leaderless_for.as_secs()),
     };
     CheckResult { ok, detail, took_ms: contact.round_trip().as_secs_f64() * 1000.0 }

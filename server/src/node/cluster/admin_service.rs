@@ -171,7 +171,7 @@ fn on_or_off(switch: &SwitchRequest) -> String {
 
 /// The status as JSON.
 pub fn status_to_json(status: &StatusResponse) -> Value {
-    // `behind` counts the log entries that a node lacks. `silent_ms` is the time since its last response.
+    // `behind` counts the log entries that a node has not applied. `silent_ms` is the time since its last response.
     let nodes: Vec<Value> = status
         .nodes
         .iter()
@@ -181,6 +181,7 @@ pub fn status_to_json(status: &StatusResponse) -> Value {
                 "role": node.role,
                 "address": node.client_address,
                 "peer_address": node.peer_address,
+                "applied": node.applied,
                 "behind": node.behind,
                 "silent_ms": node.silent_ms,
             })

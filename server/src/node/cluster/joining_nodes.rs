@@ -34,7 +34,12 @@ impl JoiningNodes {
         let voters = members::voters(node);
         let others = members::other_members(node, identity.node_id).into_keys();
         let learners = others.filter(|node_id| !voters.contains(node_id)).collect();
-        members::status(node, identity, &self.still_joining(&learners))
+        members::status(
+            node,
+            self.peer_state.applied_positions(),
+            identity,
+            &self.still_joining(&learners),
+        )
     }
 
     /// Returns those of the present `learners` that may still be joining.

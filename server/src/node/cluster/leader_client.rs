@@ -10,7 +10,7 @@ use blockdb::document::Document;
 use blockdb::hosting::node::members::{self, RejoinGate, ReplicaIdentity};
 use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork};
 use blockdb::hosting::node::raft::{
-    LeaderClient, RaftLog, RaftNode, ReadIndex, SealPoint, TypeConfig, VoterAck,
+    AppliedPositions, LeaderClient, RaftLog, RaftNode, ReadIndex, SealPoint, TypeConfig, VoterAck,
 };
 use blockdb::{Code, Error, Result};
 use tokio::runtime::Handle;
@@ -130,6 +130,7 @@ impl LeaderRpcClient {
 /// entries, it leads until it can hand over again.
 pub async fn keep_drained_loop(
     node: RaftNode<TypeConfig>,
+    positions: AppliedPositions,
     is_drained: Arc<AtomicBool>,
     contact: LeaderContact,
 ) {
@@ -140,7 +141,7 @@ pub async fn keep_drained_loop(
         }
         if !contact.time_without_leader().is_zero() {
             node.runtime_config().elect(true);
-        } else if let Err(error) = members::drain(&node).await {
+        } else if let Err(error) = members::drain(&node, &positions).await {
             tracing::debug!(%error, "this drained node still leads");
         }
     }

@@ -36,12 +36,18 @@ struct LastContact {
     confirmed_at: Instant,
     /// How long this confirmation took. Zero until the first one.
     round_trip: Duration,
+    /// The newest log entry that the leader had applied then. Zero until the first confirmation.
+    leader_index: u64,
 }
 
 impl LeaderContact {
     /// Starts with the contact present.
     pub(crate) fn new() -> Self {
-        let last = LastContact { confirmed_at: Instant::now(), round_trip: Duration::ZERO };
+        let last = LastContact {
+            confirmed_at: Instant::now(),
+            round_trip: Duration::ZERO,
+            leader_index: 0,
+        };
         LeaderContact {
             last_contact: Arc::new(Mutex::new(last)),
             retirement_reason: Arc::default(),
@@ -80,6 +86,11 @@ impl LeaderContact {
     /// How long a majority of the nodes last took to confirm the leader.
     pub fn round_trip(&self) -> Duration {
         self.last_contact().round_trip
+    }
+
+    /// The newest log entry that the leader had applied at the last contact.
+    pub fn leader_index(&self) -> u64 {
+        self.last_contact().leader_index
     }
 
     /// Returns `unavailable` if the contact is lost, or if this node does not belong to the cluster any more.
@@ -126,9 +137,12 @@ impl LeaderContact {
             if first_read_index.is_some_and(|index| applied() >= index) {
                 database.mark_up_to_date();
             }
-            if read_index.is_some() {
-                let last =
-                    LastContact { confirmed_at: Instant::now(), round_trip: started_at.elapsed() };
+            if let Some(leader_index) = read_index {
+                let last = LastContact {
+                    confirmed_at: Instant::now(),
+                    round_trip: started_at.elapsed(),
+                    leader_index,
+                };
                 *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = last;
             }
             timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;

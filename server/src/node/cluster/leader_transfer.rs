@@ -14,7 +14,7 @@ use super::{ClusterNode, LEADER_WAIT_TIMEOUT, POLL_INTERVAL};
 impl ClusterNode {
     /// Transfers the leadership to `node_id`, or to any other voter if `node_id` is 0.
     pub(super) async fn transfer_leadership(&self, node_id: u64) -> Result<()> {
-        members::transfer_leadership(&self.raft_node, node_id).await?;
+        members::transfer_leadership(&self.raft_node, self.applied_positions(), node_id).await?;
         self.wait_until_leader_takes_writes().await
     }
 
@@ -32,7 +32,7 @@ impl ClusterNode {
 
     /// Hands over the leadership of this group, and takes no part in its elections any more.
     pub(crate) async fn step_down(&self) -> Result<()> {
-        members::drain(&self.raft_node).await
+        members::drain(&self.raft_node, self.applied_positions()).await
     }
 
     /// Whether this node was prepared for maintenance.

@@ -36,7 +36,9 @@ use arc_swap::ArcSwap;
 use blockdb::hosting::node::groups::{OpenRaftGroup, RaftGroup};
 use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, NodeRecord, ReplicaIdentity};
 use blockdb::hosting::node::peers::{NodeCertificate, PeerServiceState, RestartRequest};
-use blockdb::hosting::node::raft::{EpochWritePermit, RaftLog, RaftNode, ReadIndex, TypeConfig};
+use blockdb::hosting::node::raft::{
+    AppliedPositions, EpochWritePermit, RaftLog, RaftNode, ReadIndex, TypeConfig,
+};
 use blockdb::hosting::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
@@ -162,8 +164,12 @@ impl ClusterNode {
 
     /// Nodes and problems of the cluster.
     pub fn status(&self) -> StatusResponse {
-        let mut status =
-            self.with_problems(members::status(&self.raft_node, self.identity, &BTreeSet::new()));
+        let mut status = self.with_problems(members::status(
+            &self.raft_node,
+            self.applied_positions(),
+            self.identity,
+            &BTreeSet::new(),
+        ));
         // As with other problems, only the leader lists those of other nodes.
         for (node, causes) in self.missing_protections() {
             if node == status.node || status.leader == status.node {
@@ -243,6 +249,11 @@ impl ClusterNode {
         &self.peer_state
     }
 
+    /// How far the other nodes have applied the log, while this one leads.
+    fn applied_positions(&self) -> &AppliedPositions {
+        self.peer_state.applied_positions()
+    }
+
     /// The error that stopped this node, if it has failed.
     pub fn failure(&self) -> Option<Error> {
         members::fatal_error(&self.raft_node)
@@ -306,6 +317,7 @@ impl ClusterNode {
         Arc::new(OpenRaftGroup {
             node,
             read_index,
+            applied_positions: self.applied_positions().clone(),
             group_zero_node: group_zero_node.raft_node.clone(),
             runtime,
         })
@@ -391,8 +403,9 @@ impl ClusterNode {
         if self.database.is_leader() && self.status().nodes.len() > 1 {
             // All nodes may be stopping at the same time. Then no node can take the leadership.
             // The target 0 selects any other voter.
-            match timeout(TRANSFER_TIMEOUT, members::transfer_leadership(&self.raft_node, 0)).await
-            {
+            let transfer =
+                members::transfer_leadership(&self.raft_node, self.applied_positions(), 0);
+            match timeout(TRANSFER_TIMEOUT, transfer).await {
                 Ok(Ok(())) => tracing::info!("another node leads now"),
                 _ => tracing::warn!("the lead was not transferred; the other nodes elect a leader"),
             }

@@ -15,8 +15,8 @@ use blockdb::hosting::node::peers::{
     PeerChannelCache, PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, RestartRequest,
 };
 use blockdb::hosting::node::raft::{
-    self, AnnouncedCommitIndex, PRIMARY_GROUP, RaftStartParams, RaftTiming, ReadIndex, ReadLeases,
-    TypeConfig,
+    self, AnnouncedCommitIndex, ApplyBudget, PRIMARY_GROUP, RaftStartParams, RaftTiming, ReadIndex,
+    ReadLeases, TypeConfig,
 };
 use blockdb::hosting::node::recovery::MissingEntries;
 use futures_util::FutureExt;
@@ -60,6 +60,8 @@ pub(super) struct NodeResources {
     /// Set by `ClusterNode::drain`, and not cleared before a restart. While it is set, each group of
     /// this node hands over its leadership as soon as it can.
     pub is_drained: Arc<AtomicBool>,
+    /// The memory in which the followers of all groups apply large entries.
+    apply_budget: ApplyBudget,
     /// The connections of the thread of Raft, which further groups share.
     raft_channels: PeerChannelCache,
     /// The connections of the tasks outside of Raft, as opposed to `raft_channels`.
@@ -87,6 +89,7 @@ impl ClusterNode {
             peer_services: PeerDispatcher::default(),
             group_call_service: GroupCallService::new(identity),
             is_drained: Arc::default(),
+            apply_budget: ApplyBudget::default(),
             raft_channels: PeerChannelCache::default(),
             task_channels: PeerChannelCache::default(),
             forwarding_pool: Arc::new(ArcSwap::from_pointee(new_forwarding_pool(
@@ -208,15 +211,19 @@ impl ClusterNode {
         let peers = network(&resources.task_channels);
         database.set_erasure_wait_s(settings.erasure_wait_s);
         let leases = settings.read_leases.then(|| Arc::new(ReadLeases::new(log.clone(), &timing)));
+        let peer_state = Arc::<PeerServiceState>::default();
+        let applied_positions = peer_state.applied_positions().clone();
         let params = RaftStartParams {
             node_id: identity.node_id,
             settings: raft::settings_from_timing(&timing)?,
-            network: network(&resources.raft_channels),
+            network: network(&resources.raft_channels)
+                .with_applied_positions(applied_positions.clone()),
             announced_commit: announced_commit.clone(),
             leases: leases.clone(),
             log: log.clone(),
             retained_log_bytes: database.tuning().log_bytes_max,
             lag_bytes_max: u64::from(settings.log_mb) << 20,
+            apply_budget: resources.apply_budget.clone(),
             runtime: resources.raft_thread.clone(),
             proposal_timeout: Duration::from_millis(PROPOSAL_WAIT_MS_MAX),
         };
@@ -235,7 +242,6 @@ impl ClusterNode {
             leases,
             peers.clone(),
         ));
-        let peer_state = Arc::<PeerServiceState>::default();
         let (restart_sender, restart_receiver) = mpsc::channel(1);
         let service = PeerService::new(
             identity,
@@ -303,6 +309,7 @@ impl ClusterNode {
         tasks.spawn(
             leader_client::keep_drained_loop(
                 node.clone(),
+                applied_positions,
                 resources.is_drained.clone(),
                 leader_contact.clone(),
             )

@@ -10,7 +10,7 @@ use blockdb::internals::raft::membership::bootstrap;
 use blockdb::internals::raft::membership::rejoin::RejoinTask;
 use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
 use blockdb::internals::raft::state_transfer::copy_sender;
-use blockdb::internals::raft::{AnnouncedCommitIndex, RaftLog};
+use blockdb::internals::raft::{AnnouncedCommitIndex, ApplyBudget, RaftLog};
 use blockdb::internals::shard::epoch::EpochWritePermit;
 use blockdb::internals::shard::state::directory::ReplicaId;
 use blockdb::internals::sharding::placement::local_replicas::StartPrerequisite;
@@ -84,6 +84,7 @@ impl Replica {
             network: network.factory_for(id),
             announced_commit: announced.clone(),
             leases: None,
+            apply_budget: ApplyBudget::default(),
             log: log.clone(),
             retained_log_bytes: 64 << 20,
             lag_bytes_max: 64 << 20,
@@ -121,6 +122,7 @@ impl Replica {
         let raft_group = Arc::new(SimClockRaftGroup(OpenRaftGroup {
             node: raft.clone(),
             read_index,
+            applied_positions: network.applied_positions(id),
             group_zero_node: group_zero_raft,
             runtime,
         }));

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
-use blockdb::internals::raft::membership::{bootstrap, members, quorum_loss};
+use blockdb::internals::raft::membership::{bootstrap, leader_transfer, members, quorum_loss};
 use blockdb::internals::raft::peer::new_peer_client;
 use blockdb::internals::raft::{MemberAddresses, Membership};
 use blockdb::internals::shard::environment::feature_level::FeatureLevel;
@@ -268,7 +268,9 @@ fn the_reason_is_given_if_a_node_cannot_take_the_lead() {
     for (number, reason) in [(0, "the only voter"), (2, "a learner"), (3, "has no node 3")] {
         let error = node.runtime.block_on(async {
             cluster.leader().await.unwrap();
-            members::transfer_leadership(cluster.raft_node(), number).await.unwrap_err()
+            leader_transfer::transfer_leadership(cluster.raft_node(), cluster.applied_positions(), number)
+                .await
+                .unwrap_err()
         });
         assert!(error.detail().contains(reason), "{error}");
     }
