@@ -30,7 +30,7 @@ const JOBS: &[Job] = &[
     job("writing blocks", Sealer, |s, _, _| s.write_sealed_blocks().map(|_| NextRun::Idle)),
     job("signing", Sealer, |s, scope, _| s.signer.sign_if_due(s, scope).map(NextRun::from)).with_archive_reads(),
     job("freezing memtables", Sealer, |s, _, _| s.table_workers.rotate_due_memtables(s).map(NextRun::from)),
-    job("purging a replica", Sealer, |s, scope, _| s.purger.run_replicated_purges(s, scope).map(|()| NextRun::Idle)).with_archive_reads(),
+    job("purging", Sealer, |s, scope, _| s.purger.run_queued_purges(s, scope).map(|()| NextRun::Idle)).with_archive_reads(),
     job("deleting moved collections", Sealer, |s, scope, _| delete_moved_collections(s, scope).map(NextRun::from)).with_archive_reads(),
     job("queueing removals", Sealer, |s, _, _| Ok(s.removal_queue.queue_due_removals(&s.env).into())),
     job("erasing in the log", Sealer, |s, _, _| s.log_cleaner.continue_erasure(s).map(NextRun::from)),
@@ -183,6 +183,7 @@ pub fn run_round(
         job.worker_kind == worker_kind || job.reads_archive && worker_kind == ArchiveDependentJobs
     };
     let mut next_run = NextRun::Idle;
+    let mut disk_full_error = None;
     for job in JOBS.iter().filter(runs_here) {
         // While writes are disabled, readers still need the table workers to replace damaged files.
         if job.worker_kind != TableWorker && env.check_healthy().is_err() {
@@ -196,13 +197,17 @@ pub fn run_round(
             Ok(job_next_run) => next_run = next_run.min(job_next_run),
             // The other jobs must not wait until the archive is back.
             Err(error) if env.archive.is_likely_cause_of(&error) => {}
+            // A later job may free space, or remove erased documents.
+            Err(error) if error.code() == Code::StorageFull => {
+                disk_full_error.get_or_insert(error);
+            }
             Err(error) => {
                 handle_failure(shard, job.name, &error);
                 return Err(error);
             }
         }
     }
-    Ok(next_run.min(env.archive.backoff_deadline_us().into()))
+    disk_full_error.map_or(Ok(next_run.min(env.archive.backoff_deadline_us().into())), Err)
 }
 
 /// Handles an error of background work. A step is retried after a full disk, while the archive is unreachable, and in

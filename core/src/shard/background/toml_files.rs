@@ -90,17 +90,26 @@ impl TomlRenderer {
         if batch_ids.is_empty() {
             return Ok(());
         }
+        // The registry follows after the last of them.
+        let result = Self::write_files(cx, &batch_ids, !has_more);
+        // After a full disk, a later step writes them.
+        result.inspect_err(|_| batch_ids.iter().for_each(|id| self.mark_stale(cx.env, *id)))?;
+        if has_more {
+            self.stale_since_us.store(since_us.max(1), Ordering::Release);
+        }
+        Ok(())
+    }
+
+    fn write_files(cx: ShardContext<'_>, ids: &[CollectionId], with_registry: bool) -> Result<()> {
         let state = cx.snapshot();
-        for view in batch_ids.iter().filter_map(|id| state.collections.get(id)) {
+        for view in ids.iter().filter_map(|id| state.collections.get(id)) {
             if view.collection.id != state.system_collection_id {
                 view.collection.ensure_folder(cx.env)?;
                 let text = metadata_toml(&view.descriptor);
                 write_if_changed(cx.env, &view.collection.dir.join(METADATA_FILE_NAME), &text)?;
             }
         }
-        if has_more {
-            // The registry follows after the last of them.
-            self.stale_since_us.store(since_us.max(1), Ordering::Release);
+        if !with_registry {
             return Ok(());
         }
         let (path, text) = render_collections_toml(cx.env, &state);

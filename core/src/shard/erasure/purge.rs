@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
-use crate::error::{Code, IoResultExt, Result};
+use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
@@ -29,7 +29,7 @@ use crate::shard::{Shard, derived_files};
 pub const DROPPED_COLLECTION_RETENTION: Duration = Duration::from_secs(16 * 24 * 3600);
 /// Interval between two checks for collections to purge.
 const ROUND_INTERVAL_US: u64 = 3_600_000_000;
-/// Delay before the next check if an administrative operation was in progress.
+/// Delay before the next check if an administrative operation was in progress, or the disk was full.
 const RETRY_DELAY_US: u64 = 1_000_000;
 
 /// How long a purge waits for readers and workers that use the tables. Then it deletes the files anyway, and these
@@ -45,8 +45,8 @@ pub(crate) struct Purger {
     dropped_count: AtomicU64,
     /// Time of the next check, in monotonic microseconds.
     next_round_us: AtomicU64,
-    /// Collections that the leader has purged and this replica has not.
-    replicated_queue: Mutex<Vec<CollectionId>>,
+    /// Collections whose purge is logged but not done: the leader has logged it, or the disk was full.
+    queue: Mutex<Vec<CollectionId>>,
 }
 
 impl Purger {
@@ -62,25 +62,33 @@ impl Purger {
     /// Records that the replicas have agreed to purge a collection. Each replica deletes its own files.
     pub(in crate::shard) fn queue_replicated_purge(&self, shard: &Shard, id: CollectionId) {
         if shard.is_replica() && !shard.recovery.is_replaying() {
-            self.replicated_queue.lock().push(id);
+            self.queue.lock().push(id);
         }
     }
 
-    /// Purges the collections that the replicas have agreed to purge, unless this node has done so already.
-    pub fn run_replicated_purges(&self, shard: &Shard, scope: JobScope) -> Result<()> {
+    /// Purges the collections in the queue, unless this node has done so already.
+    pub fn run_queued_purges(&self, shard: &Shard, scope: JobScope) -> Result<()> {
         // A purge waits for the work on the derived files of its collection.
         let ids: Vec<_> = self
-            .replicated_queue
+            .queue
             .lock()
             .extract_if(.., |id| scope.includes_collection_id(shard, *id))
             .collect();
+        let mut outcome = Ok(());
         for id in ids {
             if !shard.collection(id)?.is_purged.load(Ordering::Acquire) {
-                ignore_corruption(self.purge(shard, id))?;
-                shard.log_cleaner.request_cleaning();
+                outcome = outcome.and(self.resume_purge(shard, id)?);
             }
         }
-        Ok(())
+        outcome
+    }
+
+    /// Completes a purge that is logged. The inner error is a full disk, after which other purges can still succeed.
+    fn resume_purge(&self, shard: &Shard, id: CollectionId) -> Result<Result<()>> {
+        match ignore_corruption(self.purge(shard, id)) {
+            Err(error) if error.code() == Code::StorageFull => Ok(Err(error)),
+            result => result.inspect(|()| shard.log_cleaner.request_cleaning()).map(Ok),
+        }
     }
 
     /// Purges collections whose retention is over, and erases expired records. Begins with this once an hour, and
@@ -111,10 +119,16 @@ impl Purger {
             return Ok(Some(now_us + RETRY_DELAY_US));
         };
         self.next_round_us.store(now_us + ROUND_INTERVAL_US, Ordering::Release);
+        let retry_if_full = |error: &Error| {
+            if error.code() == Code::StorageFull {
+                self.next_round_us.store(now_us + RETRY_DELAY_US, Ordering::Release);
+            }
+        };
         if !shard.expiry.is_in_round() {
-            self.purge_older_than(shard, DROPPED_COLLECTION_RETENTION, &admin_op)?;
+            self.purge_older_than(shard, DROPPED_COLLECTION_RETENTION, &admin_op)
+                .inspect_err(retry_if_full)?;
         }
-        if shard.expiry.run_step(&admin_op)? {
+        if shard.expiry.run_step(&admin_op).inspect_err(retry_if_full)? {
             // Continue after the other work that is due.
             self.next_round_us.store(now_us, Ordering::Release);
             return Ok(Some(now_us));
@@ -207,8 +221,17 @@ impl Purger {
     }
 
     /// Deletes bodies, tables and memtables of a collection. Its descriptor must have the status `purged`. Returns
-    /// `corrupt` if bodies in damaged files remain. Everything else is deleted then, too.
+    /// `corrupt` if bodies in damaged files remain. Everything else is deleted then, too. After a full disk, the sealer
+    /// tries again.
     pub fn purge(&self, shard: &Shard, id: CollectionId) -> Result<()> {
+        Self::delete_files(shard, id).inspect_err(|error| {
+            if error.code() == Code::StorageFull {
+                self.queue.lock().push(id);
+            }
+        })
+    }
+
+    fn delete_files(shard: &Shard, id: CollectionId) -> Result<()> {
         let collection = shard.collection(id)?;
         shard.make_restart_point()?;
         // This holds only from here on, because the restart point waits until a replica has applied the whole entry.
@@ -233,6 +256,7 @@ impl Purger {
     pub fn resume_after_recovery(&self, shard: &Shard) -> Result<()> {
         assert!(!shard.recovery.is_replaying(), "the log can order further purges");
         let state = shard.snapshot();
+        let mut outcome = Ok(());
         for (id, view) in state.collections.iter() {
             if view.descriptor.status != CollectionStatus::Purged {
                 continue;
@@ -240,13 +264,10 @@ impl Purger {
             match is_purge_complete(&shard.env, &view.collection) {
                 Ok(true) => view.collection.is_purged.store(true, Ordering::Release),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
-                _ => {
-                    ignore_corruption(self.purge(shard, *id))?;
-                    shard.log_cleaner.request_cleaning();
-                }
+                _ => outcome = outcome.and(self.resume_purge(shard, *id)?),
             }
         }
-        shard.log_cleaner.erase_if_due(shard)
+        outcome.and_then(|()| shard.log_cleaner.erase_if_due(shard))
     }
 }
 
