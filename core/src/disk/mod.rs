@@ -33,6 +33,14 @@ use std::sync::Arc;
 
 use self::encryption::EncryptedVfs;
 
+/// The folders of logs.
+const LOG_DIRS: [&str; 2] = ["log", "raft"];
+
+/// Whether `error` says that the disk or the user's quota has no space.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Access mode of an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileAccess {
@@ -122,6 +130,10 @@ pub trait Vfs: Send + Sync + Debug {
     }
     /// Free space for new data at `path`, or `None` if the system does not report it.
     fn free_bytes(&self, path: &Path) -> io::Result<Option<u64>>;
+    /// The size of the volume with `path`, or `None` if the system does not report it.
+    fn volume_bytes(&self, _path: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
     /// The encryption of this file system, if it has one. It encrypts all files except those that
     /// encrypt themselves, as the log does.
     fn encryption(&self) -> Option<&EncryptedVfs> {

@@ -17,7 +17,7 @@ use super::sync::SharedSyncState;
 use super::{WalOptions, WalPosition};
 use crate::disk::encryption::is_encrypted_folder;
 use crate::disk::if_exists::list_if_exists;
-use crate::disk::{FileAccess, Vfs, VfsFile};
+use crate::disk::{FileAccess, Vfs, VfsFile, is_disk_full};
 use crate::error::{Error, IoResultExt, Result};
 
 /// Name of a new file until it becomes a segment.
@@ -75,10 +75,6 @@ pub fn remove_log(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 
 fn is_spare(name: &str) -> bool {
     name == NEW_FILE_NAME || SPARE_NAMES.contains(&name)
-}
-
-pub(super) fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The folder as the writer uses it.

@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use super::cipher::{CIPHER_OVERHEAD_BYTES, SegmentCipher};
 use super::finish_segment::finish_segment;
-use super::folder::{WalFolder, is_disk_full, list_segments};
+use super::folder::{WalFolder, list_segments};
 use super::frame::{self, END_FRAME_BYTES_MAX, FrameMeta, WalFrameKind};
 use super::live_segment::{ActiveWalSegment, LARGE_GROUP_BYTES};
 use super::sync::SyncHandle;
 use super::{ReplayOutcome, WalOptions, WalPosition};
-use crate::disk::Vfs;
+use crate::disk::{Vfs, is_disk_full};
 use crate::error::{Code, Error, Result};
 
 /// Capacity kept in the group buffer after a write. Larger buffers are freed.
@@ -371,6 +371,11 @@ impl WalWriter {
     pub fn total_bytes(&self) -> u64 {
         self.live_segment.end_offset
             + self.complete_segments.iter().map(|it| it.size_bytes).sum::<u64>()
+    }
+
+    /// The space that the current segment has on disk after its frames.
+    pub fn preallocated_bytes(&self) -> u64 {
+        self.live_segment.file_bytes.saturating_sub(self.live_segment.end_offset)
     }
 
     /// The generation of the current segment.

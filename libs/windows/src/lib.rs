@@ -23,5 +23,5 @@ pub use {
     lock::{LockMode, try_lock, unlock},
     permissions::{create_private_dir, create_private_file, is_private, make_private},
     service::Service,
-    volume::free_bytes,
+    volume::{free_bytes, volume_bytes},
 };

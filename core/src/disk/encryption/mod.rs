@@ -53,7 +53,7 @@ pub(crate) use self::page::ENCRYPTION_CHUNK_BYTES;
 use self::page::PAGE_BYTES;
 use self::preamble::{PREAMBLE_BYTES, PreambleError};
 use super::header::{FileHeader, FileKind, HEADER_BYTES};
-use super::{FileAccess, Vfs, VfsFile};
+use super::{FileAccess, LOG_DIRS, Vfs, VfsFile};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Random;
@@ -72,8 +72,6 @@ fn is_data_path(path: &Path) -> bool {
 /// temporary name first.
 const DATA_PATHS: [&str; 7] =
     ["shard", "collections", "global_metadata", "copying", "copying.tmp", "ended", "ended.tmp"];
-/// The folders of logs, which encrypt themselves.
-const LOG_DIRS: [&str; 2] = ["log", "raft"];
 
 /// Removes `groups/<number>` from the beginning of a path. Such a folder has the layout of the database, and uses its
 /// keys.

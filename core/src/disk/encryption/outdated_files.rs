@@ -8,11 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::folder_keys::FolderKeys;
 use super::rewrite::TEMP_SUFFIX;
-use super::{
-    EncryptedFolder, EncryptedVfs, LOG_DIRS, is_data_path, preamble, read_preamble, relative_path,
-};
-use crate::disk::FileAccess;
+use super::{EncryptedFolder, EncryptedVfs, is_data_path, preamble, read_preamble, relative_path};
 use crate::disk::if_exists::{if_exists, list_if_exists};
+use crate::disk::{FileAccess, LOG_DIRS};
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::sorting::SizeOptimizedSort;
 

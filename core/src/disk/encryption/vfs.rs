@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::file_node::{FileContent, OpenFileNode};
 use super::{EncryptedVfs, folder_keys, is_data_path, relative_path, rewrite};
-use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
+use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock, is_disk_full};
 
 impl Vfs for EncryptedVfs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -33,7 +33,13 @@ impl Vfs for EncryptedVfs {
         let is_sole_writer = self.is_in_dir_locked_by_this_process(path);
         let file = self.shared.inner.create(path, private)?;
         let content = match folder {
-            Some(folder) => self.create_content(file, &folder, is_sole_writer)?,
+            Some(folder) => match self.create_content(file, &folder, is_sole_writer) {
+                // The caller can try again when there is space.
+                Err(error) if is_disk_full(&error) => {
+                    return self.shared.inner.unlink(path).and(Err(error));
+                }
+                content => content?,
+            },
             None => FileContent::Plain(file),
         };
         let node = Arc::new(OpenFileNode::new(path, content, FileAccess::ReadWrite));
@@ -140,6 +146,10 @@ impl Vfs for EncryptedVfs {
 
     fn free_bytes(&self, path: &Path) -> io::Result<Option<u64>> {
         self.shared.inner.free_bytes(path)
+    }
+
+    fn volume_bytes(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.shared.inner.volume_bytes(path)
     }
 
     fn encryption(&self) -> Option<&EncryptedVfs> {

@@ -37,6 +37,11 @@ pub fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+pub fn volume_bytes(path: &Path) -> io::Result<u64> {
+    let stat = rustix::io::retry_on_intr(|| rustix::fs::statvfs(path))?;
+    Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+}
+
 /// One system call, which may read fewer bytes than `buf` holds.
 pub fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     file.read_at(buf, offset)

@@ -13,7 +13,7 @@ use blockdb_windows::LockMode;
 
 pub use blockdb_windows::{
     create_private_dir, create_private_file, free_bytes, is_private,
-    make_private as hide_from_others, unlock,
+    make_private as hide_from_others, unlock, volume_bytes,
 };
 
 /// `ERROR_INVALID_FUNCTION`, `ERROR_ACCESS_DENIED`, `ERROR_INVALID_HANDLE`, `ERROR_NOT_SUPPORTED` and

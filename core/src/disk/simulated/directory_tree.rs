@@ -111,6 +111,11 @@ pub(super) struct DirectoryTree {
     gc_threshold: usize,
 }
 
+/// The space that a file of this length takes.
+pub(super) fn allocated_bytes(file_bytes: u64) -> u64 {
+    file_bytes.next_multiple_of(4096)
+}
+
 /// Minimum number of nodes before unreachable ones are removed.
 const GC_NODES_MIN: usize = 64;
 
@@ -158,6 +163,15 @@ impl DirectoryTree {
         folders.collect_reachable(NodeRef::Dir(ROOT), &mut reached);
         reached.retain(|node| self.files.contains_key(node));
         reached.into_iter().collect()
+    }
+
+    /// The space of all files that have a name or are open.
+    pub fn used_bytes(&self) -> u64 {
+        let mut named = BTreeSet::new();
+        self.visible_folders.collect_reachable(NodeRef::Dir(ROOT), &mut named);
+        let files = self.files.iter();
+        let files = files.filter(|(node, file)| named.contains(node) || file.handle_count > 0);
+        files.map(|(_, file)| allocated_bytes(file.page_cache.len())).sum()
     }
 
     pub fn allocate_change_seq(&mut self) -> u64 {

@@ -82,8 +82,24 @@ struct SimDiskState {
     locks: BTreeSet<InodeId>,
     /// The free space that the disk reports. It does not limit writes.
     free_bytes: Option<u64>,
+    /// The space for all files. `None` if it has no limit.
+    capacity_bytes: Option<u64>,
     /// Distinguishes its folders from those of its copies.
     volume_id: u64,
+}
+
+impl SimDiskState {
+    /// The part of the capacity that no file takes.
+    fn unused_bytes(&self) -> Option<u64> {
+        Some(self.capacity_bytes?.saturating_sub(self.tree.used_bytes()))
+    }
+
+    /// Returns a disk with these files, on the same volume.
+    fn image(&self, tree: DirectoryTree) -> SimDisk {
+        let image = SimDisk::with_tree(tree, self.volume_id);
+        image.set_capacity(self.capacity_bytes);
+        image
+    }
 }
 
 impl fmt::Debug for SimDisk {
@@ -116,6 +132,7 @@ impl SimDisk {
             injector: FaultInjector::default(),
             locks: BTreeSet::new(),
             free_bytes: None,
+            capacity_bytes: None,
             volume_id,
         };
         let shared = SimDiskInner { state: Mutex::new(state), observer: Mutex::new(None) };
@@ -173,16 +190,38 @@ impl SimDisk {
     }
 
     /// Sets the result of `free_bytes`, unless a `NoSpace` fault is active. This does not limit
-    /// writes.
+    /// writes. The disk then reports no size.
     pub fn set_free_bytes(&self, free: Option<u64>) {
         self.shared.state.lock().free_bytes = free;
+    }
+
+    /// Limits the space for all files. Each takes whole pages. Images have the same capacity.
+    pub fn set_capacity(&self, capacity_bytes: Option<u64>) {
+        self.shared.state.lock().capacity_bytes = capacity_bytes;
+    }
+
+    /// Lets the file `path` take all space that is left, as another program would.
+    ///
+    /// # Panics
+    /// If the disk has no capacity, or if the file cannot be written.
+    pub fn fill_with_file(&self, path: impl AsRef<Path>) {
+        let path = path.as_ref();
+        let fill = || {
+            let file =
+                self.open(path, FileAccess::ReadWrite).or_else(|_| self.create(path, false))?;
+            let unused_bytes = self.shared.state.lock().unused_bytes().expect("a capacity is set");
+            file.set_len(file.size()? + unused_bytes)?;
+            file.sync_data()?;
+            self.sync_dir(path.parent().unwrap_or(path))
+        };
+        fill().unwrap_or_else(|error| panic!("filling {}: {error}", path.display()));
     }
 
     /// Creates a new disk as this one may look after a power loss at this moment. The new disk has
     /// no locks, no pending changes and no faults.
     pub fn crash_image(&self, mode: CrashMode, seed: u64) -> SimDisk {
         let state = self.shared.state.lock();
-        Self::with_tree(crash::build_crash_image(&state.tree, mode, seed), state.volume_id)
+        state.image(crash::build_crash_image(&state.tree, mode, seed))
     }
 
     /// Creates a new disk as this one looks after its processes were killed. All written data is
@@ -191,7 +230,7 @@ impl SimDisk {
         let state = self.shared.state.lock();
         let mut tree = state.tree.clone();
         tree.files.values_mut().for_each(|file| file.handle_count = 0);
-        Self::with_tree(tree, state.volume_id)
+        state.image(tree)
     }
 
     /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number,

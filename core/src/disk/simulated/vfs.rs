@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::directory_tree::{DirectoryTree, InodeId};
+use super::directory_tree::{DirectoryTree, InodeId, allocated_bytes};
 use super::fault::{DiskOp, DiskOpKind, FaultAction};
 use super::file::FileChange;
 use super::{SimDisk, SimDiskState};
@@ -27,16 +27,23 @@ impl SimDisk {
             observer(self, &op);
         }
         let mut state = self.shared.state.lock();
+        let (needs_space, added_bytes) =
+            match (op.kind, inode.and_then(|inode| state.tree.files.get(&inode))) {
+                (DiskOpKind::Create | DiskOpKind::CreateDir, _) => (true, 0),
+                (DiskOpKind::Write | DiskOpKind::SetLen, Some(file)) => {
+                    let (end, len) = (op.offset + op.len, file.page_cache.len());
+                    (end > len, allocated_bytes(end).saturating_sub(allocated_bytes(len)))
+                }
+                _ => (false, 0),
+            };
+        let exceeds_capacity =
+            added_bytes > 0 && state.unused_bytes().is_some_and(|unused| unused < added_bytes);
         let SimDiskState { tree, injector, .. } = &mut *state;
-        let needs_space = match (op.kind, inode.and_then(|inode| tree.files.get(&inode))) {
-            (DiskOpKind::Create | DiskOpKind::CreateDir, _) => true,
-            (DiskOpKind::Write | DiskOpKind::SetLen, Some(file)) => {
-                op.offset + op.len > file.page_cache.len()
-            }
-            _ => false,
-        };
         op.index = injector.op_count;
         let action = injector.begin_operation(op.kind, needs_space)?;
+        if exceeds_capacity {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "simulated full disk"));
+        }
         let result = run(tree, action)?;
         if let Some(trace) = &mut injector.trace {
             trace.push(op);
@@ -168,7 +175,11 @@ impl Vfs for SimDisk {
         }
         let lock = SimLock { disk: self.clone(), file, inode };
         lock.file.set_len(0)?;
-        lock.file.write_all_at(holder_text.as_bytes(), 0)?;
+        match lock.file.write_all_at(holder_text.as_bytes(), 0) {
+            // As on a real disk, the lock holds without its text.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+            result => result?,
+        }
         Ok(Box::new(lock))
     }
 
@@ -185,7 +196,15 @@ impl Vfs for SimDisk {
     fn free_bytes(&self, _path: &Path) -> io::Result<Option<u64>> {
         let state = self.shared.state.lock();
         state.injector.check_powered()?;
-        Ok(if state.injector.is_disk_full { Some(0) } else { state.free_bytes })
+        Ok(match state.injector.is_disk_full {
+            true => Some(0),
+            false => state.free_bytes.or_else(|| state.unused_bytes()),
+        })
+    }
+
+    fn volume_bytes(&self, _path: &Path) -> io::Result<Option<u64>> {
+        let state = self.shared.state.lock();
+        Ok(state.capacity_bytes.filter(|_| state.free_bytes.is_none()))
     }
 }
 
