@@ -46,7 +46,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::backup::BackupActivity;
-use crate::database::recovery::retrying_open;
+use crate::database::recovery::{defer_if_disk_full, reserve_plan, retrying_open};
 use crate::disk::VfsLock;
 use crate::disk::encryption::cipher::SecretKeyBytes;
 use crate::error::Result;
@@ -131,6 +131,8 @@ pub struct Database {
 impl Database {
     /// Opens the database in `dir`.
     pub fn open(dir: &Path, options: &Options) -> Result<Arc<Database>> {
+        let reserve_options = reserve_plan::add_reserve(dir, options)?;
+        let options = reserve_options.as_ref().unwrap_or(options);
         let opened = retrying_open::open(dir, options)?;
         assert_eq!(opened.lock.is_none(), options.read_only, "exactly the writer locks the folder");
         let pooled_options = opened
@@ -264,15 +266,19 @@ impl Database {
         // Complete the work that a restore or a crash has left.
         begin_log_generation(&self.shard)?;
         self.archive().set_archive_identity();
-        self.shard.toml_renderer.render_at_opening(self.shard.context())?;
+        let env = &self.shard.env;
+        defer_if_disk_full(env, self.shard.toml_renderer.render_at_opening(self.shard.context()))?;
         // This looks for lost checkpoint files. A purge makes a restart point, after which all of them count as
         // durable.
         // `created` says whether this opening has created the database.
         self.shard.signer.queue_unsigned(&self.shard, self.recovery.created);
-        self.shard.purger.resume_after_recovery(&self.shard)?;
+        defer_if_disk_full(env, self.shard.purger.resume_after_recovery(&self.shard))?;
         self.shard.removal_queue.complete_all_removals(&self.shard)?;
         options.retention_after_restore.apply(&self.shard)?;
         self.keys().open(options)?;
+        if let Some(reserve) = env.disk_reserve.as_ref().filter(|_| self.group_zero.is_none()) {
+            reserve.finish_opening()?;
+        }
         // Start the background jobs.
         if self.archive().is_used() {
             self.shard.jobs.enable_archive_jobs(&self.shard);

@@ -13,6 +13,7 @@ use crate::database::local_clients::{LocalClientServer, ProcessKind};
 use crate::database::proofs::keyring::KeySource;
 use crate::database::restored::retention::PostRestoreRetention;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
+use crate::disk::reserve::DiskReserve;
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::limits::MEMORY_BYTES_MIN;
@@ -64,6 +65,8 @@ pub struct Options {
     pub(crate) is_mobile_app: bool,
     /// Whether an app opens it read-only, because the disk is full.
     pub(crate) is_disk_full: bool,
+    /// The disk reserve, which the opening adds (`recovery/reserve_plan.rs`).
+    pub(crate) disk_reserve: Option<Arc<DiskReserve>>,
     /// Whether the files of the database are in memory.
     pub(crate) is_in_memory: bool,
     /// Resources and worker threads for several databases; `None` if each has its own.
@@ -102,6 +105,7 @@ impl Default for Options {
             process_kind: ProcessKind::Program,
             is_mobile_app: false,
             is_disk_full: false,
+            disk_reserve: None,
             is_in_memory: false,
             worker_pool: None,
             parent_group: None,

@@ -1,6 +1,7 @@
 //! Opens a database: builds a running shard from the files. Each step depends only on the steps
 //! before it. Nothing is repaired silently; the report lists everything that was removed.
 
+pub(super) mod reserve_plan;
 pub(crate) mod retrying_open;
 
 use std::collections::BTreeMap;
@@ -143,6 +144,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     };
     report.warnings.extend(encrypt::unused_key_warning(options, dir)?);
     report.warnings.extend(options.resume_mobile_app_clock(&env)?);
+    env.disk_reserve = options.disk_reserve.clone();
     env.repair_scope = repair_scope.clone();
     env.should_seal_each_write = options.should_seal_each_write;
     env.is_in_memory = options.is_in_memory;
@@ -252,9 +254,23 @@ pub(super) fn finish_recovery(shard: &Shard, report: &mut RecoveryReport) -> Res
         check_all_have_descriptors(shard, &env.dir)?;
     }
     if env.read_only || can_defer_block_writes(shard) {
-        Ok(())
-    } else {
-        shard.write_sealed_blocks().map(drop)
+        return Ok(());
+    }
+    let write_result = shard.write_sealed_blocks().map(drop);
+    // The ledgers of a running replica can be behind its log at any time.
+    match write_result.is_err() && (shard.is_replica() || has_required_blocks(shard)) {
+        true => defer_if_disk_full(env, write_result),
+        false => write_result,
+    }
+}
+
+/// Lets a server start although a step of its opening has found the disk full. The sealer repeats the step.
+pub(super) fn defer_if_disk_full(env: &ShardEnv, step_result: Result<()>) -> Result<()> {
+    match step_result {
+        Err(error) if error.code() == Code::StorageFull && env.disk_reserve.is_some() => {
+            env.check_healthy()
+        }
+        result => result,
     }
 }
 
@@ -262,10 +278,14 @@ pub(super) fn finish_recovery(shard: &Shard, report: &mut RecoveryReport) -> Res
 /// read them from memory.
 fn can_defer_block_writes(shard: &Shard) -> bool {
     let env = &shard.env;
-    if env.host.background_mode != BackgroundMode::Threads
-        || env.repair_scope.is_some()
-        || shard.is_replica()
-    {
+    env.host.background_mode == BackgroundMode::Threads
+        && !shard.is_replica()
+        && has_required_blocks(shard)
+}
+
+/// Whether the ledgers have all blocks that the rest of the opening needs.
+fn has_required_blocks(shard: &Shard) -> bool {
+    if shard.env.repair_scope.is_some() {
         return false;
     }
     // Proofs need all blocks that a signed checkpoint contains. A purge that is completed after the

@@ -20,6 +20,7 @@ pub mod memory;
 mod paged_content;
 pub mod pool;
 pub mod real;
+pub mod reserve;
 #[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
 #[cfg(unix)]

@@ -227,6 +227,10 @@ impl<C: GroupTypeConfig, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
         self.log.segments().iter().map(|(_, bytes)| bytes).sum()
     }
 
+    fn log_preallocated_bytes(&self) -> u64 {
+        self.log.preallocated_bytes()
+    }
+
     fn sync_log(&self) -> Result<()> {
         self.log.sync()
     }

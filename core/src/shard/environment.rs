@@ -7,6 +7,7 @@
 
 pub mod column_context;
 pub mod feature_level;
+pub mod free_space;
 pub mod paced_queue;
 pub mod repair_scope;
 pub mod shared_resources;
@@ -20,6 +21,7 @@ use crate::archive::Archive;
 use crate::collection::CollectionId;
 use crate::disk::if_exists::read_if_exists;
 use crate::disk::pool::FilePool;
+use crate::disk::reserve::DiskReserve;
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::Host;
 use crate::host::cancel::{CancelFlag, Cancellation};
@@ -32,6 +34,7 @@ use crate::host::trusted_clock::TrustedClock;
 use crate::lsm::{BlockCache, CompactionOptions};
 use crate::shard::environment::column_context::ColumnContext;
 use crate::shard::environment::feature_level::FeatureLevels;
+use crate::shard::environment::free_space::FreeSpaceGuard;
 use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::environment::repair_scope::RepairScope;
 use crate::shard::environment::shared_resources::{MemoryUsage, SharedResources};
@@ -136,6 +139,10 @@ pub struct ShardEnv {
     pub file_pool: Arc<FilePool>,
     /// Where closed segments move.
     pub archive: Arc<Archive>,
+    /// The disk reserve, if this is the database of a server.
+    pub disk_reserve: Option<Arc<DiskReserve>>,
+    /// Refuses new records before they fill the disk.
+    pub free_space: FreeSpaceGuard,
     /// The feature levels that the nodes of the cluster support.
     pub feature_levels: Arc<FeatureLevels>,
     /// Cache of decompressed blocks.
@@ -245,6 +252,8 @@ impl ShardEnv {
                 Default::default(),
                 None,
             )),
+            disk_reserve: None,
+            free_space: FreeSpaceGuard::default(),
             feature_levels: Arc::default(),
             cache,
             commit_clock: SlewedClock::new(host.clock.clone()),
@@ -350,6 +359,11 @@ impl ShardEnv {
     /// Fails with `closed` while the worker threads are being stopped. Long work calls this between its steps.
     pub fn check_not_stopping(&self) -> Result<()> {
         self.stop_flag.check()
+    }
+
+    /// Fails with `storage_full` while the server uses its disk reserve. Work that can wait must not take this space.
+    pub fn check_reserve_unused(&self) -> Result<()> {
+        self.disk_reserve.as_ref().map_or(Ok(()), |reserve| reserve.check_whole())
     }
 
     /// Returns the folder of a collection.

@@ -138,6 +138,7 @@ impl Verification<'_> {
             crate::archive::OWNERSHIP_CLAIMS_FILE,
             crate::archive::ARCHIVE_SETTINGS_FILE,
             crate::archive::RESERVED_SPACE_FILE,
+            crate::disk::reserve::RESERVE_FILE,
         ];
         let Some(entries) = if_exists(self.shard.env.host.vfs.list(dir)).during("list", dir)?
         else {

@@ -28,7 +28,7 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 /// The first step of writing zeros ahead.
 pub(super) const ZERO_FILL_BYTES_MIN: u64 = 256 << 10;
 /// The largest step of writing zeros ahead: about as much as a disk writes during one slow sync.
-const ZERO_FILL_BYTES_MAX: u64 = 4 << 20;
+pub(crate) const ZERO_FILL_BYTES_MAX: u64 = 4 << 20;
 
 /// No zeros are written ahead of groups of this size. A disk that writes 1 GB per second needs a
 /// quarter of a millisecond for as many zeros, and a change of metadata takes about as long.

@@ -58,6 +58,7 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameMeta, SUPPORTED_ENTRY_VERSION_MAX, WalFrame, WalFrameKind,
 };
 pub use frame::{PAYLOAD_BYTES_MAX, frame_bytes};
+pub(crate) use live_segment::ZERO_FILL_BYTES_MAX;
 pub use reader::{FrameHandle, FrameReader, WalReadGuard};
 pub use replay::{ReplayOutcome, replay};
 pub use sync::SyncHandle;

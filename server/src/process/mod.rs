@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
+use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::{self, MemberAddresses};
 use blockdb::hosting::node::peers::RestartRequest;
@@ -141,7 +142,9 @@ async fn serve_node(
         // Open the database, and serve it until the shutdown, or until this node needs the data of
         // another one.
         // The groups of the node share their workers and memory. `as_member` opens the folder as a cluster node.
-        let member_options = options.clone().share_resources().as_member();
+        let process_kind = ProcessKind::Server { has_tokens: config.auth.required };
+        let member_options =
+            options.clone().process_kind(process_kind).share_resources().as_member();
         let path = dir.clone();
         let opening = spawn_blocking(move || member_options.open(path));
         let Some(db) = run_until_signal(&mut signals, opening).await? else { return Ok(()) };

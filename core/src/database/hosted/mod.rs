@@ -185,6 +185,12 @@ impl Database {
         free.map_err(|error| Error::storage("ask for the free space", self.dir(), error))
     }
 
+    /// Fails with `storage_full` while a server refuses new records to keep its disk reserve.
+    pub fn check_disk_reserve(&self) -> Result<()> {
+        let env = self.env();
+        if env.disk_reserve.is_some() { env.free_space.check(env, 0) } else { Ok(()) }
+    }
+
     /// Returns the files that were found damaged since the opening, also the repaired ones.
     pub fn damaged_files(&self) -> Vec<DamagedFile> {
         self.env().file_pool.damage_registry().list()

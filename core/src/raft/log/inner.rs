@@ -33,8 +33,8 @@ pub(in crate::raft) struct RaftLogInner {
     frame_reader: FrameReader,
     /// The state of the group in memory, and the failure that has made the log unusable.
     pub group: Arc<RaftLogGroup>,
-    /// Receives the metrics of the syncs. With `None`, they are not measured.
-    env: Option<Arc<ShardEnv>>,
+    /// Has the disk reserve, and receives the metrics of the syncs. With `None`, they are not measured.
+    pub env: Option<Arc<ShardEnv>>,
 }
 
 impl RaftLogInner {

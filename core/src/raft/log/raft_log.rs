@@ -12,11 +12,12 @@ use super::store::LogStore;
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::disk::pool::FilePool;
+use crate::disk::reserve::ReserveUse;
 use crate::error::{Code, Error, Result};
 use crate::raft::state_transfer::missing_entries::MissingEntries;
-use crate::raft::types::{LogId, RaftPayload, Vote};
+use crate::raft::types::{LogId, RaftLogEntry, RaftPayload, Vote};
 use crate::shard::environment::ShardEnv;
-use crate::shard::replica::raft_entry::contains_erasure;
+use crate::shard::replica::raft_entry::{batch_entry_count, contains_erasure};
 use crate::wal::{
     self, FrameReader, ReplayOutcome, SEGMENT_BYTES_DEFAULT, WalFrame, WalFrameKind, WalOptions,
     WalPosition, WalWriter,
@@ -131,6 +132,32 @@ impl RaftLog {
             return Err(Error::new(Code::Locked, detail));
         }
         Ok(LogStore::new(self.inner.clone()))
+    }
+
+    /// Fails with `storage_full` if the disk has no space for these entries of the leader. The caller must then keep
+    /// them from Raft, because a failed write ends the node. The entries of an election always pass.
+    pub fn check_entries_fit(&self, entries: &[RaftLogEntry]) -> Result<()> {
+        let Some(reserve) = self.inner.env.as_ref().and_then(|env| env.disk_reserve.as_ref())
+        else {
+            return Ok(());
+        };
+        let batch_bytes = |entry: &RaftLogEntry| match &entry.payload {
+            RaftPayload::Normal(command) if batch_entry_count(command.entry_bytes()) > 0 => {
+                command.entry_bytes().len() as u64
+            }
+            _ => 0,
+        };
+        match entries.iter().map(batch_bytes).sum() {
+            0 => Ok(()),
+            bytes => reserve.check_entries_fit(ReserveUse::ReplicatedEntry, bytes, || {
+                self.preallocated_bytes()
+            }),
+        }
+    }
+
+    /// Returns the space that the newest segment has on disk after its frames.
+    pub(in crate::raft) fn preallocated_bytes(&self) -> u64 {
+        self.inner.writer.lock().wal_if_open().map_or(0, WalWriter::preallocated_bytes)
     }
 
     /// Returns the reason why this node can keep its data although `missing` was reported. Returns `None` if it

@@ -13,6 +13,7 @@ use crate::collection::CollectionId;
 use crate::database::folder_lock::SERVER_LOCK_FILE;
 use crate::database::{Database, Options, recovery};
 use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
+use crate::disk::reserve::RESERVE_FILE;
 use crate::disk::{FileAccess, Vfs};
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::raft::log::encoding::{membership_from_bytes, membership_to_bytes};
@@ -229,7 +230,7 @@ fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
         let (from, to) = (from.join(&entry.name), to.join(&entry.name));
         if entry.is_dir {
             copy_folder(vfs, &from, &to)?;
-        } else if !["LOCK", SERVER_LOCK_FILE, "SOCKET"].contains(&&*entry.name) {
+        } else if !["LOCK", SERVER_LOCK_FILE, "SOCKET", RESERVE_FILE].contains(&&*entry.name) {
             copy_file(vfs, &from, &to).during("copy", &from)?;
         }
     }

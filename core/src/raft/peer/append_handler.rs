@@ -110,6 +110,8 @@ impl AppendHandler {
         if let Some(response) = leadership_probe::respond_to_probe(&decoded, &self.log) {
             return Ok(convert::encode_append_response(&response, last_log_id));
         }
+        // The leader sends refused entries again.
+        self.log.check_entries_fit(&decoded.entries).map_err(unavailable_status)?;
         let response = self.node.append_entries(decoded).await.map_err(unavailable_status)?;
         Ok(convert::encode_append_response(&response, last_log_id))
     }

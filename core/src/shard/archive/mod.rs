@@ -5,7 +5,6 @@
 //! is after it, and its erasure leaves are complete. The leader creates the objects. Each other replica compares them
 //! with its own blocks.
 
-mod free_space;
 mod removal;
 mod timer;
 
@@ -24,7 +23,6 @@ use crate::shard::environment::{EventCount, ShardEnv};
 use crate::shard::state::CollectionView;
 use crate::sorting::SizeOptimizedSort;
 
-use free_space::FreeSpaceReserve;
 use removal::PendingArchiveRemoval;
 use timer::RoundTimer;
 
@@ -36,8 +34,6 @@ const LEADER_TIMEOUT_US: u64 = 120_000_000;
 pub struct Archiver {
     /// Wakes the thread when the workers stop.
     pub(crate) wake_signal: EventCount,
-    /// The free disk space that writers must leave, so that segments can still move.
-    pub(in crate::shard) free_space: FreeSpaceReserve,
     /// When the next round is due.
     timer: Mutex<RoundTimer>,
     /// Locked during a round.
@@ -147,7 +143,7 @@ impl Archiver {
             }
         }
         // Publish the result to waiting writers and to health checks.
-        self.free_space.set_archiving(
+        shard.env.free_space.set_archiving(
             progress == ArchiveProgress::SegmentMoved
                 || progress == ArchiveProgress::Waiting && outcome.is_ok(),
         );
@@ -288,7 +284,7 @@ impl ArchiveStep<'_> {
             cancel,
         };
         if self.archiver.failure.lock().is_none() {
-            self.archiver.free_space.set_archiving(true);
+            env.free_space.set_archiving(true);
         }
         if !collection.ledger.archive_segment(oldest.number, &upload_options)? {
             return Ok(ArchiveProgress::Waiting);

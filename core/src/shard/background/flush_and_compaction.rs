@@ -8,6 +8,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::disk::reserve::ReserveUse;
 use crate::error::{Code, Result};
 use crate::host::cancel::{CancelFlag, Cancellation};
 use crate::host::sync::atomic::Ordering;
@@ -424,8 +425,15 @@ pub(in crate::shard) fn run_compaction_job(
         false => {
             // Otherwise each attempt would fill the disk for a while, and writers could not use the last free space
             // for the log.
-            let needed_bytes = inputs.iter().map(|table| table.meta().file_bytes).sum();
-            collection.check_space(env, "merging tables", needed_bytes)?;
+            let input_bytes: u64 = inputs.iter().map(|table| table.meta().file_bytes).sum();
+            // A merge frees its inputs, so it may use the disk reserve.
+            let reserve = env.disk_reserve.as_ref();
+            let reserve_bytes = reserve.map_or(0, |it| it.usable_bytes(ReserveUse::OtherFile));
+            collection.check_space(
+                env,
+                "merging tables",
+                input_bytes.saturating_sub(reserve_bytes),
+            )?;
             let mut options = table_options(env, view, index.is_some());
             // More tables on level 0 would slow reads and writes.
             if job.output_level > 0 && (index.is_some() || collection.has_personal_keys) {

@@ -143,7 +143,8 @@ impl TableWorkers {
         }
         let step_result = match index.is_complete() {
             true => Ok(BuildProgress::Complete),
-            false => self.build_step(shard, view, &index, cancel),
+            false => (shard.env.check_reserve_unused())
+                .and_then(|()| self.build_step(shard, view, &index, cancel)),
         };
         let finish_result = match step_result {
             Ok(BuildProgress::Complete) => Some(self.finish_build(shard, id, &index, cancel)),

@@ -26,6 +26,7 @@ pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[rustfmt::skip]
 const JOBS: &[Job] = &[
+    job("refilling the disk reserve", Sealer, |s, _, _| s.env.free_space.refill_if_due(&s.env).map(NextRun::from)),
     job("sealing", Sealer, |s, _, _| s.sealer.seal_due_records(s).map(NextRun::from)),
     job("writing blocks", Sealer, |s, _, _| s.write_sealed_blocks().map(|_| NextRun::Idle)),
     job("signing", Sealer, |s, scope, _| s.signer.sign_if_due(s, scope).map(NextRun::from)).with_archive_reads(),

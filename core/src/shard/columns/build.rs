@@ -119,6 +119,7 @@ impl CollectionView {
             return Ok(false);
         }
         // Encode the columns, in parallel if there are several passes.
+        env.check_reserve_unused()?;
         collection.check_space(
             env,
             "making columns",

@@ -19,6 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use crate::collection::CollectionId;
+use crate::disk::reserve::ReserveUse;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
@@ -319,18 +320,34 @@ impl Shard {
 
     fn commit_group(&self, work_items: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
         let count = work_items.len();
-        let mut commit_state = self.committer.lock_state();
-        let results = match commit_state.consensus() {
-            None => self.commit_locally(&mut commit_state, work_items),
-            Some(consensus) => {
-                drop(commit_state);
-                self.replicate(&*consensus, work_items)
+        let results = self.check_group_fits(&work_items).and_then(|()| {
+            let mut commit_state = self.committer.lock_state();
+            match commit_state.consensus() {
+                None => self.commit_locally(&mut commit_state, work_items),
+                Some(consensus) => {
+                    drop(commit_state);
+                    self.replicate(&*consensus, work_items)
+                }
             }
-        };
+        });
         match results {
             Ok(results) => results,
             Err(error) => (0..count).map(|_| Err(error.again())).collect(),
         }
+    }
+
+    /// Refuses a group that would take the part of the disk reserve which Raft and the next start need.
+    fn check_group_fits(&self, work_items: &[CommitWork]) -> Result<()> {
+        let Some(reserve) = &self.env.disk_reserve else { return Ok(()) };
+        let bytes: usize = work_items.iter().map(CommitWork::size_bytes).sum();
+        reserve.check_entries_fit(ReserveUse::NewEntry, bytes as u64, || {
+            let commit_state = self.committer.lock_state();
+            let Some(consensus) = commit_state.consensus() else {
+                return commit_state.wal().map_or(0, WalWriter::preallocated_bytes);
+            };
+            drop(commit_state);
+            consensus.log_preallocated_bytes()
+        })
     }
 
     /// Logs and applies a group. Returns one result per work item. An error applies to all of them.

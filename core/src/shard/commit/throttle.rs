@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::collection::index::IndexState;
+use crate::collection::name::is_reserved_name;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::{BackgroundMode, supervision};
@@ -17,7 +18,7 @@ use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
 /// Delays a write of `write_bytes` to `collections` until background work has caught up enough. Fails if one of them has a
-/// damaged ledger to which nothing can be added.
+/// damaged ledger to which nothing can be added, or if the disk is nearly full.
 pub fn throttle<'c>(
     shard: &Shard,
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
@@ -27,12 +28,13 @@ pub fn throttle<'c>(
     if shard.is_replica() {
         wait_for_unique_indexes(shard, collections.clone())?;
     }
-    // The system collection has the tokens and the audit log, without which no operator could help.
-    let is_user_collection =
-        |collection: &OpenCollection| collection.id != shard.env.system_collection_id;
-    if shard.env.archive.settings().moves_segments() && collections.clone().any(is_user_collection)
+    let free_space = &shard.env.free_space;
+    if !free_space.take_credit(&shard.env, &write_bytes)
+        && collections.clone().any(|collection| is_user_collection(shard, collection))
     {
-        shard.archiver.free_space.reserve(&shard.env, write_bytes())?;
+        // The disk of a follower says nothing about that of its leader.
+        let space_result = free_space.wait_for_space(&shard.env, write_bytes());
+        space_result.or_else(|error| shard.write_permit().and(Err(error)))?;
     }
     let pressure = shard.env.compaction_pressure(collections.clone());
     if pressure == WriteStall::Stop || is_over_budget(shard) {
@@ -64,10 +66,16 @@ pub fn throttle_non_blocking(
     if is_delayed {
         return Err(Error::new(Code::Unavailable, "the write has to wait for background work"));
     }
-    if shard.env.archive.settings().moves_segments() {
-        shard.archiver.free_space.try_reserve(&shard.env, write_bytes())?;
+    if !shard.env.free_space.take_credit(&shard.env, &write_bytes) {
+        shard.env.free_space.check(&shard.env, write_bytes())?;
     }
     shard.env.check_healthy()
+}
+
+/// The other collections have the tokens and the audit log, without which no operator could free space.
+fn is_user_collection(shard: &Shard, collection: &OpenCollection) -> bool {
+    let state = shard.current_state();
+    state.collections.get(&collection.id).is_none_or(|it| !is_reserved_name(&it.descriptor.name))
 }
 
 /// Waits while a unique index is incomplete on this replica although it is marked as ready. This happens if another

@@ -85,6 +85,11 @@ pub trait Consensus: Send + Sync {
         0
     }
 
+    /// Returns the space that the replicated log on this node has allocated ahead, in bytes.
+    fn log_preallocated_bytes(&self) -> u64 {
+        0
+    }
+
     /// Syncs the replicated log on this node, which reports data that the disk has lost since the last sync.
     fn sync_log(&self) -> Result<()> {
         Ok(())

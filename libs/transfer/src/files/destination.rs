@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use blockdb::{Error, Result};
 
 /// The files and folders in the folder of a database (`docs/internals/format.md`).
-const DATABASE_ENTRY_NAMES: [&str; 13] = [
+const DATABASE_ENTRY_NAMES: [&str; 14] = [
     "CLOCK",
     "LOCK",
     "LOCK.server",
@@ -21,6 +21,7 @@ const DATABASE_ENTRY_NAMES: [&str; 13] = [
     "groups",
     "log",
     "raft",
+    "reserve",
     "shard",
 ];
 /// The ending of a file while the database replaces it.

@@ -106,12 +106,15 @@ fn check_leader(contact: &LeaderContact, applied_index: u64) -> CheckResult {
 }
 
 fn check_disk_space(database: &Database, free_bytes_min: u64) -> Result<String> {
-    match database.free_bytes()? {
-        None => Ok("this system does not report the free space".to_owned()),
-        Some(free) if free >= free_bytes_min => Ok(format!("{free} bytes free")),
-        Some(free) => Err(Error::new(
-            Code::StorageFull,
-            format!("{free} bytes free, less than alerts.disk_free_bytes_min, {free_bytes_min}"),
-        )),
-    }
+    let detail = match database.free_bytes()? {
+        None => "this system does not report the free space".to_owned(),
+        Some(free) if free >= free_bytes_min => format!("{free} bytes free"),
+        Some(free) => {
+            let detail = format!(
+                "{free} bytes free, less than alerts.disk_free_bytes_min, {free_bytes_min}"
+            );
+            return Err(Error::new(Code::StorageFull, detail));
+        }
+    };
+    database.check_disk_reserve().map(|()| detail)
 }

@@ -149,6 +149,7 @@ impl<'a> RunBuilder<'a> {
             let inputs = existing_runs.iter().filter(|run| seqs.contains(&run.seqs().start));
             let needed_bytes =
                 inputs.map(|run| run.file_bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
+            env.check_reserve_unused()?;
             collection.check_space(env, "building the maps", needed_bytes)?;
             let builder = collection.map_builder(definition, &erasures.positions, cancel);
             match builder.build(seqs, &existing_runs) {
