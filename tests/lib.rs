@@ -5,6 +5,7 @@
 //! | suite | claim |
 //! |---|---|
 //! | `crash` | No acknowledged write is lost, no operation is applied partially, and everything verifies. Checked after a crash at every operation of scripted workloads, after a second crash during recovery, after an error of any operation, and after a full disk. Damage in the log is reported and never truncated. |
+//! | `full_disk` | A full disk stops the new records of a server, and nothing else. The suite `cluster` checks this for three nodes. |
 //! | `model` | Any sequence of calls, reopenings and crashes gives the same results as a plain map with a history. |
 //! | `determinism` | The same log entries give the same leaves, salts, bodies, headers and roots, for all sizes, thread counts and interruptions. |
 //! | `replicas` | Replicas of a shard have the same leaves, and a write is applied once or not at all, on any leader, and when proposals are refused, delayed or left unanswered. |

@@ -26,6 +26,7 @@ pub mod crash_images;
 pub mod crash_points;
 pub mod faults;
 pub mod file_search;
+pub mod full_disk;
 pub mod history;
 pub mod insert_outcomes;
 pub mod log_corruption;

@@ -21,6 +21,8 @@ mod copying;
 mod dev;
 mod erasing;
 mod faults;
+#[cfg(target_os = "linux")]
+mod full_disks;
 mod groups;
 mod invitations;
 mod leader;

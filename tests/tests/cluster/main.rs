@@ -148,6 +148,36 @@ fn an_erased_text_is_in_no_file_of_any_node() {
 }
 
 #[test]
+fn full_disks_stop_new_records_and_nothing_else() {
+    for seed in 0..4 {
+        println!("walk {seed}");
+        let mut cluster = SimCluster::on_small_volumes(seed);
+        cluster.live_through_full_disks(seed % 2 == 0);
+        cluster.heal_and_check().unwrap();
+    }
+}
+
+#[test]
+fn a_follower_with_a_full_disk_stays_up_and_catches_up_when_it_has_space() {
+    for seed in 0..3 {
+        println!("walk {seed}");
+        let mut cluster = SimCluster::on_small_volumes(seed);
+        cluster.outlast_full_follower();
+        cluster.heal_and_check().unwrap();
+    }
+}
+
+#[test]
+fn nodes_that_have_used_up_their_disk_reserves_elect_leaders_and_serve_reads() {
+    for seed in 0..2 {
+        println!("walk {seed}");
+        let mut cluster = SimCluster::on_small_volumes(seed);
+        cluster.use_up_reserves();
+        cluster.heal_and_check().unwrap();
+    }
+}
+
+#[test]
 fn each_node_deletes_the_tables_of_a_dropped_index() {
     SimCluster::new(4).unwrap().drop_index_everywhere().unwrap();
 }

@@ -313,6 +313,10 @@ impl RaftNetworkV2<Types> for SimConnection {
         let (from, to) = self.link;
         let append = move |node: RaftNode<Types>| async move {
             let log = network.state().logs_and_rejoin_gates[&to].0.clone();
+            if log.check_entries_fit(&request.entries).is_err() {
+                // The leader takes each error for a node that it cannot reach.
+                return Err(RaftError::Fatal(Fatal::Stopped));
+            }
             let has_entries = !request.entries.is_empty();
             let response = match leadership_probe::respond_to_probe(&request, &log) {
                 Some(response) => response,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
@@ -45,6 +46,8 @@ mod copying;
 mod erasing;
 #[path = "faults.rs"]
 pub mod faults;
+#[path = "full_disks.rs"]
+mod full_disks;
 #[path = "leases.rs"]
 mod leases;
 // Nodes whose folder is replaced by an older copy.
@@ -106,6 +109,8 @@ pub struct SimCluster {
     /// Size of the log that nodes keep always, and while they lead and another node lacks entries. In some walks it is
     /// minimal, so that nodes must copy ledgers.
     retained_log_bytes: [u64; 2],
+    /// If set, the nodes start as servers with these sizes. So they have a disk reserve.
+    server_tuning: Option<Tuning>,
     /// The nodes that use leases when they start.
     pub nodes_with_leases: BTreeSet<NodeId>,
     pub event_counts: EventCounts,
@@ -208,6 +213,7 @@ impl SimCluster {
                 2 => [1, 64 << 20],
                 _ => [1; 2],
             },
+            server_tuning: None,
             nodes_with_leases: nodes_with_leases.iter().copied().collect(),
             event_counts: EventCounts::new(),
             started_shards: Vec::new(),
@@ -234,7 +240,12 @@ impl SimCluster {
         let machine = self.machines.get_mut(&node).expect("a seat for each node");
         machine.start_count += 1;
         let seed = mix_seeds(mix_seeds(self.rng.next_u64(), node), machine.start_count);
-        let db = options(&machine.disk, &machine.clock, seed).as_member().open(FOLDER)?;
+        let mut options = options(&machine.disk, &machine.clock, seed);
+        if let Some(tuning) = self.server_tuning.clone() {
+            options =
+                options.tuning(tuning).process_kind(ProcessKind::Server { has_tokens: false });
+        }
+        let db = options.as_member().open(FOLDER)?;
         let database = db.database();
         let [retained_log_bytes, lag_bytes_max] = self.retained_log_bytes;
         let log = bootstrap::open_log(database)?;

@@ -5,6 +5,7 @@ mod archive;
 mod backup;
 mod crash;
 mod determinism;
+mod full_disk;
 mod golden;
 mod indexes;
 mod log_positions;

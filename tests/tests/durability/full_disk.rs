@@ -1,0 +1,291 @@
+//! A full disk stops the new records of a server, and nothing else. `cluster/full_disks.rs` checks three nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use blockdb::hosting::local_clients::ProcessKind;
+use blockdb::internals::access::{
+    AccessGuard, AccessRegistry, AccessRequest, AccessResult, AuditEvent, AuditLog, AuditOutcome,
+    NewToken,
+};
+use blockdb::internals::disk::Vfs;
+use blockdb::internals::disk::simulated::CrashMode;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::{
+    Code, CollectionOptions, Db, Durability, EraseOptions, IndexOptions, Result, VerifyOptions, doc,
+};
+use blockdb_tests::simulation::full_disk::{
+    OTHER_FILE, VOLUME_BYTES, random_text, small_volume_tuning,
+};
+use blockdb_tests::simulation::{DB_DIR, SimMachine, file_search};
+
+const SERVER: ProcessKind = ProcessKind::Server { has_tokens: true };
+const RESERVE_PATH: &str = "/db/reserve";
+const SECRET_TEXT: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
+const DAY_US: u64 = 86_400_000_000;
+
+/// The database of a server on a small volume.
+struct Server {
+    machine: SimMachine,
+    db: Db,
+    rng: SeededRng,
+    /// The free space that the disk always reports, if it does not know it.
+    false_free_bytes: Option<u64>,
+    /// The acknowledged texts, by collection and key.
+    acknowledged: BTreeMap<(&'static str, String), String>,
+    insert_count: u64,
+}
+
+impl Server {
+    fn start(seed: u64, false_free_bytes: Option<u64>) -> Server {
+        let mut machine = SimMachine::new(small_volume_tuning(), Durability::Sync, seed);
+        machine.master_keys.extend((seed % 4 == 3).then_some(1));
+        machine.disk.set_capacity(Some(VOLUME_BYTES));
+        machine.disk.set_free_bytes(false_free_bytes);
+        let db = machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
+        for name in ["bulk", "kept"] {
+            db.create_collection(name, CollectionOptions::new().block_records(4)).unwrap();
+        }
+        let rng = SeededRng::new(seed);
+        Server {
+            machine,
+            db,
+            rng,
+            false_free_bytes,
+            acknowledged: BTreeMap::new(),
+            insert_count: 0,
+        }
+    }
+
+    fn insert(&mut self, collection: &'static str) -> Result<()> {
+        self.insert_count += 1;
+        let key = format!("k{}", self.insert_count);
+        let text = random_text(&mut self.rng);
+        self.db.collection(collection).insert((key.clone(), doc! { "text": text.clone() }))?;
+        self.acknowledged.insert((collection, key), text);
+        Ok(())
+    }
+
+    /// Inserts up to `count_max` records. Returns how many were accepted before the first refusal.
+    fn load(&mut self, count_max: u64) -> u64 {
+        for count in 0..count_max {
+            let collection = if self.rng.chance(1, 10) { "kept" } else { "bulk" };
+            if let Err(error) = self.insert(collection) {
+                assert_eq!(error.code(), Code::StorageFull, "{error}");
+                assert!(!error.outcome_unknown(), "{error}");
+                return count;
+            }
+            if self.rng.chance(1, 4) {
+                self.run_background();
+            }
+        }
+        count_max
+    }
+
+    fn run_background(&self) {
+        self.machine.clock.advance_us(1_000_000);
+        if let Err(error) = self.db.run_background() {
+            assert_eq!(error.code(), Code::StorageFull, "{error}");
+        }
+    }
+
+    /// Cuts the power or kills the process, and starts again. Another program takes all space meanwhile.
+    fn restart_on_full_disk(&mut self) {
+        let old_disk = &self.machine.disk;
+        let disk = match self.rng.next_below(5) as usize {
+            4 => old_disk.process_crash_image(),
+            mode => old_disk.crash_image(CrashMode::WITH_RELIABLE_SYNC[mode], self.rng.next_u64()),
+        };
+        disk.set_free_bytes(self.false_free_bytes);
+        disk.fill_with_file(OTHER_FILE);
+        self.machine = self.machine.with_disk(disk, 1);
+        self.db = self.machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
+    }
+
+    fn create_token(&self, name: &str) -> String {
+        let roles = ["admin", "eraser", "operator"].map(str::to_owned).to_vec();
+        let new_token = NewToken { name: name.to_owned(), roles, ..NewToken::default() };
+        match self.db.manage_access(&AccessRequest::CreateToken(new_token)).unwrap() {
+            AccessResult::Issued(issued) => issued.token,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Returns a handle whose calls are checked and audited.
+    fn login(&self, token: &str) -> Result<Db> {
+        let registry = Arc::new(AccessRegistry::new(self.db.database()));
+        let guard = AccessGuard {
+            principal: registry.authenticate(token)?,
+            registry,
+            client_address: None,
+            audit_log: Arc::new(AuditLog::new(self.db.database())),
+            audited_read_patterns: Arc::new([]),
+            is_rechecked_by_leader: false,
+        };
+        Ok(self.db.with_access_guard(&Arc::new(guard)))
+    }
+
+    /// The operations whose success the audit log has recorded.
+    fn audited_operations(&self) -> Vec<String> {
+        let events =
+            self.db.collection("_audit").find(doc! { "outcome": "done" }).unwrap().all().unwrap();
+        let operations =
+            events.iter().map(|event| event.document.get("operation").unwrap().unwrap());
+        operations.map(|operation| operation.as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Checks that the database has exactly the acknowledged records.
+    fn check_records(&self) {
+        let mut found = BTreeMap::new();
+        for name in
+            ["bulk", "kept"].into_iter().filter(|name| self.db.collection(name).count().is_ok())
+        {
+            for record in self.db.collection(name).scan(..).all().unwrap() {
+                let text = record.document.get("text").unwrap().unwrap();
+                found.insert((name, record.key.clone()), text.as_str().unwrap().to_owned());
+            }
+        }
+        assert!(found == self.acknowledged, "{} of {}", found.len(), self.acknowledged.len());
+    }
+
+    fn verify(&self) {
+        let report = self.db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
+        assert!(report.is_clean(), "{:?}", report.faults);
+        assert!(!report.not_checked.concat().contains("reserve"), "{:?}", report.not_checked);
+    }
+}
+
+fn live_through_full_disk(seed: u64, false_free_bytes: Option<u64>) {
+    let mut server = Server::start(seed, false_free_bytes);
+    let operator_token = server.create_token("operator");
+    let stolen_token = server.create_token("stolen");
+    let people = server.db.create_collection("people", CollectionOptions::new()).unwrap();
+    people.create_index("by_name", &["name"], IndexOptions::default()).unwrap();
+    people.insert(("ada", doc! { "name": SECRET_TEXT })).unwrap();
+    people.insert(("bob", doc! { "name": "Bob" })).unwrap();
+    server.db.rotate("people").unwrap();
+    let expiring = CollectionOptions::new().set("retain_max_days", 1);
+    server.db.create_collection("visits", expiring).unwrap().insert(doc! { "n": 1 }).unwrap();
+
+    // The records fill the disk, or another program does.
+    if seed.is_multiple_of(2) {
+        let count = 300 + server.rng.next_below(100);
+        assert_eq!(server.load(count), count);
+        server.machine.disk.fill_with_file(OTHER_FILE);
+    }
+    assert!(server.load(2000) < 2000);
+    let stored_bytes: usize = server.acknowledged.values().map(String::len).sum();
+    assert!(seed.is_multiple_of(2) || stored_bytes as u64 > VOLUME_BYTES / 2, "{stored_bytes}");
+    server.check_records();
+
+    let operator = server.login(&operator_token).unwrap();
+    operator.collection("people").hold("case", &["bob"], None).unwrap();
+    operator.manage_access(&AccessRequest::RevokeToken { name: "stolen".to_owned() }).unwrap();
+    let options = EraseOptions { reason: "request 17".to_owned(), ..EraseOptions::default() };
+    assert!(operator.collection("people").erase(&["ada"], &options).unwrap().is_removed);
+    assert!(file_search::files_containing_text(&server.machine.disk, SECRET_TEXT).is_empty());
+    server.machine.clock.advance_us(2 * DAY_US);
+    server.run_background();
+    assert_eq!(server.db.collection("visits").count().unwrap(), 0);
+
+    for _ in 0..3 {
+        server.restart_on_full_disk();
+        server.check_records();
+        assert!(server.load(50) < 50);
+    }
+    assert!(server.login(&stolen_token).is_err());
+    assert_eq!(server.db.collection("people").holds().unwrap().len(), 1);
+
+    let operator = server.login(&operator_token).unwrap();
+    assert!(operator.drop_collection("bulk", true).unwrap().erased);
+    server.acknowledged.retain(|(collection, _), _| *collection != "bulk");
+    assert_eq!(
+        server.audited_operations()[2..],
+        ["hold", "revoke_token", "erase", "purge_collection"]
+    );
+    (0..20).for_each(|_| server.insert("kept").unwrap());
+    server.run_background();
+    server.check_records();
+    server.verify();
+    server.db.close().unwrap();
+}
+
+#[test]
+fn a_full_disk_stops_new_records_and_nothing_else() {
+    for seed in 0..8 {
+        println!("seed {seed}");
+        live_through_full_disk(seed, None);
+    }
+}
+
+#[test]
+fn the_reserve_works_on_a_disk_that_reports_a_wrong_free_space() {
+    for (seed, false_free_bytes) in
+        [(8, 0), (9, 0), (10, 4096), (11, 4096), (12, 1 << 40), (13, 1 << 40)]
+    {
+        println!("seed {seed}");
+        live_through_full_disk(seed, Some(false_free_bytes));
+    }
+}
+
+#[test]
+fn a_server_that_has_used_up_its_reserve_runs_no_call_unrecorded_and_still_starts() {
+    let mut server = Server::start(0, None);
+    let token = server.create_token("operator");
+    server.load(50);
+    let audit_log = AuditLog::new(server.db.database());
+    let detail = "x".repeat(1000);
+    let event = AuditEvent {
+        detail: Some(&detail),
+        ..AuditEvent::new(None, "login", AuditOutcome::Refused)
+    };
+    let refusal = (0..5000).find_map(|_| {
+        server.machine.disk.fill_with_file(OTHER_FILE);
+        server.run_background();
+        audit_log.record(&event).err()
+    });
+    assert_eq!(refusal.unwrap().code(), Code::StorageFull);
+    let drop_result = server.login(&token).unwrap().drop_collection("bulk", true);
+    assert_eq!(drop_result.unwrap_err().code(), Code::StorageFull);
+    server.check_records();
+
+    server.restart_on_full_disk();
+    server.check_records();
+    server.machine.disk.unlink(OTHER_FILE.as_ref()).unwrap();
+    assert_eq!(server.load(50), 50);
+    server.verify();
+}
+
+#[test]
+fn a_volume_that_is_smaller_than_the_reserve_and_hides_its_size_stays_writable() {
+    let machine = SimMachine::new(blockdb::Tuning::for_memory(256 << 20), Durability::Sync, 1);
+    machine.disk.set_capacity(Some(VOLUME_BYTES));
+    machine.disk.set_free_bytes(Some(1 << 40));
+    let db = machine.options().process_kind(SERVER).open(DB_DIR).unwrap();
+    let events = db.create_collection("events", CollectionOptions::new()).unwrap();
+    let mut rng = SeededRng::new(1);
+    (0..100).for_each(|_| drop(events.insert(doc! { "text": random_text(&mut rng) }).unwrap()));
+    assert!(machine.disk.read_file(RESERVE_PATH).len() as u64 <= VOLUME_BYTES / 4);
+}
+
+#[test]
+fn only_a_server_creates_a_reserve_and_a_command_purges_with_it() {
+    let machine = SimMachine::new(small_volume_tuning(), Durability::Sync, 1);
+    for process_kind in [ProcessKind::Program, ProcessKind::Command] {
+        machine.options().process_kind(process_kind).open(DB_DIR).unwrap().close().unwrap();
+        assert!(!machine.disk.files().contains(&RESERVE_PATH.into()));
+    }
+
+    let mut server = Server::start(1, None);
+    server.load(100);
+    server.db.backup("/backup").unwrap();
+    let reserve_files =
+        server.machine.disk.files().into_iter().filter(|it| it.ends_with("reserve"));
+    assert_eq!(reserve_files.count(), 1);
+    server.db.close().unwrap();
+    server.machine.disk.fill_with_file(OTHER_FILE);
+    let options = server.machine.with_disk(server.machine.disk.clone(), 1).options();
+    let db = options.process_kind(ProcessKind::Command).open(DB_DIR).unwrap();
+    assert!(db.drop_collection("bulk", true).unwrap().erased);
+    db.close().unwrap();
+}
