@@ -126,6 +126,9 @@ pub const FILTER_NETWORKS_MAX: usize = 1000;
 pub const FILTER_PATTERN_PROGRAM_BYTES_MAX: usize = 4 << 20;
 /// One operand of `$words`. It is folded before its words are counted.
 pub const WORD_SEARCH_BYTES_MAX: usize = 16 << 10;
+/// Values in a request besides its filter and its documents. Each needs 32 bytes or more when it is decoded. A document
+/// of the maximum size has no room for this many different values.
+pub const ARGUMENT_VALUES_MAX: usize = 1 << 22;
 /// Errors of a filter that are reported together. They suffice to correct it and keep the response
 /// small.
 pub const FILTER_VIOLATIONS_MAX: usize = 100;

@@ -9,6 +9,7 @@ pub mod access;
 #[cfg(not(schedule_exploration))]
 pub mod aio;
 pub mod answers;
+pub(crate) mod bounded_list;
 pub mod bulk_input;
 pub mod calls;
 pub mod catalogue;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::api::bounded_list::BoundedList;
 use crate::api::db::Db;
 use crate::api::engine::TransactionSession;
 use crate::api::range::{IntoItem, Keyed};
@@ -13,7 +14,7 @@ use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
 use crate::document::Document;
 use crate::document::mistake::explain;
-use crate::error::{Error, Result, check_limit};
+use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::shard::entry::idempotency::request_id_reused_error;
@@ -91,11 +92,11 @@ impl OperationList {
     /// `invalid_argument` error names the operation, counted from 0, and the field.
     pub fn from_json(text: &str) -> Result<Self> {
         let text = strip_bom(text.as_bytes());
-        let raw: Vec<&RawValue> = serde_json::from_slice(text).map_err(|error| {
+        let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> = serde_json::from_slice(text).map_err(|error| {
             // `explain` describes why the JSON parser has refused the text.
             Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
         })?;
-        check_limit("the number of operations in a transaction", raw.len(), BATCH_RECORDS_MAX)?;
+        let raw = raw.into_items("the number of operations in a transaction")?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
             ListEntry::parse(raw.get()).map_err(|error| error.within(format!("operation {index}")))
         });

@@ -19,7 +19,7 @@ use crate::host::supervision;
 use crate::legacy_messages;
 use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
 use crate::proof::Hash;
-use crate::query::{QueryWarnings, Warning};
+use crate::query::{Filter, QueryWarnings, Warning};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
@@ -57,6 +57,14 @@ pub fn decode_document(document: Option<v1::Document>) -> Result<Document> {
 pub fn decode_object(document: Option<v1::Document>) -> Result<Object> {
     match document {
         Some(document) => decode_document(Some(document))?.try_to_object(),
+        None => Ok(Object::new()),
+    }
+}
+
+/// Reads a filter. A missing one is read as empty.
+pub fn decode_filter(document: Option<v1::Document>) -> Result<Object> {
+    match document {
+        Some(document) => Filter::decode_within_limits(&decode_document(Some(document))?),
         None => Ok(Object::new()),
     }
 }
@@ -252,7 +260,7 @@ pub(super) fn collect_warnings(entries: Vec<v1::LeftOut>, warnings: Option<&Quer
 pub fn decode_query(request: v1::FindRequest) -> Result<FindQuery> {
     Ok(FindQuery {
         as_of: decode_log_bound(request.as_of)?,
-        filter: decode_object(request.filter)?,
+        filter: decode_filter(request.filter)?,
         sort: request.sort,
         fields: request.fields,
         skip: request.skip,

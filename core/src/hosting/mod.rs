@@ -18,6 +18,7 @@ pub use sampled_verification::{
 };
 
 pub use crate::access::protections::store_required_protections;
+pub use crate::api::bounded_list::BoundedList;
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
@@ -97,7 +98,7 @@ pub mod local_clients {
 /// The limits that hosts check before they call the engine.
 pub mod limits {
     pub use crate::limits::{
-        BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
+        ARGUMENT_VALUES_MAX, FIELD_PATH_BYTES_MAX, PROJECTION_FIELDS_MAX, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
         DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT, KEY_BYTES_MAX,
         MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_WAIT_MS_MAX,
         REQUEST_NAME_BYTES_MAX, RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,

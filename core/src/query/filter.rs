@@ -8,6 +8,7 @@
 pub(super) mod coercion;
 mod columns;
 mod elem_match;
+mod encoded;
 mod event_time;
 mod legal_holds;
 mod matcher;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use blockdb::api::operation::{self, OperationControl, OperationSpec};
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
+use blockdb::hosting::collections::Filter;
 use blockdb::{Document, Error, Object, Result};
 use blockdb_proto::v1;
 
@@ -61,8 +62,9 @@ pub async fn perform(
         operation::find_operation(&request.operation).map_err(|error| status_from_error(&error))?;
     let execute =
         move |app: &App, control: &OperationControl<'_>| -> Result<Vec<v1::PerformResponse>> {
-            let arguments =
-                nest_body_argument(&registration.facts, wire::decode_document(request.arguments)?)?;
+            let arguments = wire::decode_document(request.arguments)?;
+            Filter::check_argument_limits(&arguments)?;
+            let arguments = nest_body_argument(&registration.facts, arguments)?;
             let parts =
                 split_text(&app.execute_operation(registration, &arguments, control)?).into_iter();
             // Each `answer` is a piece of the JSON text of the result.

@@ -310,7 +310,7 @@ pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1
         // `LogBound::Open` means that no position was given, so the present is read.
         let is_unfiltered =
             request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
-        let query = FindQuery::new(wire::decode_object(request.filter)?)?.as_of(as_of);
+        let query = FindQuery::new(wire::decode_filter(request.filter)?)?.as_of(as_of);
         let query = query.all_revisions(request.all_revisions);
         let warnings = QueryWarnings::default();
         let query = if request.count_left_out { query.tallying(&warnings) } else { query };

@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::remote::status::error_from_grpc_status;
 use blockdb::document::mistake::explain;
+use blockdb::hosting::collections::Filter;
 use blockdb::hosting::limits::{PAGE_RECORDS_MAX, REQUEST_NAME_BYTES_MAX};
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
 use blockdb::{Code, Document, Error, LogBound, Object, Record, RequestId, Result};
@@ -325,9 +326,7 @@ impl HttpCall {
     /// Parses the JSON text of the body as an object of a document.
     pub async fn body_object(&mut self) -> Result<Object, HttpProblem> {
         let text = self.body_text().await?;
-        let length = text.len();
-        let read = move || Document::from_json(&text)?.try_to_object();
-        Ok(self.run_json_conversion(length, read).await?)
+        Ok(self.run_json_conversion(text.len(), move || parse_arguments(&text)).await?)
     }
 
     /// The body in chunks. A second call returns none.
@@ -445,6 +444,13 @@ pub fn parse_json_body<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
     serde_json::from_str(text).map_err(|error| {
         Error::invalid(format!("invalid JSON body: {}", explain(text.as_bytes(), &error)))
     })
+}
+
+/// Parses a JSON object with the arguments of an operation. Its limits are checked before its values are decoded.
+pub fn parse_arguments(text: &str) -> Result<Object> {
+    let arguments = Document::from_json(text)?;
+    Filter::check_argument_limits(&arguments)?;
+    arguments.try_to_object()
 }
 
 /// Checks the maximum number of lines that a client asks for. There is no default limit.

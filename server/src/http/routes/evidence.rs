@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::field_list::{shown_field_names, sort_field_names};
 use super::file_download;
-use super::queries::{FieldList, FindRequestBody, parse_filter};
+use super::queries::{FindRequestBody, parse_filter};
 use super::warning_header::AsOfWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, parse_json_body};
@@ -87,7 +88,7 @@ collection_route!(Method::POST, "/period", "provePeriod", "Returns every revisio
 /// Reads the body of `find`. Its fields for parts of a result are refused, because the file would contain more.
 fn parse_selection(body: &str) -> Result<Selection> {
     let query: FindRequestBody = parse_json_body(body)?;
-    let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
+    let has_fields = !shown_field_names(query.fields)?.is_empty();
     for (name, is_given) in [
         ("fields", has_fields),
         ("skip", query.skip.is_some_and(|skip| skip > 0)),
@@ -102,7 +103,7 @@ fn parse_selection(body: &str) -> Result<Selection> {
     }
     Ok(Selection {
         filter: parse_filter(query.filter.as_deref())?,
-        sort: query.sort.map(FieldList::into_list).unwrap_or_default(),
+        sort: sort_field_names(query.sort)?,
         limit: query.limit,
         as_of: query.as_of,
         as_of_seq: query.as_of_seq,

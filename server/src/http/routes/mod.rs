@@ -10,6 +10,7 @@ pub mod etags;
 pub mod event_stream;
 #[cfg(feature = "console")]
 mod evidence;
+mod field_list;
 #[cfg(feature = "console")]
 mod file_download;
 mod get_many;

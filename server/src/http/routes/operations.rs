@@ -14,7 +14,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value as Json;
 
 use crate::app::App;
-use crate::http::call::HttpCall;
+use crate::http::call::{HttpCall, parse_arguments};
 use crate::http::openapi::path_params;
 use crate::http::portable_schema::allows_type;
 use crate::http::response::{JSON, created_response, json_response as json_text};
@@ -196,8 +196,7 @@ impl ArgumentLayout {
         if text.is_empty() && !self.needs_body {
             return Ok(Object::new());
         }
-        let read = move || Document::from_json(&text)?.try_to_object();
-        let body = call.run_json_conversion(length, read).await?;
+        let body = call.run_json_conversion(length, move || parse_arguments(&text)).await?;
         Ok(match self.spec.route.body {
             Some(name) => Object::from_iter([(name, body)]),
             None => body,

@@ -1,11 +1,13 @@
 //! Routes for queries with a filter: pages, lines, counts and query plans.
 
 use axum::http::Method;
+use blockdb::hosting::collections::Filter;
 use blockdb::{Code, Document, Error, LogBound, Object, QueryWarnings, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::field_list::{ShownFields, SortFields, shown_field_names, sort_field_names};
 use super::warning_header::AsOfWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit, page_limit, parse_json_body};
@@ -90,8 +92,8 @@ pub fn routes() -> Vec<Route> {
 #[serde(deny_unknown_fields)]
 pub(super) struct FindRequestBody {
     pub filter: Option<Box<RawValue>>,
-    pub sort: Option<FieldList>,
-    pub fields: Option<Vec<String>>,
+    pub sort: Option<SortFields>,
+    pub fields: Option<ShownFields>,
     pub skip: Option<u64>,
     pub limit: Option<u64>,
     pub cursor: Option<String>,
@@ -103,30 +105,10 @@ pub(super) struct FindRequestBody {
     pub all_revisions: bool,
 }
 
-/// Fields as a list, or in one string separated by commas.
-#[derive(Deserialize)]
-#[serde(untagged)]
-pub enum FieldList {
-    /// `["user", "-$seq"]`
-    List(Vec<String>),
-    /// `"user,-$seq"`
-    Text(String),
-}
-
-impl FieldList {
-    /// The list.
-    pub fn into_list(self) -> Vec<String> {
-        match self {
-            FieldList::List(fields) => fields,
-            FieldList::Text(text) => blockdb::hosting::collections::FieldPath::split_list(&text),
-        }
-    }
-}
-
 /// Parses a filter. Without one, all records match.
 pub fn parse_filter(raw: Option<&RawValue>) -> Result<Object> {
     let Some(raw) = raw else { return Ok(Object::new()) };
-    let parsed = Document::from_json(raw.get()).and_then(|filter| filter.try_to_object());
+    let parsed = Document::from_json(raw.get()).and_then(|filter| Filter::decode_within_limits(&filter));
     parsed.map_err(|error| error.within("filter"))
 }
 
@@ -151,8 +133,8 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let FindRequestBody { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
     let name = call.path_param("collection");
     let build_query = move |app: &App| {
-        let sort = sort.map(FieldList::into_list).unwrap_or_default();
-        let fields = fields.unwrap_or_default();
+        let sort = sort_field_names(sort)?;
+        let fields = shown_field_names(fields)?;
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
         Ok::<_, Error>(find.skip(skip.unwrap_or(0)).as_of(as_of).all_revisions(all_revisions))
     };

@@ -10,8 +10,9 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::queries::{FieldList, parse_filter};
-use crate::http::call::{page_limit, parse_json_body};
+use super::field_list::{ShownFields, SortFields, shown_field_names, sort_field_names};
+use super::queries::parse_filter;
+use crate::http::call::{page_limit, parse_arguments, parse_json_body};
 use crate::http::response::json_array;
 
 /// One operation in an open transaction.
@@ -88,8 +89,8 @@ struct FindOpFields<'a> {
     collection: String,
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
-    sort: Option<FieldList>,
-    fields: Option<Vec<String>>,
+    sort: Option<SortFields>,
+    fields: Option<ShownFields>,
     skip: Option<u64>,
     limit: Option<u64>,
 }
@@ -154,8 +155,8 @@ impl TransactionOp {
                 TransactionOp::Find(FindArgs {
                     collection: find_fields.collection,
                     filter: parse_filter(find_fields.filter)?,
-                    sort: find_fields.sort.map(FieldList::into_list).unwrap_or_default(),
-                    fields: find_fields.fields.unwrap_or_default(),
+                    sort: sort_field_names(find_fields.sort)?,
+                    fields: shown_field_names(find_fields.fields)?,
                     skip: find_fields.skip.unwrap_or(0),
                     limit: find_fields.limit,
                 })
@@ -165,7 +166,7 @@ impl TransactionOp {
                 TransactionOp::Count(count.collection, parse_filter(count.filter)?)
             }
             "aggregate" => {
-                let mut fields = Document::from_json(text)?.try_to_object()?;
+                let mut fields = parse_arguments(text)?;
                 fields.remove("op");
                 let Some(Value::String(collection)) = fields.remove("collection") else {
                     return Err(Error::invalid("\"aggregate\" needs the field \"collection\""));

@@ -3,7 +3,8 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::hosting::limits::{RESPONSE_BYTES_MAX, TRANSACTION_MS_MAX};
+use blockdb::hosting::BoundedList;
+use blockdb::hosting::limits::{ARGUMENT_VALUES_MAX, RESPONSE_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -271,7 +272,8 @@ async fn execute_operations(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
     stream::json_response(&call, move |app| {
         // Read all operations before the first one is executed.
-        let raw: Vec<&RawValue> = parse_json_body(&body)?;
+        let raw: BoundedList<&RawValue, ARGUMENT_VALUES_MAX> = parse_json_body(&body)?;
+        let raw = raw.into_items("the number of operations in a request")?;
         let steps = raw.iter().enumerate().map(|(index, raw)| {
             TransactionOp::parse(raw.get())
                 .map_err(|error| error.note(format!("in operation {index}")))

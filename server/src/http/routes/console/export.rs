@@ -2,6 +2,8 @@
 
 use axum::http::Method;
 use axum::http::header::CONTENT_DISPOSITION;
+use blockdb::hosting::BoundedList;
+use blockdb::hosting::limits::ARGUMENT_VALUES_MAX;
 use blockdb::{Code, Error, LogBound, Result};
 use blockdb_transfer::steps::Export;
 use blockdb_transfer::{ExportOptions, FileFormat, PeriodBound};
@@ -58,7 +60,7 @@ pub fn routes() -> Vec<Route> {
 struct ExportRequestBody<'a> {
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
-    fields: Option<Vec<String>>,
+    fields: Option<BoundedList<String, ARGUMENT_VALUES_MAX>>,
     as_of: Option<String>,
     as_of_seq: Option<u64>,
     #[serde(default)]
@@ -69,7 +71,7 @@ fn parse_options(body: &str, format: FileFormat) -> Result<ExportOptions> {
     let ExportRequestBody { filter: raw_filter, fields, as_of, as_of_seq, all_revisions } =
         parse_json_body(body)?;
     let filter = parse_filter(raw_filter)?;
-    let fields = fields.unwrap_or_default();
+    let fields = fields.map_or(Ok(Vec::new()), |it| it.into_items("the number of columns"))?;
     if format != FileFormat::Csv && !fields.is_empty() {
         return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
     }
