@@ -73,6 +73,7 @@ pub use read::reader::LedgerReader;
 pub use read::row_cache::CachedRecord;
 pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
 pub use tree::tiles::LedgerTiles;
+pub(crate) use verify::VERIFY_WORKERS_MAX;
 pub use verify::{LedgerFault, LedgerFaultKind, VerifyScope, VerifySummary, verify};
 pub use write::import::ReceivedBlock;
 pub use write::seal::{PreparedBlock, SealedBlock};

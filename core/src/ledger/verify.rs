@@ -4,8 +4,8 @@
 //! with the next block, after lost leaves with hashes from the tiles. Writes nothing.
 //!
 //! A walker (`walk.rs`) finds the blocks and checks the data around them. Workers hash blocks in parallel. `chain.rs`
-//! processes their results in order and checks chain and counts. `tree.rs` checks roots and tiles. At most a few
-//! blocks are in memory. The *head* of a block has its header fields and the directory of its frames.
+//! processes their results in order and checks chain and counts. `tree.rs` checks roots and tiles. The blocks in memory
+//! are limited by their size. The *head* of a block has its header fields and the directory of its frames.
 //!
 //! Verification may begin at any block. The tree of earlier leaves is then computed from the tiles and
 //! the last of these leaves, and the previous block's header must confirm its root.
@@ -15,6 +15,7 @@ mod tree;
 mod tree_edge;
 mod walk;
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use super::files::LedgerFiles;
@@ -27,6 +28,11 @@ use crate::host::parallel::Workers;
 use crate::proof::{Frontier, Hash};
 use chain::{ChainChecker, VerifyStart};
 use walk::{BlockJob, BlockWalker};
+
+/// No further block is read while those in memory have this size. It holds eight full blocks of the default size.
+const IN_FLIGHT_BYTES_MAX: u64 = 32 << 20;
+/// Each thread keeps memory of its own, and one thread has to process the results of all.
+pub(crate) const VERIFY_WORKERS_MAX: usize = 16;
 
 /// The kind of a [`LedgerFault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,13 +136,17 @@ pub fn verify(
     let mut walker = BlockWalker::new(files, end, start.segment, start.block);
     let mut checker = ChainChecker::new(files, end, start, scope.root_sizes, on_fault)?;
     let collection_id = files.collection_id();
-    let is_complete = scope.workers.pipeline(
+    let is_complete = scope.workers.at_most(VERIFY_WORKERS_MAX).pipeline(
         |job: BlockJob| read_block(job, collection_id),
         |mut pipeline| -> Result<bool> {
+            // The memory of each block in the pipeline, oldest first.
+            let mut in_flight_bytes = VecDeque::new();
             loop {
                 while pipeline.has_capacity()
+                    && in_flight_bytes.iter().sum::<u64>() < IN_FLIGHT_BYTES_MAX
                     && let Some(job) = walker.next(on_fault)?
                 {
+                    in_flight_bytes.push_back(memory_bytes(&job));
                     pipeline.push(job);
                 }
                 if !pipeline.is_empty() && scope.cancel.check().is_err() {
@@ -144,6 +154,7 @@ pub fn verify(
                 }
                 let Some(block) = pipeline.pop().transpose()? else { return Ok(true) };
                 checker.check_block(&block.job, block.inspection, on_block, on_fault)?;
+                in_flight_bytes.pop_front();
                 progress(checker.processed_leaf_count());
             }
         },
@@ -159,6 +170,14 @@ pub fn verify(
 struct HashedBlock {
     job: BlockJob,
     inspection: BlockInspection,
+}
+
+/// The approximate memory of a block after it was read.
+fn memory_bytes(job: &BlockJob) -> u64 {
+    let leaf_bytes = (size_of::<StoredLeaf>() + size_of::<Option<Hash>>()) as u64;
+    let bytes = job.head.raw_bytes().saturating_add(job.head.leaf_count() * leaf_bytes);
+    // The head may be forged. No block needs a higher figure to be read alone.
+    bytes.min(IN_FLIGHT_BYTES_MAX)
 }
 
 fn read_block(job: BlockJob, collection_id: [u8; 16]) -> Result<HashedBlock> {

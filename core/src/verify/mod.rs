@@ -41,6 +41,7 @@ use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancellation;
 use crate::host::parallel::Workers;
+use crate::ledger::VERIFY_WORKERS_MAX;
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::Shard;
@@ -197,7 +198,7 @@ impl<'a> Verification<'a> {
                 self.find_claimed_log(&verified, &keys, &mut report)?.map(|id| (id, verified)),
             );
         }
-        let workers = Workers::for_host(&self.shard.env.host);
+        let workers = Workers::for_host(&self.shard.env.host).at_most(VERIFY_WORKERS_MAX);
         let workers = if options.threads == 0 { workers } else { workers.at_most(options.threads) };
         let pass = VerifyPass { workers, keys, claims: verified_claims };
         let mut views = self.views_to_verify(&pass)?;

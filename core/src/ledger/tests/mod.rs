@@ -6,6 +6,7 @@ mod crash;
 mod damage;
 mod erasure;
 mod levels;
+mod memory;
 mod proofs;
 mod purge;
 mod recovery;

@@ -20,6 +20,8 @@ pub(in crate::shard) const COLUMN_MEMORY_DIVISOR: u64 = 4;
 /// A stripe has one row for this many bytes of a ledger segment. Tests make both small.
 const SEGMENT_BYTES_PER_ROW: u64 = 128;
 const STRIPE_ROWS_MIN: u64 = 16;
+/// A worker of a query needs about this much memory, for the columns of a stripe and a batch of keys.
+const WORKER_BYTES: u64 = 4 << 20;
 
 /// What the columns of all collections of a shard share.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub struct ColumnContext {
     pub(in crate::shard) clock: Arc<dyn Clock>,
     /// The number of leaves in a stripe.
     pub(in crate::shard) stripe_rows: u64,
-    /// The threads that share the stripes of a query.
+    /// The threads that share the stripes of a query. The memory budget limits their number.
     pub(in crate::shard) workers: Workers,
     /// The memory for the groups of an aggregation, for all of these threads together.
     pub(in crate::shard) aggregation_bytes_max: u64,
@@ -48,14 +50,15 @@ impl ColumnContext {
         let rows_in_budget = tuning.memory_bytes / COLUMN_MEMORY_DIVISOR / ROW_MEMORY_BYTES;
         let stripe_rows = rows_in_budget.min(tuning.ledger_segment_bytes / SEGMENT_BYTES_PER_ROW);
         let stripe_rows = 1 << stripe_rows.clamp(STRIPE_ROWS_MIN, COLUMN_ROWS_MAX).ilog2();
+        let aggregation_bytes_max =
+            AGGREGATE_BYTES_MIN.max(tuning.memory_bytes / AGGREGATE_MEMORY_DIVISOR);
         ColumnContext {
             file_pool: pool,
             cache,
             clock: host.clock.clone(),
             stripe_rows,
-            workers: Workers::for_host(host),
-            aggregation_bytes_max: AGGREGATE_BYTES_MIN
-                .max(tuning.memory_bytes / AGGREGATE_MEMORY_DIVISOR),
+            workers: Workers::for_host(host).at_most((aggregation_bytes_max / WORKER_BYTES) as usize),
+            aggregation_bytes_max,
             queue: PacedQueue::new(host.clock.clone(), PAUSE_FACTOR, work_signal),
         }
     }

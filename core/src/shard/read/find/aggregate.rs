@@ -14,9 +14,6 @@ use crate::query::{
 };
 use crate::shard::state::CollectionView;
 
-/// A worker needs about this much memory besides the groups, for the columns of a stripe and a batch of keys.
-const WORKER_BYTES: u64 = 4 << 20;
-
 /// What one worker needs to add records to the groups.
 struct Grouper<'g> {
     writer: GroupWriter<'g>,
@@ -52,13 +49,12 @@ impl CollectionView {
         filter: &Filter,
     ) -> Result<(Vec<Document>, Vec<Warning>)> {
         let bytes_max = self.collection.columns.aggregation_bytes_max();
-        let workers =
-            self.collection.columns.workers().at_most((bytes_max / WORKER_BYTES) as usize);
+        let workers = self.collection.columns.workers();
         let mut aggregator = Aggregator::new(aggregation, workers.clone(), bytes_max);
         let mut memory = MemoryReservation::default();
         if !self.add_min_max(aggregation, filter, &mut aggregator)? {
             loop {
-                self.add_matches(aggregation, filter, &aggregator, &workers, &mut memory)?;
+                self.add_matches(aggregation, filter, &aggregator, workers, &mut memory)?;
                 if !aggregator.next_pass()? {
                     break;
                 }
