@@ -23,6 +23,7 @@ use crate::jobs::backups::BackupScheduler;
 use crate::node::cluster::LeaderContact;
 use crate::requests::access::{Authenticator, Caller, FeedPermit};
 use crate::requests::admission::PermitPools;
+use crate::requests::admission::memory::{MemoryGrant, REPLICATION_BYTES};
 use crate::requests::cancelled_writes::CancelledWrites;
 use crate::requests::commit_notifier::CommitNotifier;
 use crate::requests::insert_queue::InsertQueue;
@@ -43,6 +44,8 @@ pub struct App {
     pub enclosing_transactions: Option<Arc<str>>,
     /// The client of the current request.
     pub(crate) client: Option<Arc<RequestClient>>,
+    /// The memory of the parsed request. Its calls keep it until they end.
+    pub(crate) parsing_memory: Option<Arc<MemoryGrant>>,
     state: Arc<ServerState>,
 }
 
@@ -110,6 +113,7 @@ impl App {
         cluster_contact: Option<LeaderContact>,
         limits: &Limits,
     ) -> Self {
+        let replication_bytes = if cluster_contact.is_some() { REPLICATION_BYTES } else { 0 };
         let state = ServerState {
             unchecked_engine: db.database().clone(),
             authenticator,
@@ -123,7 +127,7 @@ impl App {
             panic_count: Arc::default(),
             traffic: Arc::default(),
             cancelled_writes: Arc::default(),
-            permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(limits))),
+            permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(limits, replication_bytes))),
             group_router: None,
         };
         App::with_state(db, state)
@@ -193,6 +197,7 @@ impl App {
             caller: None,
             enclosing_transactions: None,
             client: None,
+            parsing_memory: None,
             db,
             state: Arc::new(state),
         }
@@ -328,8 +333,9 @@ impl App {
 
     /// Changes the limits for new calls. Running and waiting calls keep their permits.
     pub fn set_limits(&self, limits: &Limits) {
-        if !self.permit_pools.load().matches_limits(limits) {
-            self.permit_pools.store(Arc::new(PermitPools::new(limits)));
+        let pools = self.permit_pools.load();
+        if !pools.matches_limits(limits) {
+            self.permit_pools.store(Arc::new(pools.apply_limits(limits)));
         }
     }
 

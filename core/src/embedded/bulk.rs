@@ -90,9 +90,17 @@ struct BatchMeta {
     reservation: MemoryReservation,
     /// Whether the source paused after these items.
     ends_in_pause: bool,
+    /// Whether its last item has got no memory, which ends the call.
+    is_refused_memory: bool,
 }
 
 impl BatchMeta {
+    /// Whether the batch has to be committed before the next one is read: its source has paused, or memory is
+    /// short.
+    fn must_finish_first(&self) -> bool {
+        self.ends_in_pause || self.is_refused_memory || self.reservation.is_overdrawn()
+    }
+
     /// True if an item that was rejected during preparation ends the call.
     fn has_fatal_rejection(&self, skip_policy: SkipPolicy) -> bool {
         self.rejections.iter().any(|(_, error)| skip_policy.should_stop_at(error))
@@ -138,7 +146,7 @@ impl<'a> BulkInsert<'a> {
         while let Some(first) = self.read_batch(items) {
             // Threads are only worth their start if the second batch follows at once.
             if can_use_threads
-                && !first.1.ends_in_pause
+                && !first.1.must_finish_first()
                 && let Some(second) = self.read_batch(items)
             {
                 return self.insert_pipelined(&mut [first, second].into_iter(), items, on_commit);
@@ -177,6 +185,7 @@ impl<'a> BulkInsert<'a> {
             memory_bytes: 0,
             reservation: MemoryReservation::default(),
             ends_in_pause: false,
+            is_refused_memory: false,
         };
         let mut encoder =
             BulkEncoder::new(&target.database.shard, &collection, target.actor.clone(), capacity);
@@ -194,11 +203,13 @@ impl<'a> BulkInsert<'a> {
             match target.assign_key(&self.view, item) {
                 Ok(item) => {
                     meta.memory_bytes += item.size_bytes() + RECORD_OVERHEAD_BYTES;
-                    encoder.add(item);
-                    meta.item_indexes.push(index);
                     if let Err(error) = meta.reservation.grow_to(meta.memory_bytes as u64) {
                         meta.rejections.push((index, error));
+                        meta.is_refused_memory = true;
+                        break;
                     }
+                    encoder.add(item);
+                    meta.item_indexes.push(index);
                 }
                 Err(error) => meta.rejections.push((index, error)),
             }
@@ -286,7 +297,7 @@ impl<'a> BulkInsert<'a> {
                     self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
                     return Err(error.ending_bulk(self.progress_so_far()));
                 }
-                let is_paused = meta.ends_in_pause;
+                let must_finish_first = meta.must_finish_first();
                 if batch_sender.send(batch).is_err() {
                     // A batch has ended the call. Its error is among the results that are read here.
                     self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
@@ -295,7 +306,7 @@ impl<'a> BulkInsert<'a> {
                 in_flight.push_back(meta);
                 // The next items may come from a client that waits for these results before it sends more.
                 let may_input_block = items.size_hint().0 < self.options.batch.max(1);
-                let in_flight_limit = match (is_paused, may_input_block) {
+                let in_flight_limit = match (must_finish_first, may_input_block) {
                     (true, _) => 0,
                     (false, true) => 1,
                     (false, false) => in_flight_max(&in_flight),

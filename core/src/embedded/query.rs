@@ -12,6 +12,7 @@ use crate::embedded::history_coverage_warnings::check_coverage;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::{self, NON_BLOCKING_RECORDS_MAX};
+use crate::host::supervision::MemoryReservation;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::query::skipped_values::WarningProbe;
 use crate::query::{
@@ -157,6 +158,7 @@ pub fn page(
     let bytes_max = query.page_bytes_max.unwrap_or(usize::MAX);
     let mut records = Vec::new();
     let mut bytes = 0;
+    let mut memory = MemoryReservation::default();
     let mut has_more = false;
     for record in results.by_ref() {
         let record: Record = record?;
@@ -167,6 +169,8 @@ pub fn page(
             break;
         }
         bytes += length;
+        // A server also needs the page as a response, which it builds from a copy of each record.
+        memory.grow_to(3 * bytes as u64)?;
         records.push(record);
     }
     results.report_warnings()?;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use super::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
+use super::supervision::{self, HelperPermit, Supervisor};
 use super::threads::RealThreads;
 use super::{BackgroundMode, Host, ThreadSpawner, archive_bypass, non_blocking};
 use crate::error::{Code, Error, Result};
@@ -281,6 +281,7 @@ impl Drop for StopOnPanic<'_> {
 }
 
 /// Supervises the tasks of a helper. It has no spare permits, so a job inside such a task starts no further threads.
+/// It never waits for memory, because the caller reserves that for the whole job.
 struct HelperSupervisor {
     /// `None` if the caller has no supervisor.
     permit: Option<Box<dyn HelperPermit>>,
@@ -315,11 +316,6 @@ impl Supervisor for HelperSupervisor {
     }
 
     fn release_cpu_permit(&self) {}
-
-    /// The caller takes the permit for the whole job, before its tasks use much memory.
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        Ok(Arc::new(()))
-    }
 
     fn tenant(&self) -> Option<Arc<str>> {
         self.tenant.clone()

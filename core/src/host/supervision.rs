@@ -14,8 +14,8 @@ use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
 const STEPS_PER_CHECK: u32 = 64;
 /// Converting a document of this size takes about a millisecond.
 const SLOW_CONVERSION_BYTES: usize = 128 << 10;
-/// An operation with more memory than this needs a permit, see [`MemoryReservation`].
-const MEMORY_PERMIT_BYTES: u64 = 8 << 20;
+/// Memory is reserved in steps of this size. An operation that needs less reserves none.
+pub const MEMORY_STEP_BYTES: u64 = 1 << 20;
 
 /// Supervises the operation on the current thread.
 pub trait Supervisor {
@@ -33,8 +33,10 @@ pub trait Supervisor {
     }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
     fn release_cpu_permit(&self);
-    /// Waits for a permit to use much memory. It is returned when all clones are dropped.
-    fn acquire_memory(&self) -> Result<MemoryPermit>;
+    /// Waits for a permit to use `bytes` more of memory. It is returned when all clones are dropped.
+    fn acquire_memory(&self, _bytes: u64) -> Result<MemoryPermit> {
+        Ok(MemoryPermit::Unlimited)
+    }
     /// The tenant whose share the operation uses, if it has one.
     fn tenant(&self) -> Option<Arc<str>> {
         None
@@ -54,8 +56,16 @@ pub trait HelperPermit: Send {
     fn check_caller(&self) -> Result<()>;
 }
 
-/// A permit to use much memory.
-pub type MemoryPermit = Arc<dyn Any + Send + Sync>;
+/// A permit to use memory.
+#[derive(Clone)]
+pub enum MemoryPermit {
+    /// For the bytes that the operation has asked for.
+    Bytes(Arc<dyn Any + Send + Sync>),
+    /// For any amount, because the budget is full. Other operations wait for this permit.
+    Overdraft(Arc<dyn Any + Send + Sync>),
+    /// There is no budget.
+    Unlimited,
+}
 
 thread_local! {
     static SUPERVISOR: RefCell<Option<Rc<dyn Supervisor>>> = const { RefCell::new(None) };
@@ -144,19 +154,42 @@ pub(super) fn supervisor() -> Option<Rc<dyn Supervisor>> {
     SUPERVISOR.with_borrow(Clone::clone)
 }
 
-/// The memory of an operation. Only a few operations of a client can use much memory at the same time. The others wait
-/// before they use more than 8 MiB.
+/// The memory of an operation, as a part of its server's budget. Dropping this releases it.
 #[derive(Clone, Default)]
-pub struct MemoryReservation(Option<MemoryPermit>);
+pub struct MemoryReservation {
+    permits: Vec<MemoryPermit>,
+    /// The memory that `permits` allow.
+    reserved_bytes: u64,
+}
 
 impl MemoryReservation {
-    /// Must be called when the operation uses `bytes` in total.
+    /// Must be called when the operation uses `bytes` in total. May wait for other operations, so the thread must hold
+    /// no mutex. Fails with `rate_limited` if the server has no room for a long time.
+    #[inline]
     pub fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        if bytes > MEMORY_PERMIT_BYTES && self.0.is_none() {
-            let permit = supervisor().map(|supervisor| supervisor.acquire_memory()).transpose()?;
-            // Without a supervisor there is no limit. The empty permit avoids another call.
-            self.0 = Some(permit.unwrap_or_else(|| Arc::new(())));
+        if bytes > self.reserved_bytes.max(MEMORY_STEP_BYTES) { self.reserve(bytes) } else { Ok(()) }
+    }
+
+    /// Whether other operations wait until this reservation is dropped. An operation that can finish a part of its
+    /// work should then do so, before it begins the next part.
+    pub fn is_overdrawn(&self) -> bool {
+        matches!(self.permits.last(), Some(MemoryPermit::Overdraft(_)))
+    }
+
+    fn reserve(&mut self, bytes: u64) -> Result<()> {
+        let bytes = bytes.checked_next_multiple_of(MEMORY_STEP_BYTES).unwrap_or(u64::MAX);
+        let permit = match supervisor() {
+            Some(supervisor) => supervisor.acquire_memory(bytes - self.reserved_bytes)?,
+            None => MemoryPermit::Unlimited,
+        };
+        if let MemoryPermit::Bytes(_) = permit {
+            self.reserved_bytes = bytes;
+        } else {
+            // The new permit also covers the bytes of the earlier ones.
+            self.permits.clear();
+            self.reserved_bytes = u64::MAX;
         }
+        self.permits.push(permit);
         Ok(())
     }
 }
@@ -180,13 +213,13 @@ mod tests {
     use super::*;
     use crate::{Code, Db, Error, InsertMany, doc};
 
-    /// Allows `remaining_checks` checks, and counts permits for memory.
+    /// Allows `remaining_checks` checks, and permits for 4 MiB of memory.
     #[derive(Default)]
     struct CountingSupervisor {
         remaining_checks: Cell<u32>,
         /// Number of parts that may be written.
         remaining_writes: Cell<u32>,
-        memory_permit_count: Cell<u32>,
+        requested_bytes: Cell<u64>,
         is_disconnected: bool,
     }
 
@@ -215,9 +248,12 @@ mod tests {
 
         fn release_cpu_permit(&self) {}
 
-        fn acquire_memory(&self) -> Result<MemoryPermit> {
-            self.memory_permit_count.set(self.memory_permit_count.get() + 1);
-            Ok(Arc::new(()))
+        fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
+            self.requested_bytes.set(self.requested_bytes.get() + bytes);
+            Ok(match self.requested_bytes.get() <= 4 << 20 {
+                true => MemoryPermit::Bytes(Arc::new(())),
+                false => MemoryPermit::Overdraft(Arc::new(())),
+            })
         }
     }
 
@@ -235,17 +271,38 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_needs_one_permit_for_much_memory_and_none_for_little() {
+    fn an_operation_reserves_its_memory_in_steps_until_it_gets_the_overdraft() {
+        const MIB: u64 = 1 << 20;
         let supervisor = Rc::new(CountingSupervisor::default());
         with_supervisor(supervisor.clone(), || {
             let mut memory = MemoryReservation::default();
-            for (bytes, permits) in
-                [(1000, 0), (MEMORY_PERMIT_BYTES, 0), (MEMORY_PERMIT_BYTES + 1, 1), (1 << 40, 1)]
+            for (bytes, requested_mib) in
+                [(MIB, 0), (MIB + 1, 2), (2 * MIB, 2), (4 * MIB, 4), (5 * MIB, 5), (1 << 40, 5)]
             {
                 memory.grow_to(bytes).unwrap();
-                assert_eq!(supervisor.memory_permit_count.get(), permits, "{bytes}");
+                assert_eq!(supervisor.requested_bytes.get(), requested_mib * MIB, "{bytes}");
+                assert_eq!(memory.is_overdrawn(), requested_mib == 5, "{bytes}");
             }
         });
+    }
+
+    #[test]
+    fn an_import_with_the_overdraft_commits_each_batch_before_it_reads_the_next() {
+        let (db, _dir) = open_temp_db();
+        let events = db.create_collection("events", Default::default()).unwrap();
+        let supervisor = CountingSupervisor {
+            remaining_checks: Cell::new(u32::MAX),
+            remaining_writes: Cell::new(u32::MAX),
+            requested_bytes: Cell::new(1 << 30),
+            ..CountingSupervisor::default()
+        };
+        let items = (0..4).map(|number| {
+            assert_eq!(events.count().unwrap(), number);
+            doc! { "text": "x".repeat(2 << 20) }
+        });
+        let options = InsertMany { batch: 1, ..InsertMany::default() };
+        let insert = || events.insert_many_with(items, options, &mut |_, _| {});
+        assert_eq!(with_supervisor(Rc::new(supervisor), insert).unwrap().inserted, 4);
     }
 
     fn open_temp_db() -> (Db, tempfile::TempDir) {

@@ -25,6 +25,7 @@ use super::{Ledger, StoredLeaf};
 use crate::error::Result;
 use crate::host::cancel::Cancellation;
 use crate::host::parallel::Workers;
+use crate::host::supervision::MemoryReservation;
 use crate::proof::{Frontier, Hash};
 use chain::{ChainChecker, VerifyStart};
 use walk::{BlockJob, BlockWalker};
@@ -141,12 +142,19 @@ pub fn verify(
         |mut pipeline| -> Result<bool> {
             // The memory of each block in the pipeline, oldest first.
             let mut in_flight_bytes = VecDeque::new();
+            let mut memory = MemoryReservation::default();
             loop {
+                // A verification takes long, so it returns the overdraft after the blocks that it has begun.
+                if memory.is_overdrawn() && pipeline.is_empty() {
+                    memory = MemoryReservation::default();
+                }
                 while pipeline.has_capacity()
+                    && !memory.is_overdrawn()
                     && in_flight_bytes.iter().sum::<u64>() < IN_FLIGHT_BYTES_MAX
                     && let Some(job) = walker.next(on_fault)?
                 {
                     in_flight_bytes.push_back(memory_bytes(&job));
+                    memory.grow_to(in_flight_bytes.iter().sum())?;
                     pipeline.push(job);
                 }
                 if !pipeline.is_empty() && scope.cancel.check().is_err() {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use blockdb::api::witnessed::ProofRecipient;
+use blockdb::hosting::supervision::MemoryReservation;
 use blockdb::proof::period::Period;
 use blockdb::proof::timestamp::is_timestamp;
 use blockdb::proof::{
@@ -22,6 +23,12 @@ use crate::reader::proofs::check_proofs;
 
 /// Bytes of all receipts and the answer in one file. There is room for the largest document.
 pub const RECEIPTS_BYTES_MAX: usize = 20 << 20;
+
+/// The approximate size of a receipt without its document.
+const RECEIPT_OVERHEAD_BYTES: usize = 1500;
+/// The memory for making a file, as a multiple of its receipts. Each document is held as a record, as a receipt, as a
+/// checked receipt, and twice in base64.
+const MEMORY_PER_RECEIPT_BYTE: usize = 6;
 
 /// The error for records that do not fit into a page.
 pub(crate) fn too_large_error(detail: &str) -> Error {
@@ -139,6 +146,8 @@ pub(crate) struct Matches {
     records: Vec<Record>,
     /// Whether more records match than the selection's limit.
     is_truncated: bool,
+    /// The part of a server's memory budget that `records` take.
+    memory: MemoryReservation,
 }
 
 /// Makes the file. The collection can have changed since the query that returned `matches`.
@@ -146,10 +155,13 @@ pub(crate) fn build_evidence(
     db: &Db,
     name: &str,
     selection: &Selection,
-    matches: Matches,
+    mut matches: Matches,
     now: Timestamp,
     recipient: ProofRecipient<'_>,
 ) -> Result<Evidence> {
+    let receipt_bytes = |record: &Record| record.document.len_bytes() + RECEIPT_OVERHEAD_BYTES;
+    let receipts_bytes = RECEIPTS_BYTES_MAX.min(matches.records.iter().map(receipt_bytes).sum());
+    matches.memory.grow_to((MEMORY_PER_RECEIPT_BYTE * receipts_bytes) as u64)?;
     let collection = db.collection(name);
     let key_lines = db.verifier_key()?;
     let keys = VerifierKeys::parse(&key_lines)?;
@@ -247,10 +259,11 @@ pub(crate) fn find_matches(collection: &Collection, selection: &Selection) -> Re
     let limit = selection.limit.map(|limit| limit.saturating_add(1));
     let mut records = Vec::new();
     let mut bytes = 0;
+    let mut memory = MemoryReservation::default();
     for record in (Selection { limit, ..selection.clone() }).find(collection)?.iter()? {
         let record = record?;
         if selection.limit == Some(records.len() as u64) {
-            return Ok(Matches { records, is_truncated: true });
+            return Ok(Matches { records, is_truncated: true, memory });
         }
         if records.len() == RECORDS_MAX {
             let detail =
@@ -259,9 +272,10 @@ pub(crate) fn find_matches(collection: &Collection, selection: &Selection) -> Re
         }
         bytes += record.document.len_bytes();
         check_size_limit(bytes)?;
+        memory.grow_to((bytes + records.len() * size_of::<Record>()) as u64)?;
         records.push(record);
     }
-    Ok(Matches { records, is_truncated: false })
+    Ok(Matches { records, is_truncated: false, memory })
 }
 
 /// Takes the records of an answer, and sorts them like the query result `matched`. Those that a query omits, such as

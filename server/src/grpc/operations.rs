@@ -56,7 +56,7 @@ impl<'p, T: Send + 'static> ProgressReporter<'p, T> {
 pub async fn perform(
     grpc_request: GrpcRequest<v1::PerformRequest>,
 ) -> GrpcResult<ResponseStream<v1::PerformResponse>> {
-    let GrpcRequest { app, request, .. } = grpc_request;
+    let GrpcRequest { app, request, .. } = grpc_request.with_memory_for_decoding().await?;
     // The `facts` of a registration are the `OperationSpec` of the operation.
     let registration =
         operation::find_operation(&request.operation).map_err(|error| status_from_error(&error))?;

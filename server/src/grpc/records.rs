@@ -234,7 +234,7 @@ fn find_non_blocking(
 pub async fn find(
     grpc_request: GrpcRequest<v1::FindRequest>,
 ) -> GrpcResult<ResponseStream<v1::Records>> {
-    let GrpcRequest { app, encoding, request } = grpc_request;
+    let GrpcRequest { app, encoding, request } = grpc_request.with_memory_for_decoding().await?;
     if let Some(messages) = find_non_blocking(&app, encoding, &request) {
         return Ok(Response::new(messages));
     }
@@ -265,7 +265,7 @@ pub async fn find(
 }
 
 pub async fn find_page(grpc_request: GrpcRequest<v1::FindPageRequest>) -> GrpcResult<v1::Page> {
-    let GrpcRequest { app, encoding, request } = grpc_request;
+    let GrpcRequest { app, encoding, request } = grpc_request.with_memory_for_decoding().await?;
     run_call(&app, move |app| {
         let warnings = QueryWarnings::default();
         let (name, query) = decode_query(wire::required_field(request.query, "query")?, &warnings)?;
@@ -294,7 +294,7 @@ pub async fn find_page(grpc_request: GrpcRequest<v1::FindPageRequest>) -> GrpcRe
 }
 
 pub async fn explain(grpc_request: GrpcRequest<v1::FindRequest>) -> GrpcResult<v1::Description> {
-    let GrpcRequest { app, request, .. } = grpc_request;
+    let GrpcRequest { app, request, .. } = grpc_request.with_memory_for_decoding().await?;
     run_call(&app, move |app| {
         let (name, query) = decode_query(request, &QueryWarnings::default())?;
         app.db.collection(&name).find_as(query).explain().map(|plan| wire::encode_json(&plan))
@@ -303,7 +303,7 @@ pub async fn explain(grpc_request: GrpcRequest<v1::FindRequest>) -> GrpcResult<v
 }
 
 pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1::CountResponse> {
-    let GrpcRequest { app, request, .. } = grpc_request;
+    let GrpcRequest { app, request, .. } = grpc_request.with_memory_for_decoding().await?;
     run_call(&app, move |app| {
         let name = &request.collection;
         let as_of = wire::decode_log_bound(request.as_of)?;

@@ -10,12 +10,13 @@ use blockdb::api::remote::request_slots::{RESPONSE_RETENTION_SECONDS, client_id_
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
 use blockdb::{Record, Records, RequestId, Result, Transaction, TransactionState};
-use blockdb_proto::v1;
+use blockdb_proto::{Message, v1};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use crate::app::App;
 use crate::grpc::message_limits::MessageBatcher;
+use crate::requests::admission::memory::MemoryUse;
 use crate::requests::stream::ChunkSender;
 use crate::requests::transactions::TransactionInUse;
 
@@ -29,7 +30,10 @@ pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 const FIRST_MESSAGE_RECORDS: usize = 32;
 /// Later messages end after this number of records or bytes.
 const MESSAGE_RECORDS_MAX: usize = 1024;
-pub const MESSAGE_BYTES_TARGET: usize = 1 << 20;
+/// A stream holds about seven messages for a slow client, and they must fit into its part of the memory budget.
+pub const MESSAGE_BYTES_TARGET: usize = 256 << 10;
+/// The memory of a decoded query for each byte of its message. A value can have a single byte.
+const DECODED_BYTES_PER_BYTE: u64 = 32;
 
 /// The request metadata with which a client asks for documents in JSON.
 pub const ENCODING_HEADER: &str = "blockdb-documents";
@@ -76,6 +80,15 @@ pub struct GrpcRequest<T> {
     pub request: T,
 }
 
+impl<T: Message> GrpcRequest<T> {
+    /// Waits until there is memory to decode the filter or the arguments in the message.
+    pub async fn with_memory_for_decoding(mut self) -> Result<Self, Status> {
+        let bytes = DECODED_BYTES_PER_BYTE * self.request.encoded_len() as u64;
+        self.app.reserve_for_parsing(bytes).await.map_err(|error| status_from_error(&error))?;
+        Ok(self)
+    }
+}
+
 /// Registers a write, and returns the id under which its result is stored. The id contains the name of the caller.
 pub fn register_request_id(app: &App, id: Option<v1::RequestId>) -> Result<Option<RequestId>> {
     let id = wire::decode_request_id(id, RESPONSE_RETENTION_SECONDS)?;
@@ -120,17 +133,17 @@ pub async fn run_streaming<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.try_stream_permit().map_err(|error| status_from_error(&error))?;
+    let permit = app.admit_stream(MemoryUse::Download).await.map_err(|error| status_from_error(&error))?;
     // With `true`, `produce` is cancelled if the client disconnects.
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, true, produce))))
 }
 
-/// Like [`run_streaming`], but `produce` runs to its end if the client disconnects.
+/// Like [`run_streaming`], for an import. `produce` runs to its end if the client disconnects.
 pub async fn run_streaming_uncancellable<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.try_stream_permit().map_err(|error| status_from_error(&error))?;
+    let permit = app.admit_stream(MemoryUse::Import).await.map_err(|error| status_from_error(&error))?;
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, false, produce))))
 }
 

@@ -1,9 +1,8 @@
 //! A decoded HTTP request for handlers. It has only the parameters that its route declares, and its body is read with
 //! limits on size and time.
 
-use std::borrow::Cow;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequestParts, RawPathParams, Request};
@@ -21,12 +20,13 @@ use futures_util::stream::{Fuse, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::body_text::{decode_body, parsing_bytes};
 use super::gzip::Gunzip;
 use super::response::{JSON, NDJSON, json_response, to_json_text};
 use super::route::{HttpResult, Route};
-use super::state::{BodyQuota, HttpState};
 use super::validation::{check_headers, parse_query, unsupported_header_error};
 use crate::app::App;
+use crate::requests::admission::memory::BodyMemory;
 use crate::requests::middleware::{BodyIdleError, request_limits};
 use crate::requests::problem::{HttpProblem, body_incomplete_error};
 
@@ -58,14 +58,16 @@ pub struct HttpCall {
     /// Never locked. The mutex only allows other threads to share the rest of the call, because a body cannot be
     /// shared.
     body: Mutex<Option<Body>>,
-    /// The share of the memory for request bodies that this body has reserved.
-    body_quota: BodyQuota,
+    /// The part of the memory budget that the body has.
+    body_memory: Arc<BodyMemory>,
+    /// The size of the body after decompression, once it is read.
+    body_bytes: usize,
 }
 
 impl HttpCall {
     /// Decodes a request. `invalid_argument` if it has a parameter, a header or a body that `route` does not declare.
     pub async fn decode(
-        state: &HttpState,
+        server_app: &App,
         route: &Route,
         request: Request,
     ) -> Result<HttpCall, HttpProblem> {
@@ -77,7 +79,7 @@ impl HttpCall {
             path_params
                 .extend(params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
-        let app = state.app.for_request(&parts.extensions)?;
+        let app = server_app.for_request(&parts.extensions)?;
         if let Some((_, name)) = path_params.iter().find(|(parameter, _)| parameter == "collection")
         {
             app.attribute_request_to(name);
@@ -90,9 +92,10 @@ impl HttpCall {
             is_safe_method: parts.method.is_safe(),
             path_params,
             query_params: query,
+            body_memory: app.body_memory(&parts.extensions),
+            body_bytes: 0,
             headers: parts.headers,
             body: Mutex::new(Some(body)),
-            body_quota: state.body_quota(&app),
             app,
         };
         if route.body.is_none() {
@@ -110,7 +113,7 @@ impl HttpCall {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let body_bytes = self.body_quota.bytes();
+        let body_bytes = self.body_bytes;
         let work = move |app: &App| {
             // Parsing the body cannot be interrupted, so the supervisor of the call learns its size first.
             supervision::begin_json_conversion(body_bytes)?;
@@ -151,12 +154,7 @@ impl HttpCall {
         collection: &str,
         decode: impl FnOnce() -> Result<InsertWithRequestId> + Send + 'static,
     ) -> Result<Record> {
-        self.app.insert(collection.to_owned(), self.body_quota.bytes(), decode).await
-    }
-
-    /// Starts to count memory for another body of this caller.
-    pub fn new_body_quota(&self) -> BodyQuota {
-        self.body_quota.for_next_body()
+        self.app.insert(collection.to_owned(), self.body_bytes, decode).await
     }
 
     /// The path parameter `name`.
@@ -287,7 +285,7 @@ impl HttpCall {
         bare_media_type(media.unwrap_or_default())
     }
 
-    /// The JSON text of the body. Empty if there is no body.
+    /// The JSON text of the body. Empty if there is no body. Waits until there is memory to parse it.
     pub async fn body_text(&mut self) -> Result<String, HttpProblem> {
         // The other checks of these limits see the compressed size.
         let limits = request_limits::current();
@@ -304,14 +302,15 @@ impl HttpCall {
                 return Err(media_type_error(&media, &[JSON]));
             }
             check_length((bytes.len() + chunk.len()) as u64, bytes_max)?;
-            self.body_quota.reserve(chunk.len() as u64, &limits)?;
+            self.body_memory.grow_to((bytes.len() + chunk.len()) as u64)?;
             bytes.extend_from_slice(&chunk);
         }
-        let length = bytes.len();
-        let decode = move || blockdb::hosting::text::decode_text(&bytes).map(Cow::into_owned);
-        let text = self.run_json_conversion(length, decode).await;
+        self.body_bytes = bytes.len();
+        let decode = move || (parsing_bytes(&bytes), decode_body(bytes));
+        let (parsing_bytes, text) = self.run_json_conversion(self.body_bytes, decode).await;
         let text =
             text.map_err(|error| Error::invalid(format!("the body is {}", error.detail())))?;
+        self.app.reserve_for_parsing(parsing_bytes).await?;
         Ok(text)
     }
 

@@ -13,6 +13,7 @@
 //! a few chunks are buffered between a thread of the database and a connection. The server disconnects a client that
 //! makes no progress for `limits.idle_ms`.
 
+mod body_text;
 mod call;
 #[cfg(feature = "console")]
 mod console;
@@ -32,7 +33,6 @@ mod route;
 mod routes;
 mod schema;
 mod spool;
-mod state;
 mod stream;
 mod validation;
 
@@ -58,12 +58,11 @@ use self::call::HttpCall;
 pub(crate) use self::content_length::{needs_content_length, with_content_length};
 use self::response::OCTET_STREAM;
 use self::route::Route;
-use self::state::HttpState;
 
 /// The HTTP interface over `app`. Unknown paths and methods get a problem document. The limits that apply to all
 /// requests are enforced earlier, by `requests`.
 pub fn router(app: App) -> Router {
-    let state = Arc::new(HttpState::new(app));
+    let state = Arc::new(app);
     let routes = routes::all();
     let json_type = HeaderValue::from_static("application/json");
     let page_type = HeaderValue::from_static("text/html; charset=utf-8");
@@ -131,7 +130,7 @@ pub fn trim_trailing_slash(uri: &mut Uri) {
 }
 
 /// Handles one request.
-async fn serve(route: Arc<Route>, state: Arc<HttpState>, request: Request) -> Response {
+async fn serve(route: Arc<Route>, state: Arc<App>, request: Request) -> Response {
     let result = match HttpCall::decode(&state, &route, request).await {
         Ok(call) => (route.handler)(call).await,
         Err(problem) => Err(problem),

@@ -27,7 +27,6 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio_stream::StreamExt;
 
-use super::state::HttpState;
 use crate::app::App;
 use crate::config::Limits;
 use crate::requests::middleware::{Protocol, error_response, request_limits};
@@ -43,14 +42,14 @@ const REPEATS_HEADER: HeaderName = HeaderName::from_static("blockdb-repeats");
 const REFUSAL_MESSAGE: &str = "a request of OpenTelemetry was refused";
 
 /// The routes of both protocols.
-pub fn router(state: &Arc<HttpState>) -> Router {
+pub fn router(state: &Arc<App>) -> Router {
     SIGNAL_PATHS.into_iter().fold(Router::new(), |router, (path, _)| {
         let state = state.clone();
         router.route(path, any(move |request| handle_export(state.clone(), request)))
     })
 }
 
-async fn handle_export(state: Arc<HttpState>, request: Request) -> Response {
+async fn handle_export(state: Arc<App>, request: Request) -> Response {
     let export = OtlpExport::from_request(&request).expect("the router has only the paths of OTLP");
     let format = ExportFormat::from_request(export, &request).inspect_err(|(_, error)| {
         // An exporter sends metrics at intervals unless they are turned off, and loses no record by it.
@@ -170,21 +169,26 @@ impl ExportFormat {
 }
 
 async fn ingest_request(
-    state: &HttpState,
+    state: &App,
     format: ExportFormat,
     request: Request,
 ) -> Result<IngestOutcome> {
-    let app = state.app.for_request(request.extensions())?;
+    let app = state.for_request(request.extensions())?;
     let name = collection_of(format.signal, request.headers(), app.tenant());
     validate_collection_name(&name)
         .map_err(|error| error.note(format!("check the header {COLLECTION_HEADER}")))?;
-    let mut quota = state.body_quota(&app);
+    let memory = app.body_memory(request.extensions());
     let limits = request_limits::current();
     let bytes_max = message_bytes_max(&app, &limits);
     let body = read_body(request.into_body(), format.protocol, bytes_max).await;
     let body = body.inspect_err(|error| log_refusal(&name, error))?;
     app.call(move |app| {
-        let read = || format.decode(&body, bytes_max, |bytes| quota.reserve(bytes, &limits));
+        let mut decompressed_bytes = 0;
+        let reserve = |bytes: u64| {
+            decompressed_bytes += bytes;
+            memory.grow_to(decompressed_bytes)
+        };
+        let read = || format.decode(&body, bytes_max, reserve);
         let outcome = authorize_and_store(app, &name, read);
         outcome
             .inspect(|outcome| log_losses(&name, outcome))

@@ -6,6 +6,7 @@
 use std::io;
 
 use axum::body::Body;
+use blockdb::hosting::supervision::MemoryReservation;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -56,10 +57,16 @@ where
     T: AsRef<[u8]>,
     I: Iterator<Item = Result<T>> + Send + 'static,
 {
+    // Only a request without an effect may be refused after it has run.
+    let is_safe_method = call.is_safe_method;
     let read_first_parts = move |app: &App| {
         let mut parts = open(app)?;
         let mut text = Vec::new();
+        let mut memory = MemoryReservation::default();
         while text.len() < BUFFERED_BYTES_MAX {
+            if is_safe_method {
+                memory.grow_to(text.capacity() as u64)?;
+            }
             match parts.next() {
                 Some(part) => text.extend_from_slice(part?.as_ref()),
                 None => return Ok((text, None)),
@@ -68,13 +75,14 @@ where
         Ok((text, Some(parts)))
     };
     let (text, rest) = call.run(read_first_parts).await?;
+    let text = if is_safe_method { call.app.reserve_response(text)? } else { Bytes::from(text) };
     let Some(rest) = rest else { return Ok(with_media_type(JSON, text)) };
-    let permit = match call.is_safe_method {
+    let permit = match is_safe_method {
         true => call.app.try_stream_permit()?,
         false => call.app.acquire_stream_permit().await?,
     };
     let produce = move |_: &App, sender: &ChunkSender<Bytes>| {
-        sender.blocking_send(text.into())?;
+        sender.blocking_send(text)?;
         send_in_chunks(rest, b"", sender)
     };
     // With `true`, the production ends when the client disconnects.

@@ -168,7 +168,7 @@ impl Dispatcher {
         if let Err(error) = app.authenticator.authenticate_request(&mut request).await {
             return error_response(protocol, &error);
         }
-        middleware::bind_caller(app, request.extensions());
+        middleware::bind_caller(request.extensions());
         // Some paths need no token, but the id of the database does.
         let should_reveal_id = addressed_database == AddressedDatabase::IdRequested
             && app.authenticator.is_authenticated(&request);

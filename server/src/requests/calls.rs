@@ -246,22 +246,6 @@ impl App {
         let (permits, slot) = self.reserve_queue_slots(1)?;
         self.join_call(self.spawn_call(permits, slot, None, false, back_up)).await
     }
-
-    /// Takes a permit for a stream that occupies a thread. Fails with `rate_limited` if all are taken.
-    pub fn try_stream_permit(&self) -> Result<AdmissionPermit> {
-        let permits = self.caller_permits();
-        permits.try_acquire(PermitKind::Stream, 1).ok_or_else(|| {
-            let streams = permits.capacity(PermitKind::Stream);
-            let detail = format!("{streams} streams are open; try again later, or request pages");
-            Error::new(Code::RateLimited, detail)
-        })
-    }
-
-    /// Like [`App::try_stream_permit`], but waits if all permits are taken. For results of operations that were carried
-    /// out: after an error, the client could send the operations again.
-    pub async fn acquire_stream_permit(&self) -> Result<AdmissionPermit> {
-        self.caller_permits().acquire(PermitKind::Stream).await
-    }
 }
 
 #[cfg(test)]

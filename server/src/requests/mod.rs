@@ -4,7 +4,8 @@
 //! served, and `admission` and `calls` give it a thread. `insert_queue`, `transactions`, `commit_notifier`, `stream`
 //! and `cursors` have the state that outlasts one call of the engine. `write_tracking` and `forwarded` have the data that
 //! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
-//! items of a stream. `call_streams` unpacks the calls that share a stream.
+//! items of a stream. `call_streams` unpacks the calls that share a stream. `memory` reserves what a request needs
+//! outside of the engine.
 
 pub mod access;
 pub(crate) mod admission;
@@ -18,6 +19,7 @@ pub(crate) mod database_id;
 pub(crate) mod forwarded;
 pub(crate) mod import;
 pub(crate) mod insert_queue;
+mod memory;
 pub(crate) mod middleware;
 #[cfg(feature = "otlp")]
 pub(crate) mod otlp;

@@ -22,6 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::app::App;
 use crate::context::duration_from_ms;
 use crate::requests::admission::AdmissionPermit;
+use crate::requests::admission::memory::MemoryUse;
 use crate::requests::middleware::request_limits;
 use crate::tasks::Task;
 
@@ -120,7 +121,7 @@ impl App {
         &self,
         produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
     ) -> Result<BoxStream<'static, Result<T>>> {
-        Ok(self.stream_with_permit(self.try_stream_permit()?, true, produce))
+        Ok(self.stream_with_permit(self.admit_stream(MemoryUse::Download).await?, true, produce))
     }
 
     /// [`App::stream`] with a permit that the caller has taken. Without `cancel_on_disconnect`, `produce` runs to its end

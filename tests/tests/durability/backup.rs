@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
-use blockdb::internals::host::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::internals::host::supervision::{self, Supervisor};
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Error, IndexOptions,
@@ -391,10 +391,6 @@ impl Supervisor for InterruptingSupervisor {
     }
 
     fn release_cpu_permit(&self) {}
-
-    fn acquire_memory(&self) -> blockdb::Result<MemoryPermit> {
-        Ok(Arc::new(()))
-    }
 }
 
 /// Backs up a database in which `action` runs after the blocks were ended, and returns the restored copy.

@@ -2,10 +2,9 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::supervision::{self, MemoryPermit, Supervisor};
+use blockdb::internals::host::supervision::{self, Supervisor};
 use blockdb::{Code, Db, EraseOptions, Result, VerifyOptions};
 
 use crate::cluster_bootstrap::bootstrapped_image;
@@ -33,10 +32,6 @@ impl Supervisor for ErasingSupervisor {
     }
 
     fn release_cpu_permit(&self) {}
-
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        Ok(Arc::new(()))
-    }
 }
 
 #[test]

@@ -44,10 +44,6 @@ impl Supervisor for SinglePermitSupervisor {
 
     fn release_cpu_permit(&self) {}
 
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        Ok(Arc::new(()))
-    }
-
     fn try_helper_permit(&self) -> Option<Box<dyn HelperPermit>> {
         let is_free = !self.is_permit_taken.swap(true, Ordering::SeqCst);
         is_free.then(|| Box::new(self.clone()) as Box<dyn HelperPermit>)

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::*;
-use crate::host::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
+use crate::host::supervision::{self, HelperPermit, Supervisor};
 
 /// Refuses all helpers. A pipeline asks for one with each task after its first, so this counts the tasks.
 #[derive(Default)]
@@ -24,10 +24,6 @@ impl Supervisor for HelperCounter {
     }
 
     fn release_cpu_permit(&self) {}
-
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        Ok(Arc::new(()))
-    }
 
     fn try_helper_permit(&self) -> Option<Box<dyn HelperPermit>> {
         self.0.set(self.0.get() + 1);

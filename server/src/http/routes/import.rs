@@ -21,14 +21,12 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::records::parse_new_record;
-use crate::config::Limits;
 use crate::http::call::{HttpCall, media_type_error};
 use crate::http::response::{NDJSON, OCTET_STREAM, serialize_response};
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{binary_schema, schema_ref, text_schema};
-use crate::http::state::BodyQuota;
+use crate::requests::admission::memory::{BodyMemory, MemoryAccount, MemoryUse};
 use crate::requests::import::{ImportDecoder, ImportElement, ImportRequest};
-use crate::requests::middleware::request_limits;
 use crate::requests::problem::HttpProblem;
 
 /// Size limit of a line, which allows for the largest document as JSON.
@@ -95,13 +93,12 @@ pub async fn insert_lines(call: HttpCall) -> HttpResult {
 }
 
 async fn run_import(mut call: HttpCall, import: ImportRequest) -> HttpResult {
-    let permit = call.app.try_stream_permit()?;
+    let permit = call.app.admit_stream(MemoryUse::Import).await?;
     let (chunk_sender, chunk_receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let lines = LineReader::new(
         chunk_receiver,
         import.skip_policy.on_error,
-        call.new_body_quota(),
-        request_limits::current(),
+        call.app.caller_permits().memory().clone(),
     );
     // If the client disconnects, the batches that have arrived are inserted all the same.
     let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
@@ -222,9 +219,9 @@ struct LineReader {
     /// Size limit of a line.
     line_bytes_max: usize,
     /// The memory of the current line.
-    quota: BodyQuota,
-    /// The limits at the start of the request, against which `quota` is checked.
-    limits: Limits,
+    line_memory: BodyMemory,
+    /// Reserves the memory of each long line.
+    account: MemoryAccount,
     /// Why the rest of the body was not read.
     fatal_error: Option<Error>,
 }
@@ -241,8 +238,7 @@ impl LineReader {
     fn new(
         chunks: mpsc::Receiver<Option<Bytes>>,
         on_error: OnError,
-        quota: BodyQuota,
-        limits: Limits,
+        account: MemoryAccount,
     ) -> Self {
         LineReader {
             chunks,
@@ -253,8 +249,8 @@ impl LineReader {
             has_ended: false,
             on_error,
             line_bytes_max: LINE_BYTES_MAX,
-            quota,
-            limits,
+            line_memory: account.begin_body(),
+            account,
             fatal_error: None,
         }
     }
@@ -332,7 +328,7 @@ impl LineReader {
             return;
         }
         if self.line_bytes > LINE_BYTES_UNCOUNTED
-            && let Err(fault) = self.quota.reserve(part.len() as u64, &self.limits)
+            && let Err(fault) = self.line_memory.grow_to((self.line_bytes - LINE_BYTES_UNCOUNTED) as u64)
         {
             self.line_error = Some(fault);
             return;
@@ -343,7 +339,7 @@ impl LineReader {
     /// Ends the current line.
     fn finish_line(&mut self) -> Result<Vec<u8>> {
         if std::mem::take(&mut self.line_bytes) > LINE_BYTES_UNCOUNTED {
-            self.quota = self.quota.for_next_body();
+            self.line_memory = self.account.begin_body();
         }
         let line = std::mem::take(&mut self.line);
         self.line_error.take().map_or(Ok(line), Err)
@@ -352,15 +348,12 @@ impl LineReader {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::requests::admission::{BodyStage, PermitPools};
+    use crate::config::Limits;
+    use crate::requests::admission::memory::MemoryBudget;
 
     fn reader(chunks: mpsc::Receiver<Option<Bytes>>, on_error: OnError) -> LineReader {
-        let limits = Limits::default();
-        let tenant_quota = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
-        LineReader::new(chunks, on_error, BodyQuota::new(Arc::default(), tenant_quota), limits)
+        LineReader::new(chunks, on_error, MemoryBudget::new(&Limits::default(), 0).account(None))
     }
 
     /// Reads all lines, however long the chunks take.

@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::http::call::{HttpCall, parse_arguments};
 use crate::http::openapi::path_params;
 use crate::http::portable_schema::allows_type;
-use crate::http::response::{JSON, created_response, json_response as json_text};
+use crate::http::response::{JSON, created_response, json_response as json_text, with_media_type};
 use crate::http::route::{BodySpec, HttpResult, ParamLocation, ResponseSpec, Route, RouteParam};
 use crate::http::schema;
 use crate::requests::problem::HttpProblem;
@@ -266,6 +266,7 @@ async fn handle_operation(
     Ok(match location {
         _ if status == 204 => StatusCode::NO_CONTENT.into_response(),
         Some(location) => created_response(&location, json_text(result)),
-        None => json_text(result),
+        None if spec.writes => json_text(result),
+        None => with_media_type(JSON, call.app.reserve_response(result)?),
     })
 }

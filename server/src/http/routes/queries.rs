@@ -11,7 +11,7 @@ use super::field_list::{ShownFields, SortFields, shown_field_names, sort_field_n
 use super::warning_header::AsOfWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit, page_limit, parse_json_body};
-use crate::http::response::{NDJSON, json_response as json_text, records_page_json};
+use crate::http::response::{JSON, NDJSON, json_response as json_text, records_page_json, with_media_type};
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
     self, bool_schema, count_schema, field_paths_schema, object_schema, or_null, schema_ref,
@@ -170,7 +170,8 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
         );
         Ok(add_skipped_field(page, &warnings))
     };
-    Ok(json_text(call.run(read_page).await?))
+    let page = call.run(read_page).await?;
+    Ok(with_media_type(JSON, call.app.reserve_response(page)?))
 }
 
 /// The body of `count`.

@@ -10,12 +10,14 @@
 //! permits of its own.
 //!
 //! A long read can use further threads. Each needs a CPU permit too, and gets it only while a processor is idle.
+//!
+//! Memory is shared in bytes, see [`memory`]. This also limits the number of streams.
 
 mod cpu_semaphore;
+pub mod memory;
 mod supervisor;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use blockdb::hosting::access::Tenant;
@@ -25,6 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::config::Limits;
 
 use cpu_semaphore::{CpuPermit, CpuSemaphore};
+use memory::{MemoryAccount, MemoryBudget, MemoryGrant};
 pub use supervisor::CallSupervisor;
 
 /// Threads for blocking work, such as calls of the database and streams. They are started on demand.
@@ -32,11 +35,8 @@ pub const THREADS_MAX: usize = 4096;
 /// Calls that run or wait in the database. Each occupies a thread. The other threads are for streams, for
 /// administration, and for the ends of transactions and conversions, for which these calls may be waiting.
 const QUEUE_MAX: usize = THREADS_MAX - 1024;
-/// Streams that occupy a thread: imports and responses of unlimited length together. The limit leaves threads for
-/// other clients when peers are slow.
-const STREAMS_MAX: usize = 256;
-/// Operations that use more than a few MiB: sorts, and large batches of imports.
-const MEMORY_PERMITS_MAX: usize = 16;
+/// Requests that wait without a thread. Each needs some KiB besides its body.
+const WAITERS_MAX: usize = 4096;
 /// Administrative calls that run at the same time.
 const ADMIN_CALLS_MAX: usize = 16;
 
@@ -47,10 +47,8 @@ pub enum PermitKind {
     Queue,
     /// To run a call.
     Call,
-    /// To occupy a thread for a stream.
-    Stream,
-    /// To use much memory.
-    Memory,
+    /// To wait without a thread, and without a place in the queue.
+    Wait,
 }
 
 /// The permits of one kind in a pool.
@@ -68,20 +66,24 @@ struct PermitPool {
     /// The name of the tenant. Empty for the permits of all clients.
     tenant_name: Arc<str>,
     /// The permits for each [`PermitKind`].
-    permits: [PermitSet; 4],
+    permits: [PermitSet; 3],
     /// Limits how many long operations use the processors at the same time.
     cpu: CpuSemaphore,
-    /// Bytes of request bodies, as they were received and after decompression.
-    bodies_bytes: [AtomicU64; 2],
+    /// The access to the memory budget.
+    memory: MemoryAccount,
 }
 
 impl PermitPool {
-    fn new(name: &str, permit_counts: [usize; 4], cpu_permits: usize) -> Arc<Self> {
+    fn new(
+        name: &str,
+        permit_counts: [usize; 3],
+        cpu_permits: usize,
+        memory: MemoryAccount,
+    ) -> Arc<Self> {
         let permits = permit_counts
             .map(|capacity| PermitSet { semaphore: Arc::new(Semaphore::new(capacity)), capacity });
-        let name = name.into();
         let cpu = CpuSemaphore::new(cpu_permits);
-        Arc::new(PermitPool { tenant_name: name, permits, cpu, bodies_bytes: Default::default() })
+        Arc::new(PermitPool { tenant_name: name.into(), permits, cpu, memory })
     }
 
     fn permits_for(&self, kind: PermitKind) -> &PermitSet {
@@ -89,11 +91,15 @@ impl PermitPool {
     }
 }
 
-/// A permit of the tenant, if the caller has one, and one of all clients.
+/// The right to occupy a thread. Dropping it returns what it holds.
 #[derive(Debug)]
-pub struct AdmissionPermit {
-    _tenant: Option<OwnedSemaphorePermit>,
-    _global: OwnedSemaphorePermit,
+pub enum AdmissionPermit {
+    /// A permit of the tenant, if the caller has one, and one of all clients.
+    Call { _tenant: Option<OwnedSemaphorePermit>, _global: OwnedSemaphorePermit },
+    /// A permit of an administrative call.
+    Admin { _permit: OwnedSemaphorePermit },
+    /// The memory of a stream.
+    Stream { _memory: MemoryGrant },
 }
 
 /// A CPU permit of the tenant, if the caller has one, and one of all clients.
@@ -120,6 +126,11 @@ impl CallerPermits {
         self.tenant.as_ref().map(|tenant| tenant.tenant_name.clone())
     }
 
+    /// The caller's access to the memory budget.
+    pub fn memory(&self) -> &MemoryAccount {
+        &self.tenant.as_ref().unwrap_or(&self.global).memory
+    }
+
     /// Waits for a permit.
     pub async fn acquire(&self, kind: PermitKind) -> Result<AdmissionPermit> {
         let acquire = async |pool: &Arc<PermitPool>| {
@@ -130,7 +141,7 @@ impl CallerPermits {
         // them.
         let tenant_permit =
             if let Some(tenant) = &self.tenant { Some(acquire(tenant).await?) } else { None };
-        Ok(AdmissionPermit { _tenant: tenant_permit, _global: acquire(&self.global).await? })
+        Ok(AdmissionPermit::Call { _tenant: tenant_permit, _global: acquire(&self.global).await? })
     }
 
     /// Waits for a CPU permit. `is_first_slice` means that the operation has had none yet.
@@ -191,69 +202,13 @@ impl CallerPermits {
         };
         let tenant_permit =
             if let Some(tenant) = &self.tenant { Some(acquire(tenant)?) } else { None };
-        Some(AdmissionPermit { _tenant: tenant_permit, _global: acquire(&self.global)? })
+        Some(AdmissionPermit::Call { _tenant: tenant_permit, _global: acquire(&self.global)? })
     }
 
     /// The number of permits that this caller can get.
+    #[cfg(test)]
     pub fn capacity(&self, kind: PermitKind) -> usize {
         self.tenant.as_ref().unwrap_or(&self.global).permits_for(kind).capacity
-    }
-}
-
-/// The form in which the bytes of a body are counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BodyStage {
-    /// As received.
-    Received,
-    /// After decompression.
-    Decompressed,
-}
-
-/// The bytes of one request body. They count for the caller's tenant until this is dropped.
-#[derive(Debug)]
-pub struct TenantBodyQuota {
-    /// The pool whose `bodies_bytes` count these bytes. `None` if the caller has no tenant.
-    tenant: Option<Arc<PermitPool>>,
-    /// Selects the counter in `PermitPool::bodies_bytes`.
-    stage: BodyStage,
-    /// The bytes that this body has added. `drop` subtracts them again.
-    reserved_bytes: AtomicU64,
-}
-
-impl TenantBodyQuota {
-    /// Starts to count another body of the same tenant.
-    pub fn for_next_body(&self) -> TenantBodyQuota {
-        TenantBodyQuota {
-            tenant: self.tenant.clone(),
-            stage: self.stage,
-            reserved_bytes: AtomicU64::new(0),
-        }
-    }
-
-    /// Adds `bytes`. `rate_limited` if the bodies of the tenant then have more than `bytes_max`.
-    pub fn reserve(&self, bytes: u64, bytes_max: u64) -> Result<()> {
-        let Some(tenant) = &self.tenant else { return Ok(()) };
-        self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let total_bytes =
-            tenant.bodies_bytes[self.stage as usize].fetch_add(bytes, Ordering::Relaxed) + bytes;
-        match total_bytes <= bytes_max {
-            true => Ok(()),
-            false => {
-                let detail = format!(
-                    "the request bodies of a tenant are limited to {bytes_max} bytes together; try again later"
-                );
-                Err(Error::new(Code::RateLimited, detail))
-            }
-        }
-    }
-}
-
-impl Drop for TenantBodyQuota {
-    fn drop(&mut self) {
-        if let Some(tenant) = &self.tenant {
-            let reserved_bytes = self.reserved_bytes.load(Ordering::Relaxed);
-            tenant.bodies_bytes[self.stage as usize].fetch_sub(reserved_bytes, Ordering::Relaxed);
-        }
     }
 }
 
@@ -264,12 +219,14 @@ pub struct PermitPools {
     limits: Limits,
     /// The permits of all clients. A tenant takes one of its own first, and then one of these.
     global: Arc<PermitPool>,
+    /// The memory of all clients. The pools for changed settings take it over.
+    memory: Arc<MemoryBudget>,
     /// The number of processors. Further threads of a query run only while one is idle.
     processors: usize,
     /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`PermitKind`].
-    tenant_permit_counts: [usize; 4],
+    tenant_permit_counts: [usize; 3],
     /// The number of CPU permits that a tenant gets.
     tenant_cpu_permit_count: usize,
     /// The pools by the name of their tenant. Each is created at its first use, and never removed.
@@ -277,24 +234,32 @@ pub struct PermitPools {
 }
 
 impl PermitPools {
-    /// Creates the permits that `limits` allow.
-    pub fn new(limits: &Limits) -> Self {
+    /// Creates the permits that `limits` allow. Requests cannot take `replication_bytes` of the memory budget.
+    pub fn new(limits: &Limits, replication_bytes: u64) -> Self {
         PermitPools::for_processors(
             limits,
+            MemoryBudget::new(limits, replication_bytes),
             std::thread::available_parallelism().map_or(1, usize::from),
         )
     }
 
-    fn for_processors(limits: &Limits, processors: usize) -> Self {
+    /// Changes the memory budget to `limits`, and returns new permits with this budget.
+    pub fn apply_limits(&self, limits: &Limits) -> Self {
+        self.memory.set_limits(limits);
+        PermitPools::for_processors(limits, self.memory.clone(), self.processors)
+    }
+
+    fn for_processors(limits: &Limits, memory: Arc<MemoryBudget>, processors: usize) -> Self {
         let call_permit_count = (limits.calls_max as usize).min(QUEUE_MAX);
         let queue_permit_count = (call_permit_count + limits.queue_max as usize).min(QUEUE_MAX);
         let permit_counts =
-            [queue_permit_count, call_permit_count, STREAMS_MAX, MEMORY_PERMITS_MAX];
+            [queue_permit_count, call_permit_count, WAITERS_MAX];
         let tenant_share =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
         PermitPools {
             limits: limits.clone(),
-            global: PermitPool::new("", permit_counts, call_permit_count),
+            global: PermitPool::new("", permit_counts, call_permit_count, memory.account(None)),
+            memory,
             processors,
             administration: Arc::new(Semaphore::new(ADMIN_CALLS_MAX)),
             tenant_permit_counts: permit_counts.map(tenant_share),
@@ -319,10 +284,9 @@ impl PermitPools {
         CallerPermits { tenant, global: self.global.clone(), processors: self.processors }
     }
 
-    /// Starts to count the bytes of a request body for its tenant, if the caller has one.
-    pub fn body_quota(&self, tenant: Option<&Tenant>, stage: BodyStage) -> TenantBodyQuota {
-        let tenant = tenant.map(|tenant| self.pool_of(&tenant.name));
-        TenantBodyQuota { tenant, stage, reserved_bytes: AtomicU64::new(0) }
+    /// The access to the memory budget for callers without a tenant.
+    pub fn memory(&self) -> &MemoryAccount {
+        &self.global.memory
     }
 
     fn pool_of(&self, tenant: &str) -> Arc<PermitPool> {
@@ -334,6 +298,7 @@ impl PermitPools {
                     tenant,
                     self.tenant_permit_counts,
                     self.tenant_cpu_permit_count,
+                    self.memory.account(Some(tenant.into())),
                 );
                 tenants.insert(tenant.to_owned(), pool.clone());
                 pool
@@ -350,7 +315,7 @@ impl PermitPools {
     pub async fn acquire_admin(&self) -> Result<AdmissionPermit> {
         let permit = self.administration.clone().acquire_owned().await;
         let permit = permit.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))?;
-        Ok(AdmissionPermit { _tenant: None, _global: permit })
+        Ok(AdmissionPermit::Admin { _permit: permit })
     }
 }
 
@@ -367,9 +332,9 @@ mod tests {
     fn the_longest_queue_leaves_threads_to_work_for_which_it_waits() {
         for (calls_max, queue_max) in [(64, u32::MAX), (u32::MAX, 1)] {
             let limits = Limits { calls_max, queue_max, ..Limits::default() };
-            let permits = PermitPools::new(&limits).for_tenant(None);
+            let permits = PermitPools::new(&limits, 0).for_tenant(None);
             let blocked_threads_max = permits.capacity(PermitKind::Queue)
-                + permits.capacity(PermitKind::Stream)
+                + memory::STREAMS_MAX as usize
                 + ADMIN_CALLS_MAX;
             assert!(blocked_threads_max + 512 < THREADS_MAX, "{blocked_threads_max}");
             assert!(permits.capacity(PermitKind::Call) <= permits.capacity(PermitKind::Queue));
@@ -379,7 +344,7 @@ mod tests {
     #[test]
     fn further_threads_get_only_idle_processors_and_give_way_to_other_calls() {
         let limits = Limits { tenant_share_max: 0.5, ..Limits::default() };
-        let pools = PermitPools::for_processors(&limits, 4);
+        let pools = PermitPools::for_processors(&limits, MemoryBudget::new(&limits, 0), 4);
         let take_helper_permits = |supervisor: &CallSupervisor| -> Vec<_> {
             std::iter::from_fn(|| supervisor.try_helper_permit()).collect()
         };
@@ -410,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn one_tenant_leaves_permits_and_memory_to_the_others() {
+    fn one_tenant_leaves_permits_to_the_others() {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         for name in ["acme", "other"] {
@@ -421,7 +386,7 @@ mod tests {
         let table = AccessRegistry::new(db.database()).table().unwrap();
         let tenants: Vec<_> = table.tenants().collect();
         let limits = Limits { calls_max: 6, queue_max: 4, ..Limits::default() };
-        let pools = PermitPools::new(&limits);
+        let pools = PermitPools::new(&limits, 0);
         let [acme, other] = [0, 1].map(|index| pools.for_tenant(Some(tenants[index])));
         let without_tenant = pools.for_tenant(None);
         // Calls to other nodes name the tenant, and get its permits there.
@@ -442,14 +407,5 @@ mod tests {
         assert!(acme.try_acquire(PermitKind::Queue, 1).is_none());
         assert_eq!(take_all(&without_tenant, PermitKind::Queue).len(), 5);
         drop(all_permits);
-        // The tenant's bodies are counted together, and those of others are not.
-        let body = |index: usize| pools.body_quota(Some(tenants[index]), BodyStage::Received);
-        let first = body(0);
-        first.reserve(60, 100).unwrap();
-        assert_eq!(first.for_next_body().reserve(41, 100).unwrap_err().code(), Code::RateLimited);
-        body(1).reserve(100, 100).unwrap();
-        pools.body_quota(None, BodyStage::Received).reserve(1000, 100).unwrap();
-        drop(first);
-        body(0).reserve(100, 100).unwrap();
     }
 }

@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::Result;
@@ -11,7 +11,8 @@ use blockdb::hosting::supervision::{self, HelperPermit, MemoryPermit, Supervisor
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::{AdmissionPermit, CallerPermits, CpuPermits, PermitKind};
+use super::memory::WorkMemory;
+use super::{AdmissionPermit, CallerPermits, CpuPermits};
 use crate::requests::middleware::RequestClient;
 
 /// A call that takes longer shares the processors with other long reads in time slices.
@@ -37,8 +38,8 @@ pub struct CallSupervisor {
     had_cpu_permit: Cell<bool>,
     /// When the call has to acquire a CPU permit again.
     slice_end: Cell<Instant>,
-    /// The permit for large memory, while a part of the call holds it. Further parts share it.
-    memory_permit: RefCell<Weak<AdmissionPermit>>,
+    /// Reserves the memory of a call without a client. A client has its own, for all calls of its request.
+    work_memory: WorkMemory,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
     is_waiting_for_memory: OnceCell<Arc<AtomicBool>>,
 }
@@ -84,7 +85,7 @@ impl CallSupervisor {
             cpu_permit: RefCell::default(),
             had_cpu_permit: Cell::default(),
             slice_end: Cell::new(Instant::now()),
-            memory_permit: RefCell::default(),
+            work_memory: WorkMemory::default(),
             is_waiting_for_memory: OnceCell::new(),
         }
     }
@@ -160,20 +161,25 @@ impl Supervisor for CallSupervisor {
         self.slice_end.set(Instant::now());
     }
 
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        let held = self.memory_permit.borrow().upgrade();
-        if let Some(permit) = held {
-            return Ok(permit);
-        }
-        // An operation that has the memory may be waiting for a CPU permit.
-        self.release_cpu_permit();
-        // Further threads must not fill the memory meanwhile.
-        self.set_waiting_for_memory(true);
-        let permit = self.wait_for(self.permits.acquire(PermitKind::Memory));
-        self.set_waiting_for_memory(false);
-        let permit = Arc::new(permit?);
-        self.memory_permit.replace(Arc::downgrade(&permit));
-        Ok(permit)
+    fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
+        let account = self.permits.memory();
+        let work = self.client.as_ref().map_or(&self.work_memory, |client| &client.work_memory);
+        let grant = match work.try_reserve(account, bytes) {
+            Some(grant) => grant,
+            None => {
+                // An operation that has the memory may be waiting for a CPU permit.
+                self.release_cpu_permit();
+                // Further threads must not fill the memory meanwhile.
+                self.set_waiting_for_memory(true);
+                let grant = self.wait_for(work.reserve(account, bytes));
+                self.set_waiting_for_memory(false);
+                grant?
+            }
+        };
+        Ok(match grant.is_overdraft() {
+            true => MemoryPermit::Overdraft(grant),
+            false => MemoryPermit::Bytes(grant),
+        })
     }
 
     fn tenant(&self) -> Option<Arc<str>> {

@@ -8,57 +8,37 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
-use blockdb::{Code, Error};
+use blockdb::Error;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
 use super::Protocol;
 use crate::config::Limits;
-use crate::requests::admission::TenantBodyQuota;
+use crate::requests::admission::memory::BodyMemory;
 
 /// Counts the bytes of one request body.
 #[derive(Debug)]
 pub struct BodyMeter {
-    /// Bytes of the bodies of all requests.
-    total_bytes: Arc<AtomicU64>,
-    /// The bytes of this body so far. `drop` subtracts them from `total_bytes`.
+    /// The part of the memory budget that this body has. A body without room fails with `rate_limited`.
+    memory: Arc<BodyMemory>,
+    /// The bytes of this body so far.
     bytes: AtomicU64,
     /// The limit of `bytes`. A larger body fails with `too_large`.
     bytes_max: u64,
-    /// The limit of `total_bytes`. A body that exceeds it fails with `rate_limited`.
-    total_bytes_max: u64,
-    /// The bytes of all bodies of the caller's tenant. It is set once, after the authentication.
-    tenant_quota: OnceLock<TenantBodyQuota>,
-    /// The limit of all bodies of one tenant together.
-    tenant_bytes_max: u64,
     /// The first limit that was exceeded. This error replaces the response of the route.
     refusal: OnceLock<Error>,
 }
 
 impl BodyMeter {
-    /// Starts counting a body whose bytes also count in `total_bytes`. gRPC messages have no limit of their own here, because
-    /// the gRPC decoder limits them.
-    pub fn new(total_bytes: &Arc<AtomicU64>, limits: &Limits, protocol: Protocol) -> Self {
+    /// Starts counting a body in `memory`. gRPC messages have no limit of their own here, because the gRPC decoder
+    /// limits them.
+    pub fn new(memory: Arc<BodyMemory>, limits: &Limits, protocol: Protocol) -> Self {
         let total_bytes_max = u64::from(limits.bodies_bytes_max);
         let bytes_max = match protocol {
             Protocol::Http => total_bytes_max.min(limits.effective_body_bytes_max()),
             Protocol::Grpc => total_bytes_max,
         };
-        BodyMeter {
-            total_bytes: total_bytes.clone(),
-            bytes: AtomicU64::new(0),
-            bytes_max,
-            total_bytes_max,
-            tenant_quota: OnceLock::new(),
-            tenant_bytes_max: limits.tenant_bodies_bytes_max(),
-            refusal: OnceLock::new(),
-        }
-    }
-
-    /// Counts the bytes from now on for the caller's tenant too.
-    pub fn set_tenant_quota(&self, quota: TenantBodyQuota) {
-        // A request that is answered twice, by this node and by the leader, has the same tenant.
-        let _ = self.tenant_quota.set(quota);
+        BodyMeter { memory, bytes: AtomicU64::new(0), bytes_max, refusal: OnceLock::new() }
     }
 
     /// The reason why the body was refused, if it was.
@@ -68,30 +48,15 @@ impl BodyMeter {
 
     fn add_bytes(&self, bytes: u64) -> Result<(), axum::Error> {
         let body_bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let refusal = if body_bytes > self.bytes_max {
-            Error::too_large("the size of the body in bytes", body_bytes, self.bytes_max)
-        } else if total_bytes > self.total_bytes_max {
-            let detail = "the bodies of other requests leave no room for this one; try again later";
-            Error::new(Code::RateLimited, detail)
-        } else {
-            let tenant_reservation =
-                self.tenant_quota.get().map(|quota| quota.reserve(bytes, self.tenant_bytes_max));
-            match tenant_reservation {
-                Some(Err(refusal)) => refusal,
-                _ => return Ok(()),
-            }
+        let reserved = match body_bytes <= self.bytes_max {
+            true => self.memory.grow_to(body_bytes),
+            false => Err(Error::too_large("the size of the body in bytes", body_bytes, self.bytes_max)),
         };
+        let Err(refusal) = reserved else { return Ok(()) };
         let body_error = axum::Error::new(std::io::Error::other(refusal.to_string()));
         // Keep the first reason.
         let _ = self.refusal.set(refusal);
         Err(body_error)
-    }
-}
-
-impl Drop for BodyMeter {
-    fn drop(&mut self) {
-        self.total_bytes.fetch_sub(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 

@@ -9,6 +9,7 @@ use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::requests::admission::memory::WorkMemory;
 use crate::requests::cancelled_writes::NumberedWrite;
 use crate::requests::traffic::{RequestSubjects, TrafficCounters};
 
@@ -32,6 +33,8 @@ pub struct RequestClient {
     changed: Notify,
     /// The token and the collection for which the request counts.
     pub(crate) traffic_account: RequestSubjects,
+    /// Reserves the memory that the calls of the request need.
+    pub(crate) work_memory: WorkMemory,
 }
 
 fn client_gone_error() -> Error {

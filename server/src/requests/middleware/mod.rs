@@ -32,11 +32,10 @@ use tokio::time::Instant;
 use tower::ServiceExt;
 use tracing::Instrument;
 
-use crate::app::App;
 use crate::config::{Limits, hosts, proxies};
 use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::requests::access::Caller;
-use crate::requests::admission::BodyStage;
+use crate::requests::admission::memory::BodyMemory;
 use crate::requests::forwarded::ProxiedClientIp;
 use crate::requests::problem::{EVENT_STREAM, HttpProblem};
 use crate::transport::connections::{self, ConnectionRefusal, InFlightRequest, RequestHandler};
@@ -91,8 +90,6 @@ pub struct Middleware {
     id_prefix: String,
     /// The number in the next generated request id.
     next_request_number: AtomicU64,
-    /// Total size of the request bodies that are held in memory.
-    total_body_bytes: Arc<AtomicU64>,
 }
 
 impl RequestHandler for Middleware {
@@ -222,7 +219,6 @@ impl Middleware {
             server,
             id_prefix,
             next_request_number,
-            total_body_bytes: Arc::default(),
         }
     }
 
@@ -256,10 +252,9 @@ impl Middleware {
             DefaultBodyLimit::disable().apply(&mut request);
             let is_stream = has_streamed_body(&request);
             if !is_stream {
-                let body_meter =
-                    Arc::new(BodyMeter::new(&self.total_body_bytes, limits, class.protocol));
-                request.extensions_mut().insert(body_meter.clone());
-                meter = Some(body_meter);
+                let memory = Arc::new(self.server.app.permit_pools.load().memory().begin_body());
+                request.extensions_mut().insert(memory.clone());
+                meter = Some(Arc::new(BodyMeter::new(memory, limits, class.protocol)));
             }
             let idle_timeout = duration_from_ms(limits.idle_ms);
             let meter = meter.clone();
@@ -314,14 +309,13 @@ impl Middleware {
 
 /// Connects a request with its authenticated caller. The request ends if the caller's token becomes invalid, and its
 /// body counts for the caller's tenant.
-pub fn bind_caller(app: &App, extensions: &Extensions) {
+pub fn bind_caller(extensions: &Extensions) {
     let Some(Caller { access_guard: guard }) = extensions.get() else { return };
     if let Some(client) = extensions.get::<Arc<RequestClient>>() {
         client.set_caller(guard);
     }
-    let tenant = guard.principal.tenant.as_deref();
-    if let Some(meter) = extensions.get::<Arc<BodyMeter>>().filter(|_| tenant.is_some()) {
-        meter.set_tenant_quota(app.permit_pools.load().body_quota(tenant, BodyStage::Received));
+    if let Some((memory, tenant)) = extensions.get::<Arc<BodyMemory>>().zip(guard.principal.tenant.as_deref()) {
+        memory.set_tenant(&tenant.name);
     }
 }
 

@@ -30,6 +30,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         // The numbers are the limits of running calls and of waiting calls.
         let app = App::new(Db::open(dir.path().join("data")).unwrap(), 4, 4);
+        app.set_limits(&Limits { calls_max: 4, queue_max: 4, ..config.limits.clone() });
         let rate_limited = || async { StatusCode::TOO_MANY_REQUESTS };
         let rate_limited_grpc =
             || async { tonic::Status::resource_exhausted("later").into_http::<Body>() };

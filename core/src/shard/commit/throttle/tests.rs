@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use blockdb_test_support::wait;
 
-use crate::host::supervision::{self, MemoryPermit, Supervisor};
+use crate::host::supervision::{self, Supervisor};
 use crate::{CollectionOptions, Durability, InsertMany, OnError, Options, Result, Tuning, doc};
 
 /// Counts how often a thread begins to wait. A writer that waits for the workers begins again after each check of
@@ -42,10 +42,6 @@ impl Supervisor for WaitCounter {
 
     fn release_cpu_permit(&self) {
         self.0.fetch_add(1, SeqCst);
-    }
-
-    fn acquire_memory(&self) -> Result<MemoryPermit> {
-        Ok(Arc::new(()))
     }
 }
 

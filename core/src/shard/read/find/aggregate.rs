@@ -162,7 +162,8 @@ impl CollectionView {
         let new_grouper = || Grouper { writer: aggregator.writer(), memory: memory.clone() };
         let mut groupers = matches.fold_parallel(workers, new_grouper, Grouper::add_all)?;
         groupers.iter_mut().try_for_each(|grouper| grouper.writer.flush())?;
-        // The caller takes over the permit of its grouper, before that is dropped.
+        // The first grouper is that of this thread, so it has the permits.
+        *memory = groupers.swap_remove(0).memory;
         memory.grow_to(aggregator.bytes())
     }
 }
