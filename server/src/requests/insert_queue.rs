@@ -308,7 +308,10 @@ impl App {
             InsertOutcome::Done(result) => result,
             // The insert was not executed, because it would have made its batch wait. It gets a call of its own.
             InsertOutcome::Alone(InsertWithRequestId { item, request: request_id }) => {
+                // Only some of these inserts get a thread, so that they leave the queue to other calls.
+                let turn = self.caller_permits().acquire_blocked_insert().await?;
                 let insert_alone = move |app: &App| {
+                    let _turn = turn;
                     let collection = app.db.collection(&collection);
                     match request_id {
                         Some(id) => collection.insert_once(item, &id),

@@ -14,6 +14,7 @@ mod import;
 mod inputs;
 mod limits;
 mod lists;
+mod memory;
 mod pages;
 mod proofs;
 mod records;

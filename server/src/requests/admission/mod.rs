@@ -37,6 +37,8 @@ pub const THREADS_MAX: usize = 4096;
 const QUEUE_MAX: usize = THREADS_MAX - 1024;
 /// Requests that wait without a thread. Each needs some KiB besides its body.
 const WAITERS_MAX: usize = 4096;
+/// Blocked inserts may take the places in the queue divided by this number.
+const BLOCKED_INSERTS_DIVISOR: usize = 4;
 /// Administrative calls that run at the same time.
 const ADMIN_CALLS_MAX: usize = 16;
 
@@ -49,6 +51,8 @@ pub enum PermitKind {
     Call,
     /// To wait without a thread, and without a place in the queue.
     Wait,
+    /// To take a place in the queue for an insert that has to wait for a lock or for background work.
+    BlockedInsert,
 }
 
 /// The permits of one kind in a pool.
@@ -66,7 +70,7 @@ struct PermitPool {
     /// The name of the tenant. Empty for the permits of all clients.
     tenant_name: Arc<str>,
     /// The permits for each [`PermitKind`].
-    permits: [PermitSet; 3],
+    permits: [PermitSet; 4],
     /// Limits how many long operations use the processors at the same time.
     cpu: CpuSemaphore,
     /// The access to the memory budget.
@@ -76,7 +80,7 @@ struct PermitPool {
 impl PermitPool {
     fn new(
         name: &str,
-        permit_counts: [usize; 3],
+        permit_counts: [usize; 4],
         cpu_permits: usize,
         memory: MemoryAccount,
     ) -> Arc<Self> {
@@ -142,6 +146,17 @@ impl CallerPermits {
         let tenant_permit =
             if let Some(tenant) = &self.tenant { Some(acquire(tenant).await?) } else { None };
         Ok(AdmissionPermit::Call { _tenant: tenant_permit, _global: acquire(&self.global).await? })
+    }
+
+    /// Waits for the turn of an insert that will block its thread. Fails with `rate_limited` if too many requests wait.
+    pub async fn acquire_blocked_insert(&self) -> Result<OwnedSemaphorePermit> {
+        let _waiting = self.try_acquire(PermitKind::Wait, 1).ok_or_else(|| {
+            Error::new(Code::RateLimited, "too many inserts wait for locks; try again in a moment")
+        })?;
+        // A tenant needs no permit of all clients, so it never waits for the locks of other tenants.
+        let pool = self.tenant.as_ref().unwrap_or(&self.global);
+        let permit = pool.permits_for(PermitKind::BlockedInsert).semaphore.clone().acquire_owned();
+        permit.await.map_err(|_| Error::new(Code::Unavailable, "the server is stopping"))
     }
 
     /// Waits for a CPU permit. `is_first_slice` means that the operation has had none yet.
@@ -226,7 +241,7 @@ pub struct PermitPools {
     /// Separate permits, so that administrative calls can run on an overloaded server.
     administration: Arc<Semaphore>,
     /// The number of permits that a tenant gets for each [`PermitKind`].
-    tenant_permit_counts: [usize; 3],
+    tenant_permit_counts: [usize; 4],
     /// The number of CPU permits that a tenant gets.
     tenant_cpu_permit_count: usize,
     /// The pools by the name of their tenant. Each is created at its first use, and never removed.
@@ -253,7 +268,7 @@ impl PermitPools {
         let call_permit_count = (limits.calls_max as usize).min(QUEUE_MAX);
         let queue_permit_count = (call_permit_count + limits.queue_max as usize).min(QUEUE_MAX);
         let permit_counts =
-            [queue_permit_count, call_permit_count, WAITERS_MAX];
+            [queue_permit_count, call_permit_count, WAITERS_MAX, queue_permit_count.div_ceil(BLOCKED_INSERTS_DIVISOR)];
         let tenant_share =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
         PermitPools {

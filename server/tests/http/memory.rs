@@ -1,0 +1,63 @@
+//! What a server still does while its memory budget is full, and while calls wait for a lock.
+
+use blockdb::doc;
+use blockdb_test_support::wait;
+
+use crate::serving::{self, TestServer};
+
+const EVENTS_PATH: &str = "/v1/collections/events";
+
+#[test]
+fn downloads_leave_room_to_imports_and_to_small_responses() {
+    let server = TestServer::start_with_new_db(|_| {});
+    let events = server.db.create_collection("events", Default::default()).unwrap();
+    events.insert(("large", doc! { "text": "x".repeat(2 << 20) })).unwrap();
+    let downloads: Vec<_> = std::iter::from_fn(|| server.app.try_stream_permit().ok()).collect();
+
+    let headers = [("content-type", "application/x-ndjson")];
+    let line = br#"{"key":"small","document":{}}"#;
+    server.send("POST", &format!("{EVENTS_PATH}/import"), &headers, line).expect_json(200);
+    let read = |route: &str, key: &str| {
+        let body = format!(r#"{{"filter":{{"$key":"{key}"}}}}"#);
+        server.post(&format!("{EVENTS_PATH}/{route}"), &body)
+    };
+    for route in ["find", "evidence"] {
+        assert_eq!(read(route, "small").status, 200, "{route}");
+        assert_eq!(read(route, "large").expect_problem(429).0, "rate_limited", "{route}");
+    }
+    drop(downloads);
+    for route in ["find", "evidence"] {
+        assert_eq!(read(route, "large").status, 200, "{route}");
+    }
+}
+
+#[test]
+fn inserts_that_wait_for_a_lock_leave_the_queue_to_other_calls() {
+    const QUEUE_PLACES: u32 = 8;
+    let server = TestServer::start_with_new_db(|config| {
+        config.limits.calls_max = 2;
+        config.limits.queue_max = QUEUE_PLACES - 2;
+    });
+    server.db.create_collection("events", Default::default()).unwrap();
+    std::thread::scope(|scope| {
+        let transaction = server.db.begin(serving::tx_options_without_timeouts()).unwrap();
+        transaction.collection("events").insert(("k", doc! {})).unwrap();
+        // Each insert needs a place for a moment, so a burst of them can be refused.
+        let status_with_retries = |route: &str, body: &str| {
+            wait::until_some("the call is admitted", || {
+                Some(server.post(&format!("{EVENTS_PATH}/{route}"), body).status).filter(|it| *it != 429)
+            })
+        };
+        let insert = move || status_with_retries("records", r#"{"key":"k","document":{}}"#);
+        let inserts: Vec<_> = (0..3 * QUEUE_PLACES).map(|_| scope.spawn(insert)).collect();
+        wait::until("a quarter of the places wait for the lock", || server.lock_waiter_count() >= 2);
+        for _ in 0..20 {
+            assert_eq!(status_with_retries("count", "{}"), 200);
+        }
+        assert_eq!(server.lock_waiter_count(), 2);
+        transaction.commit().unwrap();
+        for insert in inserts {
+            assert_eq!(insert.join().unwrap(), 409);
+        }
+    });
+}
