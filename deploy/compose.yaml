@@ -33,7 +33,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # The caches of the database, 100 MiB, and the bodies of current requests.
+    # See "Memory and disk" in docs/operate/deployment.md. Raise this together with the settings that it names.
     mem_limit: 1g
 
 volumes:

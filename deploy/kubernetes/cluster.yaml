@@ -164,7 +164,7 @@ spec:
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
-          # See "Memory and disk" in docs/operate/deployment.md.
+          # See "Memory and disk" in docs/operate/deployment.md. Raise the memory together with the settings that it names.
           resources:
             requests:
               cpu: 500m

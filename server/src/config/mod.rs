@@ -105,7 +105,7 @@ settings! {
         /// `X-Forwarded-For`.
         live proxies: Vec<String> = Vec::new();
         /// Memory of the database in MiB: caches, memtables, buffers. A running server only adjusts the block cache, which
-        /// gets half of it. The process needs about 100 MiB more, and the leader of a cluster about 150 MiB more.
+        /// gets half of it. Requests and the process itself need more.
         partly memory_mb: u32 = 256;
         /// When an acknowledged write is on disk: `sync`, `interval:<ms>` or `none`.
         start durability: String = "sync".to_owned();
@@ -307,15 +307,15 @@ settings! {
         live header_bytes_max: u32 = 16 << 10;
         /// Size of a JSON body in bytes, also after decompression. Values above 67108864 (64 MiB) act like this one.
         live body_bytes_max: u32 = BODY_BYTES_MAX;
-        /// Size of the bodies of all current requests in bytes, also after decompression. In streams, only lines of more than
-        /// 1 MiB count. gRPC streams do not count.
+        /// Memory for all requests in progress in bytes: their bodies, streams, sorts, groups, batches and large responses.
+        /// A value below 67108864 (64 MiB) limits only the bodies.
         live bodies_bytes_max: u32 = 256 << 20;
         /// Calls that run in the database at the same time.
         live calls_max: u32 = 64;
         /// Calls that wait because `calls_max` calls are running. Further calls are refused with `rate_limited`. At most
         /// 3072 calls run or wait.
         live queue_max: u32 = 1024;
-        /// The largest share of these calls, of streams, of `bodies_bytes_max` and of the processors that one tenant can
+        /// The largest share of these calls, of `bodies_bytes_max` and of the processors that one tenant can
         /// use.
         live tenant_share_max: f64 = 0.5;
     }
