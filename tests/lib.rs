@@ -18,6 +18,7 @@
 //! | `kill` (in `cli/tests`) | `kill -9` of the real command loses no acknowledged write. |
 //! | `processes` (in `cli/tests`) | If the process that serves a shared folder is killed, the others lose nothing and do nothing twice. |
 //! | `lives` (in `cli/tests`) | Through years of writes, rules, erasures, restores, wrong clocks and kills, an honest operator causes no alarm, each defence notices a second history, no protected record is gone, and no erased one is back. |
+//! | `memory` (in `cli/tests`) | A server stays within its formula for memory under any mix of large requests and readers that stall. Small calls succeed meanwhile, and no request is refused for good. |
 //! | `liar` (in `cli/tests`) | An auditor with one file gets no success from a server that has the signing key and lies, and no alarm from an honest one. |
 //! | `receipts` | Receipts and checkpoints of a real engine stay valid after crashes, faults and maintenance. No two signed statements contradict each other. A client that remembers a checkpoint detects rollbacks and forks. |
 //! | `history` | An attacker without the signing key can rewrite or roll back a database so that it is consistent in itself. Every client that holds a verifier key, a checkpoint or a receipt rejects it. |

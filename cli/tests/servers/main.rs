@@ -16,6 +16,7 @@ mod follow;
 mod follow_config;
 mod init;
 mod liar;
+mod memory;
 mod misbehaving_clients;
 mod monitor;
 mod network;
