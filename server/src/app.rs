@@ -127,7 +127,10 @@ impl App {
             panic_count: Arc::default(),
             traffic: Arc::default(),
             cancelled_writes: Arc::default(),
-            permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(limits, replication_bytes))),
+            permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(
+                limits,
+                replication_bytes,
+            ))),
             group_router: None,
         };
         App::with_state(db, state)

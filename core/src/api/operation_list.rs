@@ -92,10 +92,11 @@ impl OperationList {
     /// `invalid_argument` error names the operation, counted from 0, and the field.
     pub fn from_json(text: &str) -> Result<Self> {
         let text = strip_bom(text.as_bytes());
-        let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> = serde_json::from_slice(text).map_err(|error| {
-            // `explain` describes why the JSON parser has refused the text.
-            Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
-        })?;
+        let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> =
+            serde_json::from_slice(text).map_err(|error| {
+                // `explain` describes why the JSON parser has refused the text.
+                Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
+            })?;
         let raw = raw.into_items("the number of operations in a transaction")?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
             ListEntry::parse(raw.get()).map_err(|error| error.within(format!("operation {index}")))

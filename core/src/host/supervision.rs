@@ -167,7 +167,11 @@ impl MemoryReservation {
     /// no mutex. Fails with `rate_limited` if the server has no room for a long time.
     #[inline]
     pub fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        if bytes > self.reserved_bytes.max(MEMORY_STEP_BYTES) { self.reserve(bytes) } else { Ok(()) }
+        if bytes > self.reserved_bytes.max(MEMORY_STEP_BYTES) {
+            self.reserve(bytes)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether other operations wait until this reservation is dropped. An operation that can finish a part of its

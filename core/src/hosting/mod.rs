@@ -98,10 +98,11 @@ pub mod local_clients {
 /// The limits that hosts check before they call the engine.
 pub mod limits {
     pub use crate::limits::{
-        ARGUMENT_VALUES_MAX, FIELD_PATH_BYTES_MAX, PROJECTION_FIELDS_MAX, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
-        DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT, KEY_BYTES_MAX,
-        MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_WAIT_MS_MAX,
-        REQUEST_NAME_BYTES_MAX, RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
+        ARGUMENT_VALUES_MAX, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX,
+        DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT,
+        FIELD_PATH_BYTES_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX,
+        PAGE_RECORDS_MAX, PROJECTION_FIELDS_MAX, PROPOSAL_WAIT_MS_MAX, REQUEST_NAME_BYTES_MAX,
+        RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
     };
 }
 
@@ -113,9 +114,9 @@ pub mod supervision {
         NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, try_non_blocking,
     };
     pub use crate::host::supervision::{
-        HelperPermit, MEMORY_STEP_BYTES, MemoryPermit, MemoryReservation, Supervisor, admit_long_work,
-        begin_json_conversion, check_caller_connected, check_cancelled, check_cancelled_now,
-        release_cpu_permit, with_supervisor,
+        HelperPermit, MEMORY_STEP_BYTES, MemoryPermit, MemoryReservation, Supervisor,
+        admit_long_work, begin_json_conversion, check_caller_connected, check_cancelled,
+        check_cancelled_now, release_cpu_permit, with_supervisor,
     };
     pub use crate::host::suspension::{BlockingLimit, ResumableCall};
 }

@@ -133,7 +133,8 @@ pub async fn run_streaming<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.admit_stream(MemoryUse::Download).await.map_err(|error| status_from_error(&error))?;
+    let permit =
+        app.admit_stream(MemoryUse::Download).await.map_err(|error| status_from_error(&error))?;
     // With `true`, `produce` is cancelled if the client disconnects.
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, true, produce))))
 }
@@ -143,7 +144,8 @@ pub async fn run_streaming_uncancellable<T: Send + 'static>(
     app: &App,
     produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
 ) -> GrpcResult<ResponseStream<T>> {
-    let permit = app.admit_stream(MemoryUse::Import).await.map_err(|error| status_from_error(&error))?;
+    let permit =
+        app.admit_stream(MemoryUse::Import).await.map_err(|error| status_from_error(&error))?;
     Ok(Response::new(into_response_stream(app.stream_with_permit(permit, false, produce))))
 }
 

@@ -75,7 +75,8 @@ impl App {
         }
         let refusal = || no_room_error("a stream");
         let _waiting = permits.try_acquire(PermitKind::Wait, 1).ok_or_else(refusal)?;
-        let memory = timeout(STREAM_WAIT_MAX, permits.memory().reserve(purpose, STREAM_BYTES)).await;
+        let memory =
+            timeout(STREAM_WAIT_MAX, permits.memory().reserve(purpose, STREAM_BYTES)).await;
         Ok(AdmissionPermit::Stream { _memory: memory.map_err(|_| refusal())? })
     }
 

@@ -45,12 +45,15 @@ fn inserts_that_wait_for_a_lock_leave_the_queue_to_other_calls() {
         // Each insert needs a place for a moment, so a burst of them can be refused.
         let status_with_retries = |route: &str, body: &str| {
             wait::until_some("the call is admitted", || {
-                Some(server.post(&format!("{EVENTS_PATH}/{route}"), body).status).filter(|it| *it != 429)
+                Some(server.post(&format!("{EVENTS_PATH}/{route}"), body).status)
+                    .filter(|it| *it != 429)
             })
         };
         let insert = move || status_with_retries("records", r#"{"key":"k","document":{}}"#);
         let inserts: Vec<_> = (0..3 * QUEUE_PLACES).map(|_| scope.spawn(insert)).collect();
-        wait::until("a quarter of the places wait for the lock", || server.lock_waiter_count() >= 2);
+        wait::until("a quarter of the places wait for the lock", || {
+            server.lock_waiter_count() >= 2
+        });
         for _ in 0..20 {
             assert_eq!(status_with_retries("count", "{}"), 200);
         }

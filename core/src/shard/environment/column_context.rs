@@ -57,7 +57,8 @@ impl ColumnContext {
             cache,
             clock: host.clock.clone(),
             stripe_rows,
-            workers: Workers::for_host(host).at_most((aggregation_bytes_max / WORKER_BYTES) as usize),
+            workers: Workers::for_host(host)
+                .at_most((aggregation_bytes_max / WORKER_BYTES) as usize),
             aggregation_bytes_max,
             queue: PacedQueue::new(host.clock.clone(), PAUSE_FACTOR, work_signal),
         }

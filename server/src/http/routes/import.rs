@@ -328,7 +328,8 @@ impl LineReader {
             return;
         }
         if self.line_bytes > LINE_BYTES_UNCOUNTED
-            && let Err(fault) = self.line_memory.grow_to((self.line_bytes - LINE_BYTES_UNCOUNTED) as u64)
+            && let Err(fault) =
+                self.line_memory.grow_to((self.line_bytes - LINE_BYTES_UNCOUNTED) as u64)
         {
             self.line_error = Some(fault);
             return;

@@ -11,7 +11,9 @@ use super::field_list::{ShownFields, SortFields, shown_field_names, sort_field_n
 use super::warning_header::AsOfWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit, page_limit, parse_json_body};
-use crate::http::response::{JSON, NDJSON, json_response as json_text, records_page_json, with_media_type};
+use crate::http::response::{
+    JSON, NDJSON, json_response as json_text, records_page_json, with_media_type,
+};
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
     self, bool_schema, count_schema, field_paths_schema, object_schema, or_null, schema_ref,
@@ -108,7 +110,8 @@ pub(super) struct FindRequestBody {
 /// Parses a filter. Without one, all records match.
 pub fn parse_filter(raw: Option<&RawValue>) -> Result<Object> {
     let Some(raw) = raw else { return Ok(Object::new()) };
-    let parsed = Document::from_json(raw.get()).and_then(|filter| Filter::decode_within_limits(&filter));
+    let parsed =
+        Document::from_json(raw.get()).and_then(|filter| Filter::decode_within_limits(&filter));
     parsed.map_err(|error| error.within("filter"))
 }
 

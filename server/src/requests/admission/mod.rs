@@ -267,8 +267,12 @@ impl PermitPools {
     fn for_processors(limits: &Limits, memory: Arc<MemoryBudget>, processors: usize) -> Self {
         let call_permit_count = (limits.calls_max as usize).min(QUEUE_MAX);
         let queue_permit_count = (call_permit_count + limits.queue_max as usize).min(QUEUE_MAX);
-        let permit_counts =
-            [queue_permit_count, call_permit_count, WAITERS_MAX, queue_permit_count.div_ceil(BLOCKED_INSERTS_DIVISOR)];
+        let permit_counts = [
+            queue_permit_count,
+            call_permit_count,
+            WAITERS_MAX,
+            queue_permit_count.div_ceil(BLOCKED_INSERTS_DIVISOR),
+        ];
         let tenant_share =
             |count: usize| ((count as f64 * limits.tenant_share_max.min(1.0)) as usize).max(1);
         PermitPools {

@@ -50,7 +50,9 @@ impl BodyMeter {
         let body_bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let reserved = match body_bytes <= self.bytes_max {
             true => self.memory.grow_to(body_bytes),
-            false => Err(Error::too_large("the size of the body in bytes", body_bytes, self.bytes_max)),
+            false => {
+                Err(Error::too_large("the size of the body in bytes", body_bytes, self.bytes_max))
+            }
         };
         let Err(refusal) = reserved else { return Ok(()) };
         let body_error = axum::Error::new(std::io::Error::other(refusal.to_string()));

@@ -214,12 +214,7 @@ impl Middleware {
         let id_prefix = format!("{:x}-", server.database().wall_us() as u64);
         let routes = Box::new(routes);
         let next_request_number = AtomicU64::new(1);
-        Middleware {
-            routes,
-            server,
-            id_prefix,
-            next_request_number,
-        }
+        Middleware { routes, server, id_prefix, next_request_number }
     }
 
     async fn check_and_route(
@@ -314,7 +309,9 @@ pub fn bind_caller(extensions: &Extensions) {
     if let Some(client) = extensions.get::<Arc<RequestClient>>() {
         client.set_caller(guard);
     }
-    if let Some((memory, tenant)) = extensions.get::<Arc<BodyMemory>>().zip(guard.principal.tenant.as_deref()) {
+    if let Some((memory, tenant)) =
+        extensions.get::<Arc<BodyMemory>>().zip(guard.principal.tenant.as_deref())
+    {
         memory.set_tenant(&tenant.name);
     }
 }

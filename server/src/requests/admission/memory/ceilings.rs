@@ -50,9 +50,11 @@ impl Usage {
     pub fn of(purpose: MemoryUse, bytes: u64) -> Usage {
         let none = Usage::default();
         match purpose {
-            MemoryUse::Body => {
-                Usage { bodies: bytes, large_bodies: bytes.saturating_sub(SMALL_BODY_BYTES), ..none }
-            }
+            MemoryUse::Body => Usage {
+                bodies: bytes,
+                large_bodies: bytes.saturating_sub(SMALL_BODY_BYTES),
+                ..none
+            },
             MemoryUse::Download | MemoryUse::Import => Usage { streams: bytes, ..none },
             MemoryUse::Work => Usage { work: bytes, ..none },
             MemoryUse::Overdraft => Usage { overdrafts: 1, ..none },

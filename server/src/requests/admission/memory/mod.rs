@@ -24,9 +24,9 @@ use tokio::time::timeout;
 
 use crate::config::Limits;
 
-use ceilings::{Ceilings, Usage};
 #[cfg(test)]
 pub use ceilings::STREAMS_MAX;
+use ceilings::{Ceilings, Usage};
 pub use ceilings::{MemoryUse, STREAM_BYTES};
 
 /// The part of the budget that a node of a cluster leaves to the entries that it has stored but not applied.
@@ -73,8 +73,9 @@ impl BudgetState {
         new: Usage,
     ) -> bool {
         let usage = self.usage.replacing(old, new);
-        let tenant_usage = tenant
-            .map(|name| self.tenant_usage.get(name).copied().unwrap_or_default().replacing(old, new));
+        let tenant_usage = tenant.map(|name| {
+            self.tenant_usage.get(name).copied().unwrap_or_default().replacing(old, new)
+        });
         // A tenant can open one stream, however small its share is, and also if others have taken all downloads.
         let is_first_stream =
             new.streams == STREAM_BYTES && tenant_usage.is_some_and(|it| it.streams == new.streams);
@@ -256,7 +257,8 @@ impl BodyMemory {
         }
         let MemoryGrant { account, usage } = &mut *grant;
         let new = Usage::of(MemoryUse::Body, bytes);
-        if !account.budget.lock().try_change(account.tenant.as_ref(), MemoryUse::Body, *usage, new) {
+        if !account.budget.lock().try_change(account.tenant.as_ref(), MemoryUse::Body, *usage, new)
+        {
             return Err(no_room_error("this body"));
         }
         *usage = new;

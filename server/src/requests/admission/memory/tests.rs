@@ -122,7 +122,8 @@ fn no_order_of_reservations_exceeds_the_budget_or_loses_bytes() {
         for _ in 0..1000 {
             let tenant = [None, Some("a"), Some("b")][below(3) as usize];
             let account = budget.account(tenant.map(Arc::from));
-            let purposes = [MemoryUse::Body, MemoryUse::Download, MemoryUse::Import, MemoryUse::Work];
+            let purposes =
+                [MemoryUse::Body, MemoryUse::Download, MemoryUse::Import, MemoryUse::Work];
             let purpose = purposes[below(4) as usize];
             let bytes = (1 + below(24)) * MIB;
             match below(5) {
