@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use super::supervision::{self, HelperPermit, Supervisor};
+use super::supervision::{self, DecodingTurn, HelperPermit, Supervisor};
 use super::threads::RealThreads;
 use super::{BackgroundMode, Host, ThreadSpawner, archive_bypass, non_blocking};
 use crate::error::{Code, Error, Result};
@@ -316,6 +316,10 @@ impl Supervisor for HelperSupervisor {
     }
 
     fn release_cpu_permit(&self) {}
+
+    fn admit_decoding(&self, bytes: u64) -> Result<Option<DecodingTurn>> {
+        self.permit.as_ref().map_or(Ok(None), |permit| permit.admit_decoding(bytes))
+    }
 
     fn tenant(&self) -> Option<Arc<str>> {
         self.tenant.clone()

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::document::Value;
 use crate::error::Result;
 use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
 
@@ -16,6 +17,10 @@ const STEPS_PER_CHECK: u32 = 64;
 const SLOW_CONVERSION_BYTES: usize = 128 << 10;
 /// Memory is reserved in steps of this size. An operation that needs less reserves none.
 pub const MEMORY_STEP_BYTES: u64 = 1 << 20;
+/// A smaller document needs less than a step of memory, together with its frames and its JSON.
+const COUNTED_DOCUMENT_BYTES: usize = 256 << 10;
+/// The memory of a decoded document for each of its bytes, in the worst case. An encoded value can have a single byte.
+const DECODED_BYTES_PER_BYTE: u64 = size_of::<Value>() as u64;
 
 /// Supervises the operation on the current thread.
 pub trait Supervisor {
@@ -37,6 +42,14 @@ pub trait Supervisor {
     fn acquire_memory(&self, _bytes: u64) -> Result<MemoryPermit> {
         Ok(MemoryPermit::Unlimited)
     }
+    /// Called when the operation has read a large document. It may read further ones of this size until its end.
+    fn count_document(&self, _bytes: u64) -> Result<()> {
+        Ok(())
+    }
+    /// Waits until a document that may need `bytes` can be decoded.
+    fn admit_decoding(&self, _bytes: u64) -> Result<Option<DecodingTurn>> {
+        Ok(None)
+    }
     /// The tenant whose share the operation uses, if it has one.
     fn tenant(&self) -> Option<Arc<str>> {
         None
@@ -54,7 +67,14 @@ pub trait HelperPermit: Send {
     fn is_contended(&self) -> bool;
     /// See [`Supervisor::check_caller_connected`].
     fn check_caller(&self) -> Result<()>;
+    /// See [`Supervisor::admit_decoding`].
+    fn admit_decoding(&self, _bytes: u64) -> Result<Option<DecodingTurn>> {
+        Ok(None)
+    }
 }
+
+/// Lets a thread hold a large document in decoded form, until it is dropped.
+pub type DecodingTurn = Box<dyn Any>;
 
 /// A permit to use memory.
 #[derive(Clone)]
@@ -117,6 +137,27 @@ pub fn begin_json_conversion(bytes: usize) -> Result<()> {
         non_blocking::check_may_block()?;
     }
     if bytes > SLOW_CONVERSION_BYTES { admit_long_work() } else { Ok(()) }
+}
+
+/// Must be called when a document of `bytes` bytes was read. May wait like [`MemoryReservation::grow_to`].
+#[inline]
+pub(crate) fn count_document(bytes: usize) -> Result<()> {
+    if bytes <= COUNTED_DOCUMENT_BYTES {
+        return Ok(());
+    }
+    non_blocking::check_may_block()?;
+    supervisor().map_or(Ok(()), |supervisor| supervisor.count_document(bytes as u64))
+}
+
+/// Must be called before a document of `bytes` bytes is decoded, wholly or in part. Large documents take turns. Until it
+/// drops the result, the thread must not wait for a client, a key lock, memory or another turn.
+#[inline]
+pub fn admit_decoding(bytes: usize) -> Result<Option<DecodingTurn>> {
+    let decoded_bytes = DECODED_BYTES_PER_BYTE * bytes as u64;
+    if decoded_bytes <= MEMORY_STEP_BYTES {
+        return Ok(None);
+    }
+    supervisor().map_or(Ok(None), |supervisor| supervisor.admit_decoding(decoded_bytes))
 }
 
 /// Must be called before work that takes long and does not call [`check_cancelled`].

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::{Error, Result};
-use crate::host::suspension;
+use crate::host::{supervision, suspension};
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
 use crate::shard::open_collection::{CompiledSchema, OpenCollection};
@@ -133,6 +133,9 @@ pub(super) fn prepare_record(
     actor: Option<&str>,
     salt: [u8; 16],
 ) -> Result<PreparedRecord> {
+    let is_decoded = schema_snapshot.schema.is_some() || !schema_snapshot.indexes.is_empty();
+    let decoded_bytes = if is_decoded { item.document.len_bytes() } else { 0 };
+    let _turn = supervision::admit_decoding(decoded_bytes)?;
     let mut schema_version = 0;
     if let Some(schema) = &schema_snapshot.schema {
         let validation_result = schema.schema.validate_and_fill_defaults(item.document.clone());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use blockdb::hosting::collections::{Coercion, FieldPath, Phrase, WORDS_OPERATOR};
+use blockdb::hosting::supervision;
 use blockdb::{Collection, Object, Result, Value};
 use serde::Serialize;
 
@@ -52,6 +53,7 @@ pub fn sample_field_stats(collection: &Collection) -> Result<FieldStatsReport> {
             break;
         }
         (record_count, bytes) = (record_count + 1, bytes + document.as_bytes().len());
+        let _turn = supervision::admit_decoding(document.len_bytes())?;
         visit_flattened_fields(&document.try_to_object()?, &mut Vec::new(), &mut |names, value| {
             let path = FieldPath::from_names(names).to_string();
             if stats_by_path.len() == FIELDS_MAX && !stats_by_path.contains_key(&path) {

@@ -30,8 +30,8 @@ pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 const FIRST_MESSAGE_RECORDS: usize = 32;
 /// Later messages end after this number of records or bytes.
 const MESSAGE_RECORDS_MAX: usize = 1024;
-/// A stream holds about seven messages for a slow client, and they must fit into its part of the memory budget.
-pub const MESSAGE_BYTES_TARGET: usize = 256 << 10;
+/// A stream holds about six messages for a slow client, and they must fit into its part of the memory budget.
+pub const MESSAGE_BYTES_TARGET: usize = 128 << 10;
 /// The memory of a decoded query for each byte of its message. A value can have a single byte.
 const DECODED_BYTES_PER_BYTE: u64 = 32;
 

@@ -204,7 +204,7 @@ pub fn collection_settings_schemas() -> Value {
         "columns?": nullable_text_schema(),
         "provable?": { "type": ["boolean", "null"] },
         "confirm?": {
-            "type": "boolean",
+            "type": ["boolean", "null"],
             "description": "Confirms a change that erases records at once, hides held records, or sets a minimum of more than ten years.",
         },
     })

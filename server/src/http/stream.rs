@@ -75,14 +75,15 @@ where
         Ok((text, Some(parts)))
     };
     let (text, rest) = call.run(read_first_parts).await?;
-    let text = if is_safe_method { call.app.reserve_response(text)? } else { Bytes::from(text) };
     let Some(rest) = rest else { return Ok(with_media_type(JSON, text)) };
     let permit = match is_safe_method {
         true => call.app.try_stream_permit()?,
         false => call.app.acquire_stream_permit().await?,
     };
+    let text_memory = call.app.caller_permits().memory().count_output(text.capacity() as u64);
     let produce = move |_: &App, sender: &ChunkSender<Bytes>| {
-        sender.blocking_send(text)?;
+        send_in_chunks(std::iter::once(Ok(text)), b"", sender)?;
+        drop(text_memory);
         send_in_chunks(rest, b"", sender)
     };
     // With `true`, the production ends when the client disconnects.
@@ -110,7 +111,13 @@ fn send_in_chunks<T: AsRef<[u8]>>(
 ) -> Result<()> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     for text in texts {
-        chunk.extend_from_slice(text?.as_ref());
+        // A long text is split, so that the chunks that wait for the client stay small.
+        for piece in text?.as_ref().chunks(CHUNK_BYTES) {
+            if chunk.len() >= CHUNK_BYTES {
+                sender.blocking_send(std::mem::take(&mut chunk).into())?;
+            }
+            chunk.extend_from_slice(piece);
+        }
         chunk.extend_from_slice(terminator);
         if chunk.len() >= CHUNK_BYTES {
             sender.blocking_send(std::mem::take(&mut chunk).into())?;

@@ -256,10 +256,23 @@ pub(crate) fn run_on_new_runtime(
         .max_blocking_threads(THREADS_MAX)
         .build()
         .map_err(|error| Error::new(Code::Unavailable, format!("cannot start threads: {error}")))?;
-    let outcome = runtime.block_on(async { work(&LogHandle::start(log)?).await });
+    let outcome = runtime.block_on(async {
+        let logs = LogHandle::start(log)?;
+        avoid_huge_pages();
+        work(&logs).await
+    });
     // Do not wait for threads that are blocked by a disk that does not respond.
     runtime.shutdown_background();
     outcome
+}
+
+/// Stops Linux from giving this process further pages of 2 MiB. The allocator reserves space for each thread, and huge
+/// pages would make all of it occupy memory.
+fn avoid_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(%error, "huge pages stay in use, so each thread needs more memory");
+    }
 }
 
 async fn serve(

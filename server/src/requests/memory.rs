@@ -1,5 +1,5 @@
-//! Reserves the memory that a request needs outside of the engine: for its body, its parsed form, its stream and its
-//! response. `admission/memory` has the budget.
+//! Reserves the memory that a request needs outside of the engine: for its body, its parsed form and its stream.
+//! `admission/memory` has the budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,29 +7,14 @@ use std::time::Duration;
 use axum::http::Extensions;
 use blockdb::Result;
 use blockdb::hosting::supervision::MEMORY_STEP_BYTES;
-use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::app::App;
-use crate::requests::admission::memory::{
-    BodyMemory, MemoryGrant, MemoryUse, STREAM_BYTES, no_room_error,
-};
+use crate::requests::admission::memory::{BodyMemory, MemoryUse, STREAM_BYTES, no_room_error};
 use crate::requests::admission::{AdmissionPermit, PermitKind};
 
 /// How long a new stream waits for room. Most streams are queries that end within milliseconds.
 const STREAM_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// A response, and its memory until the connection has sent it.
-struct ReservedResponse {
-    bytes: Vec<u8>,
-    _memory: MemoryGrant,
-}
-
-impl AsRef<[u8]> for ReservedResponse {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
 
 impl App {
     /// The memory of the body of the request with these extensions.
@@ -47,18 +32,6 @@ impl App {
             self.parsing_memory = Some(client.work_memory.reserve(permits.memory(), bytes).await?);
         }
         Ok(())
-    }
-
-    /// Counts a large response until its client has read it. Fails with `rate_limited` if there is no room, so the
-    /// request must have had no effect.
-    pub(crate) fn reserve_response(&self, response: impl Into<Vec<u8>>) -> Result<Bytes> {
-        let bytes = response.into();
-        if bytes.len() as u64 <= MEMORY_STEP_BYTES {
-            return Ok(bytes.into());
-        }
-        let memory = self.caller_permits().memory().try_reserve_response(bytes.len() as u64);
-        let memory = memory.ok_or_else(|| no_room_error("the response"))?;
-        Ok(Bytes::from_owner(ReservedResponse { bytes, _memory: memory }))
     }
 
     /// Takes a permit for a streamed response. Fails with `rate_limited` if there is no room.

@@ -8,10 +8,11 @@ use crate::serving::{self, TestServer};
 const EVENTS_PATH: &str = "/v1/collections/events";
 
 #[test]
-fn downloads_leave_room_to_imports_and_to_small_responses() {
+fn slow_readers_leave_room_to_imports_and_to_small_responses() {
     let server = TestServer::start_with_new_db(|_| {});
     let events = server.db.create_collection("events", Default::default()).unwrap();
     events.insert(("large", doc! { "text": "x".repeat(2 << 20) })).unwrap();
+    events.insert(("medium", doc! { "text": "x".repeat(100 << 10) })).unwrap();
     let downloads: Vec<_> = std::iter::from_fn(|| server.app.try_stream_permit().ok()).collect();
 
     let headers = [("content-type", "application/x-ndjson")];
@@ -21,14 +22,15 @@ fn downloads_leave_room_to_imports_and_to_small_responses() {
         let body = format!(r#"{{"filter":{{"$key":"{key}"}}}}"#);
         server.post(&format!("{EVENTS_PATH}/{route}"), &body)
     };
-    for route in ["find", "evidence"] {
-        assert_eq!(read(route, "small").status, 200, "{route}");
-        assert_eq!(read(route, "large").expect_problem(429).0, "rate_limited", "{route}");
-    }
+    assert_eq!(read("find", "large").status, 200);
     drop(downloads);
-    for route in ["find", "evidence"] {
-        assert_eq!(read(route, "large").status, 200, "{route}");
-    }
+
+    let unread_responses = server.app.caller_permits().memory().count_output(1 << 30);
+    assert_eq!(read("find", "small").status, 200);
+    assert_eq!(read("find", "medium").expect_problem(429).0, "rate_limited");
+    assert_eq!(read("find", "large").expect_problem(429).0, "rate_limited");
+    drop(unread_responses);
+    assert_eq!(read("find", "medium").status, 200);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Nodes whose disks are full. They refuse new records, and nothing else.
 
+#![allow(clippy::unwrap_used, reason = "the tests share their steps")]
+
 use blockdb::internals::access::{AuditEvent, AuditLog, AuditOutcome};
 use blockdb::internals::disk::Vfs;
 use blockdb::internals::raft::NodeId;

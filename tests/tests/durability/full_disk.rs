@@ -1,5 +1,7 @@
 //! A full disk stops the new records of a server, and nothing else. `cluster/full_disks.rs` checks three nodes.
 
+#![allow(clippy::unwrap_used, reason = "the tests share their steps")]
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

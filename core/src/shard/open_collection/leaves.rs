@@ -86,26 +86,6 @@ impl OpenCollection {
         self.try_read_with(reader, seq)?.ok_or_else(|| self.leaf_not_found_error(seq))
     }
 
-    /// Returns the leaves at `seqs` that `should_keep` accepts, in the order of `seqs`. They are read in ascending order, so
-    /// that each ledger frame is decompressed only once.
-    pub fn read_batch(
-        &self,
-        reader: &mut LedgerReader,
-        seqs: &[u64],
-        mut should_keep: impl FnMut(&StoredLeaf) -> Result<bool>,
-    ) -> Result<impl Iterator<Item = StoredLeaf>> {
-        let mut order: Vec<usize> = (0..seqs.len()).collect();
-        order.sort_unstable_by_key(|index| seqs[*index]);
-        let mut leaves: Vec<Option<StoredLeaf>> = vec![None; seqs.len()];
-        for index in order {
-            let leaf = self.read_leaf_with(reader, seqs[index])?;
-            if should_keep(&leaf)? {
-                leaves[index] = Some(leaf);
-            }
-        }
-        Ok(leaves.into_iter().flatten())
-    }
-
     fn leaf_not_found_error(&self, seq: u64) -> Error {
         Error::new(
             Code::Corrupt,

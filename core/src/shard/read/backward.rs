@@ -1,5 +1,6 @@
 //! Reads leaves from the newest to the oldest, and converts a range of commit times to sequence numbers.
 
+use super::leaf_batch::LeafBatch;
 use crate::error::Result;
 use crate::ledger::{LedgerReader, StoredLeaf};
 use crate::query::plan::LedgerRange;
@@ -14,24 +15,29 @@ pub struct ReverseLeaves {
     reader: LedgerReader,
     from_seq: u64,
     end_seq: u64,
-    buffer: Vec<StoredLeaf>,
+    batch: LeafBatch,
 }
 
 impl ReverseLeaves {
     /// Iterates over the leaves `from_seq..end_seq`.
     pub fn new(view: &CollectionView, from_seq: u64, end_seq: u64) -> Self {
         let reader = view.collection.ledger.reader();
-        ReverseLeaves { view: view.clone(), reader, from_seq, end_seq, buffer: Vec::new() }
+        ReverseLeaves { view: view.clone(), reader, from_seq, end_seq, batch: LeafBatch::default() }
     }
 
-    fn fill_buffer(&mut self) -> Result<()> {
-        let first = self.end_seq.saturating_sub(CHUNK_LEAVES).max(self.from_seq);
-        for seq in first..self.end_seq {
-            // The result is `None` for the header of a block that is not in the ledger yet.
-            self.buffer.extend(self.view.collection.try_read_with(&mut self.reader, seq)?);
+    fn try_next(&mut self) -> Result<Option<StoredLeaf>> {
+        // The result is `None` for the header of a block that is not in the ledger yet.
+        let mut read = |seq| self.view.collection.try_read_with(&mut self.reader, seq);
+        loop {
+            let leaf = self.batch.next(&mut read)?;
+            if leaf.is_some() || self.from_seq >= self.end_seq {
+                return Ok(leaf);
+            }
+            let first = self.end_seq.saturating_sub(CHUNK_LEAVES).max(self.from_seq);
+            let seqs: Vec<u64> = (first..self.end_seq).rev().collect();
+            self.batch = LeafBatch::new(&seqs, &mut read)?;
+            self.end_seq = first;
         }
-        self.end_seq = first;
-        Ok(())
     }
 }
 
@@ -39,14 +45,12 @@ impl Iterator for ReverseLeaves {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.buffer.is_empty() && self.from_seq < self.end_seq {
-            if let Err(error) = self.fill_buffer() {
-                self.end_seq = self.from_seq;
-                self.buffer.clear();
-                return Some(Err(error));
-            }
+        let step = self.try_next();
+        if step.is_err() {
+            self.end_seq = self.from_seq;
+            self.batch = LeafBatch::default();
         }
-        self.buffer.pop().map(Ok)
+        step.transpose()
     }
 }
 

@@ -7,12 +7,14 @@ pub mod backward;
 pub mod by_time;
 pub mod find;
 pub mod keys;
+mod leaf_batch;
 mod source_time;
 
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use self::leaf_batch::LeafBatch;
 use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::{
@@ -169,7 +171,7 @@ impl CollectionView {
             entries,
             reader: self.collection.ledger.reader(),
             seqs: Vec::new().into_iter(),
-            buffer: VecDeque::new(),
+            batch: LeafBatch::default(),
             batch_size: 8,
             has_ended: false,
         }
@@ -201,8 +203,8 @@ pub struct KeyScan {
     reader: LedgerReader,
     /// Positions of the next records, in order.
     seqs: std::vec::IntoIter<u64>,
-    /// Records of a batch that was read at once.
-    buffer: VecDeque<StoredLeaf>,
+    /// The next records, if their positions are not in order.
+    batch: LeafBatch,
     /// Size of the next batch. 0 after an error.
     batch_size: usize,
     /// Whether there are no more keys after this batch.
@@ -247,10 +249,16 @@ impl KeyScan {
         if seqs.is_sorted() || seqs.is_sorted_by(|a, b| a >= b) {
             self.seqs = seqs.into_iter();
         } else {
-            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, |_| Ok(true))?;
-            self.buffer.extend(leaves);
+            let read = |seq| self.view.collection.read_leaf_with(&mut self.reader, seq).map(Some);
+            self.batch = LeafBatch::new(&seqs, read)?;
         }
         Ok(())
+    }
+
+    /// Takes a record of a batch that `ensure_batch` has prepared.
+    fn take_from_batch(&mut self) -> Result<StoredLeaf> {
+        let read = |seq| self.view.collection.read_leaf_with(&mut self.reader, seq).map(Some);
+        Ok(self.batch.next(read)?.expect("the batch was prepared"))
     }
 
     /// Resolves the next batch if necessary. Returns false at the end.
@@ -260,7 +268,7 @@ impl KeyScan {
         }
         self.view.check_not_dropped()?;
         // A batch is empty if all its records are erased.
-        while self.seqs.as_slice().is_empty() && self.buffer.is_empty() {
+        while self.seqs.as_slice().is_empty() && self.batch.is_empty() {
             if self.has_ended {
                 return Ok(false);
             }
@@ -273,7 +281,7 @@ impl KeyScan {
         while self.ensure_batch()? {
             let leaf = match self.seqs.next() {
                 Some(seq) => self.view.collection.read_leaf_with(&mut self.reader, seq)?,
-                None => self.buffer.pop_front().expect("the batch was prepared"),
+                None => self.take_from_batch()?,
             };
             // The record may have been erased since its key was found.
             if !leaf.is_erased() {
@@ -302,7 +310,7 @@ impl KeyScan {
                     Some(seq) => {
                         self.view.collection.with_borrowed_leaf(&mut self.reader, seq, convert)
                     }
-                    None => convert(&self.buffer.pop_front()?.as_borrowed()),
+                    None => self.take_from_batch().and_then(|leaf| convert(&leaf.as_borrowed())),
                 },
                 Err(error) => Err(error),
             };

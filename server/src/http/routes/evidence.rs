@@ -169,8 +169,7 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
         })
         .await
         .map_err(|error| warnings.add_to_error(error))?;
-    let html = call.app.reserve_response(evidence.html)?;
-    let response = with_media_type("text/html; charset=utf-8", html);
+    let response = with_media_type("text/html; charset=utf-8", evidence.html);
     let mut response = with_header(response, RECORDS_HEADER, &evidence.records.to_string());
     if let Some(reason) = evidence.unproven_reason {
         let detail: String = reason.detail.chars().take(REASON_CHARS_MAX).collect();

@@ -37,7 +37,7 @@ pub async fn stream_body(
     Ok(stream::body_from_chunks(chunks))
 }
 
-/// Sends each write as a chunk of the response.
+/// Sends each write as a chunk of the response. Of a long write, it takes only the beginning.
 struct ChunkWriter<'a> {
     sender: &'a ChunkSender<Bytes>,
     /// Lets the response begin. `None` after the first chunk.
@@ -50,8 +50,9 @@ impl Write for ChunkWriter<'_> {
             // If the client has disconnected, `blocking_send` reports it.
             let _ = start_signal.send(Ok(()));
         }
-        self.sender.blocking_send(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
-        Ok(bytes.len())
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        self.sender.blocking_send(Bytes::copy_from_slice(chunk)).map_err(io::Error::other)?;
+        Ok(chunk.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

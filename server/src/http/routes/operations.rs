@@ -266,7 +266,6 @@ async fn handle_operation(
     Ok(match location {
         _ if status == 204 => StatusCode::NO_CONTENT.into_response(),
         Some(location) => created_response(&location, json_text(result)),
-        None if spec.writes => json_text(result),
-        None => with_media_type(JSON, call.app.reserve_response(result)?),
+        None => json_text(result),
     })
 }

@@ -173,8 +173,7 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
         );
         Ok(add_skipped_field(page, &warnings))
     };
-    let page = call.run(read_page).await?;
-    Ok(with_media_type(JSON, call.app.reserve_response(page)?))
+    Ok(with_media_type(JSON, call.run(read_page).await?))
 }
 
 /// The body of `count`.

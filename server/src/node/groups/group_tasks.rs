@@ -23,9 +23,6 @@ const DEFAULT_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the leader of group 0 asks all nodes, and at which the data of tenants is counted.
 const LONG_INTERVAL: Duration = Duration::from_secs(2);
 
-/// From this number of replicas on, a node avoids huge pages.
-const NO_HUGE_PAGES_REPLICAS_MIN: usize = 8;
-
 /// Runs the replicas and all tasks of the node until it stops.
 pub async fn run(groups: Arc<GroupManager>) {
     let tasks = async {
@@ -71,9 +68,6 @@ async fn supervise_replicas(groups: &Arc<GroupManager>) {
         replica_tasks.retain(|_, task| !task.is_finished());
         let directory = groups.router.directory();
         let assigned_replicas = groups.router.assigned_replicas();
-        if assigned_replicas.len() >= NO_HUGE_PAGES_REPLICAS_MIN {
-            avoid_huge_pages();
-        }
         for &group in directory.groups.keys() {
             match assigned_replicas.get(&group) {
                 _ if replica_tasks.contains_key(&group) => {}
@@ -110,20 +104,6 @@ async fn register_unknown_groups(groups: &GroupManager) {
     while let Err(error) = groups.run_blocking(|router| router.register_unknown_groups()).await {
         tracing::warn!(%error, "the folders of unknown groups are not reported yet");
         sleep(LONG_INTERVAL).await;
-    }
-}
-
-/// Stops Linux from giving this process further pages of 2 MiB. Many threads open the replicas, and the allocator
-/// reserves space for each of them. With huge pages, all this space occupies memory: about 6 MiB per replica.
-fn avoid_huge_pages() {
-    #[cfg(target_os = "linux")]
-    {
-        static ONCE: std::sync::Once = std::sync::Once::new();
-        ONCE.call_once(|| {
-            if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-                tracing::warn!(%error, "huge pages stay in use, so replicas need more memory");
-            }
-        });
     }
 }
 

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
+use blockdb::hosting::supervision::{self, DecodingTurn, HelperPermit, MemoryPermit, Supervisor};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::memory::WorkMemory;
+use super::memory::{LONG_CALL_BYTES, MemoryGrant, MemoryUse, WorkMemory, no_room_error};
 use super::{AdmissionPermit, CallerPermits, CpuPermits};
 use crate::requests::middleware::RequestClient;
 
@@ -19,6 +19,10 @@ use crate::requests::middleware::RequestClient;
 const SHORT_CALL_MAX: Duration = Duration::from_millis(5);
 /// How long a call holds a CPU permit. Passing it on costs some 20 microseconds.
 const TIME_SLICE: Duration = Duration::from_millis(10);
+/// A call for which the memory has no room is refused after this many checks, which are some thousand records.
+const CHECKS_WITHOUT_ROOM_MAX: u32 = 64;
+/// A document is in memory as a compressed frame, as a frame, as JSON, and as a part of a response.
+const DOCUMENT_COPIES: u64 = 4;
 
 /// A call on a thread for blocking work.
 /// Only this thread uses it, so the cells need no lock.
@@ -40,6 +44,16 @@ pub struct CallSupervisor {
     slice_end: Cell<Instant>,
     /// Reserves the memory of a call without a client. A client has its own, for all calls of its request.
     work_memory: WorkMemory,
+    /// Whether the call has begun with a permit. The others are limited in number, as streams are.
+    began_as_short_call: bool,
+    /// The memory of the thread and its buffers, once the call has returned its permit.
+    long_call_memory: OnceCell<MemoryGrant>,
+    /// How often the call has found no room for this.
+    checks_without_room: Cell<u32>,
+    /// The memory for the largest document so far.
+    document_memory: RefCell<Option<Arc<MemoryGrant>>>,
+    /// The size of the documents for which this memory is enough.
+    counted_document_bytes: Cell<u64>,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
     is_waiting_for_memory: OnceCell<Arc<AtomicBool>>,
 }
@@ -56,6 +70,8 @@ struct HelperThreadPermit {
     cancel_on_disconnect: bool,
     /// Set by the call's own thread while it waits for memory. This thread then returns its permit.
     is_call_waiting: Arc<AtomicBool>,
+    /// Lets the thread wait, although it is not one of the runtime.
+    runtime: Option<Handle>,
 }
 
 impl HelperPermit for HelperThreadPermit {
@@ -67,6 +83,11 @@ impl HelperPermit for HelperThreadPermit {
         self.client
             .as_ref()
             .map_or(Ok(()), |client| client.check_may_continue(self.cancel_on_disconnect))
+    }
+
+    fn admit_decoding(&self, bytes: u64) -> Result<Option<DecodingTurn>> {
+        let turn = self.permits.memory().decoding_turns().take(bytes);
+        Ok(self.runtime.as_ref().map(|runtime| Box::new(runtime.block_on(turn)) as DecodingTurn))
     }
 }
 
@@ -86,12 +107,18 @@ impl CallSupervisor {
             had_cpu_permit: Cell::default(),
             slice_end: Cell::new(Instant::now()),
             work_memory: WorkMemory::default(),
+            began_as_short_call: false,
+            long_call_memory: OnceCell::new(),
+            checks_without_room: Cell::default(),
+            document_memory: RefCell::default(),
+            counted_document_bytes: Cell::default(),
             is_waiting_for_memory: OnceCell::new(),
         }
     }
 
     /// Runs `work` on the current thread. `permit` is for a short call, and streams need none.
-    pub fn supervise<T>(self, permit: Option<AdmissionPermit>, work: impl FnOnce() -> T) -> T {
+    pub fn supervise<T>(mut self, permit: Option<AdmissionPermit>, work: impl FnOnce() -> T) -> T {
+        self.began_as_short_call = permit.is_some();
         self.call_permit.replace(permit);
         if !self.permits.has_tenant() {
             self.slice_end.set(Instant::now() + SHORT_CALL_MAX);
@@ -105,6 +132,32 @@ impl CallSupervisor {
         self.cpu_permit.replace(Some(cpu_permit));
         self.slice_end.set(Instant::now() + TIME_SLICE);
         Ok(())
+    }
+
+    /// Reserves the memory with which the call may let other calls begin. Returns whether it has this memory.
+    fn try_become_long_call(&self) -> bool {
+        if !self.began_as_short_call || self.long_call_memory.get().is_some() {
+            return true;
+        }
+        let grant = self.permits.memory().try_reserve(MemoryUse::LongCall, LONG_CALL_BYTES);
+        grant.map(|grant| self.long_call_memory.get_or_init(|| grant)).is_some()
+    }
+
+    fn work_memory(&self) -> &WorkMemory {
+        self.client.as_ref().map_or(&self.work_memory, |client| &client.work_memory)
+    }
+
+    fn wait_for_memory(&self, bytes: u64) -> Result<Arc<MemoryGrant>> {
+        if !self.try_become_long_call() {
+            return Err(no_room_error("this call"));
+        }
+        // An operation that has the memory may be waiting for a CPU permit.
+        self.release_cpu_permit();
+        // Further threads must not fill the memory meanwhile.
+        self.set_waiting_for_memory(true);
+        let grant = self.wait_for(self.work_memory().reserve(self.permits.memory(), bytes));
+        self.set_waiting_for_memory(false);
+        grant
     }
 
     fn set_waiting_for_memory(&self, is_waiting: bool) {
@@ -129,12 +182,20 @@ impl CallSupervisor {
 impl Supervisor for CallSupervisor {
     fn check_cancelled(&self) -> Result<()> {
         self.check_caller_connected()?;
-        if Instant::now() >= self.slice_end.get() {
+        if Instant::now() < self.slice_end.get() {
+            return Ok(());
+        }
+        if self.try_become_long_call() {
             // Waiting operations get their time slice before this call gets its next one.
             drop((self.call_permit.take(), self.cpu_permit.take()));
-            self.acquire_cpu()?;
+            return self.acquire_cpu();
         }
-        Ok(())
+        // The call keeps its permit, so that no further one begins. It may be nearly done.
+        self.checks_without_room.update(|count| count + 1);
+        match self.checks_without_room.get() {
+            ..=CHECKS_WITHOUT_ROOM_MAX => Ok(()),
+            _ => Err(no_room_error("a long call")),
+        }
     }
 
     fn admit_long_work(&self) -> Result<()> {
@@ -162,24 +223,53 @@ impl Supervisor for CallSupervisor {
     }
 
     fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
-        let account = self.permits.memory();
-        let work = self.client.as_ref().map_or(&self.work_memory, |client| &client.work_memory);
-        let grant = match work.try_reserve(account, bytes) {
-            Some(grant) => grant,
-            None => {
-                // An operation that has the memory may be waiting for a CPU permit.
-                self.release_cpu_permit();
-                // Further threads must not fill the memory meanwhile.
-                self.set_waiting_for_memory(true);
-                let grant = self.wait_for(work.reserve(account, bytes));
-                self.set_waiting_for_memory(false);
-                grant?
-            }
-        };
+        let grant = self.work_memory().try_reserve(self.permits.memory(), bytes);
+        let grant = grant.map_or_else(|| self.wait_for_memory(bytes), Ok)?;
         Ok(match grant.is_overdraft() {
             true => MemoryPermit::Overdraft(grant),
             false => MemoryPermit::Bytes(grant),
         })
+    }
+
+    fn count_document(&self, bytes: u64) -> Result<()> {
+        if bytes <= self.counted_document_bytes.get() {
+            return Ok(());
+        }
+        let account = self.permits.memory();
+        let reserve_output = |bytes| {
+            let grant = account.try_reserve(MemoryUse::Output, bytes);
+            grant.ok_or_else(|| no_room_error("a large document"))
+        };
+        let copies_bytes = DOCUMENT_COPIES * bytes;
+        self.document_memory.take();
+        let grant = if !self.began_as_short_call {
+            // A stream depends on its client, so it must not hold the overdraft.
+            Arc::new(reserve_output(copies_bytes)?)
+        } else if let Some(grant) = self.work_memory().try_reserve(account, copies_bytes) {
+            grant
+        } else {
+            let _while_waiting = reserve_output(bytes)?;
+            self.wait_for_memory(copies_bytes)?
+        };
+        self.document_memory.replace(Some(grant));
+        self.counted_document_bytes.set(bytes);
+        Ok(())
+    }
+
+    fn admit_decoding(&self, bytes: u64) -> Result<Option<DecodingTurn>> {
+        let turns = self.permits.memory().decoding_turns();
+        let turn = match turns.try_take(bytes) {
+            Some(turn) => turn,
+            None => {
+                // The holder of the turn may need a CPU permit.
+                drop(self.cpu_permit.take());
+                if self.try_become_long_call() {
+                    self.release_cpu_permit();
+                }
+                self.wait_for(async { Ok(turns.take(bytes).await) })?
+            }
+        };
+        Ok(Some(Box::new(turn)))
     }
 
     fn tenant(&self) -> Option<Arc<str>> {
@@ -200,6 +290,7 @@ impl Supervisor for CallSupervisor {
             client: self.client.clone(),
             cancel_on_disconnect: self.cancel_on_disconnect,
             is_call_waiting: self.is_waiting_for_memory.get_or_init(Arc::default).clone(),
+            runtime: Handle::try_current().ok(),
         }))
     }
 }

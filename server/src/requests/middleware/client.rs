@@ -60,6 +60,11 @@ impl RequestClient {
         self.caller.get().is_some()
     }
 
+    /// The name of the caller's tenant, if it has one.
+    pub fn tenant_name(&self) -> Option<&str> {
+        self.caller.get()?.principal.tenant.as_deref().map(|tenant| &*tenant.name)
+    }
+
     /// Records that the client needs no response any more.
     pub fn mark_client_gone(&self) {
         self.is_gone.store(true, Ordering::Release);

@@ -10,6 +10,7 @@ mod idle_timeout;
 mod request_effect;
 pub mod request_limits;
 mod response_body;
+mod response_memory;
 mod shutdown;
 mod unread_body;
 
@@ -52,6 +53,7 @@ use idle_timeout::IdleTimeoutBody;
 pub use request_effect::RequestEffect;
 use response_body::AbortStyle;
 pub use response_body::GuardedBody;
+use response_memory::ResponseMemory;
 use shutdown::ShutdownAwareBody;
 use unread_body::BodyReadTracker;
 
@@ -151,6 +153,14 @@ impl RequestHandler for Middleware {
                 error_response(class.protocol, &effect.in_doubt(error))
             }),
         };
+        // Count the response in the memory budget.
+        let account = self.server.app.permit_pools.load().memory().clone();
+        let mut memory = ResponseMemory::new(account, class.kind == RequestKind::Read);
+        if let Some(bytes) = response.body().size_hint().exact()
+            && let Err(error) = memory.count_complete(&client_guard.0, bytes)
+        {
+            response = error_response(class.protocol, &error);
+        }
         #[cfg(feature = "otlp")]
         if let Some(export) = otlp_export {
             response = export.convert_refusal(response).await;
@@ -204,6 +214,7 @@ impl RequestHandler for Middleware {
                 abort_style,
                 class.kind,
             )
+            .counted_in(memory)
         })
     }
 }

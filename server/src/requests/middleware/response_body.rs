@@ -13,6 +13,7 @@ use http_body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::client::ClientGuard;
+use super::response_memory::ResponseMemory;
 use super::{DEADLINE_MESSAGE, RequestKind, RequestOutcome};
 use crate::requests::problem::error_event;
 use crate::transport::connections::InFlightRequest;
@@ -46,6 +47,8 @@ pub struct GuardedBody {
     deadline: Option<Pin<Box<Sleep>>>,
     /// Completes when the caller has lost its rights.
     revocation: Option<BoxedFuture<Error>>,
+    /// Counts large frames in the memory budget.
+    memory: Option<ResponseMemory>,
     /// Number of frames so far.
     frame_count: u32,
     abort_style: AbortStyle,
@@ -79,11 +82,25 @@ impl GuardedBody {
             shutdown,
             deadline,
             revocation,
+            memory: None,
             frame_count,
             abort_style,
             request_kind: kind,
             is_ended,
         }
+    }
+
+    /// Counts the large frames of this body in `memory`.
+    pub(super) fn counted_in(self, memory: ResponseMemory) -> Self {
+        GuardedBody { memory: Some(memory), ..self }
+    }
+
+    /// Replaces the data of `frame` by data that is counted in the memory budget.
+    fn reserve_memory(&mut self, frame: &mut Frame<Bytes>) -> Result<(), Error> {
+        if let (Some(memory), Some(data)) = (&mut self.memory, frame.data_mut()) {
+            *data = memory.count_part(&self.client_guard.0, std::mem::take(data))?;
+        }
+        Ok(())
     }
 
     /// Counts the data that the caller reads, and a gRPC stream that ends with a refusal.
@@ -150,9 +167,12 @@ impl HttpBody for GuardedBody {
         if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(self.abort(Error::new(Code::Timeout, DEADLINE_MESSAGE)));
         }
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        let mut frame = Pin::new(&mut self.body).poll_frame(cx);
         self.in_flight.set_next_part_ready(frame.is_ready());
-        if let Poll::Ready(Some(Ok(frame))) = &frame {
+        if let Poll::Ready(Some(Ok(frame))) = &mut frame {
+            if let Err(error) = self.reserve_memory(frame) {
+                return Poll::Ready(self.abort(error));
+            }
             self.count_frame(frame);
         }
         self.frame_count = self.frame_count.saturating_add(1);

@@ -7,7 +7,7 @@ use super::{QueryExecution, ShardQuery, record_index_use};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
-use crate::host::supervision::MemoryReservation;
+use crate::host::supervision::{self, MemoryReservation};
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::query::{
     self, Aggregation, Aggregator, Filter, GroupWriter, IndexFields, Sort, Target, Warning,
@@ -171,7 +171,10 @@ impl CollectionView {
 /// Calls `visit` with the document of a record that is not erased.
 fn with_document(leaf: &StoredLeaf, visit: impl FnOnce(&Document) -> Result<()>) -> Result<()> {
     match &leaf.body_slot {
-        LedgerBodySlot::Live { body, .. } => visit(&Document::from_trusted(body.clone())),
+        LedgerBodySlot::Live { body, .. } => {
+            let _turn = supervision::admit_decoding(body.len())?;
+            visit(&Document::from_trusted(body.clone()))
+        }
         _ => Ok(()),
     }
 }

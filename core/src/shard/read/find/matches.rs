@@ -1,7 +1,6 @@
 //! Finding the matching records, in the order of the plan's access path. Records are read one by one, or resolved from
 //! index entries in batches. Then the conditions that the access path does not cover are checked.
 
-use std::collections::VecDeque;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
@@ -28,6 +27,7 @@ use crate::query::{
     TransactionId,
 };
 use crate::shard::read::backward::ReverseLeaves;
+use crate::shard::read::leaf_batch::LeafBatch;
 use crate::shard::read::{KeyRange, KeyScan};
 use crate::shard::secondary_index::SecondaryIndex;
 use crate::shard::state::CollectionView;
@@ -203,6 +203,7 @@ impl ResidualFilter {
             return Ok(false);
         };
         non_blocking::charge_examined_bytes(body.len())?;
+        supervision::count_document(body.len())?;
         if self.newest_only
             && !view.collection.is_newest_revision_of(key, leaf.seq, view.end_seq)?
         {
@@ -211,6 +212,7 @@ impl ResidualFilter {
         match should_skip_filter || self.filter.matches_everything() {
             true => Ok(true),
             false => {
+                let _turn = supervision::admit_decoding(body.len())?;
                 let document = Document::from_trusted(body.clone());
                 TypeMismatchTracker::check_filter(
                     view.mismatch_tracker.as_deref(),
@@ -219,6 +221,19 @@ impl ResidualFilter {
                 )
             }
         }
+    }
+
+    /// Reads the record of an index entry, and returns it if it matches.
+    fn read_if_accepted(
+        &self,
+        view: &CollectionView,
+        reader: &mut LedgerReader,
+        seq: u64,
+        read_counts: &mut ReadCounts,
+    ) -> Result<Option<StoredLeaf>> {
+        let leaf = view.collection.read_leaf_with(reader, seq)?;
+        read_counts.record_count += 1;
+        Ok(self.accepts(view, &leaf, self.is_covered)?.then_some(leaf))
     }
 }
 
@@ -248,7 +263,8 @@ pub(super) struct MatchIter {
     /// Whether this order is the requested sort order.
     pub is_in_order: bool,
     reader: LedgerReader,
-    buffer: VecDeque<StoredLeaf>,
+    /// The records of the next index entries.
+    batch: LeafBatch,
     batch_size: usize,
     batch_max: usize,
     /// See [`ScanFilter::may_parallelize`].
@@ -304,7 +320,7 @@ impl MatchIter {
             view: view.clone(),
             residual,
             is_in_order,
-            buffer: VecDeque::new(),
+            batch: LeafBatch::default(),
             batch_size: if is_one_batch { batch_max } else { batch_max.min(8) },
             batch_max,
             may_parallelize: true,
@@ -359,7 +375,9 @@ impl MatchIter {
         cutoff: Option<SortCutoff<'_>>,
     ) -> Result<Option<MatchChunk>> {
         loop {
-            if let Some(leaf) = self.buffer.pop_front() {
+            if !self.batch.is_empty()
+                && let Some(leaf) = self.next_in_batch()?
+            {
                 return Ok(Some(MatchChunk::Leaf(leaf)));
             }
             self.view.check_not_dropped()?;
@@ -374,7 +392,7 @@ impl MatchIter {
             let step = match &mut self.path {
                 AccessPath::Nothing => None,
                 AccessPath::Index(_) | AccessPath::Postings(_) => {
-                    if !self.fill_buffer()? {
+                    if !self.begin_batch()? {
                         return Ok(None);
                     }
                     continue;
@@ -447,7 +465,7 @@ impl MatchIter {
                 path: AccessPath::from_ledger(selector.clone(), 0..0, false),
                 is_in_order: false,
                 reader: view.collection.ledger.reader(),
-                buffer: VecDeque::new(),
+                batch: LeafBatch::default(),
                 batch_size: BATCH_RECORDS_MAX,
                 batch_max: BATCH_RECORDS_MAX,
                 may_parallelize: false,
@@ -506,7 +524,7 @@ impl MatchIter {
     }
 
     /// Resolves the next batch of index entries. Returns false if there were none.
-    fn fill_buffer(&mut self) -> Result<bool> {
+    fn begin_batch(&mut self) -> Result<bool> {
         let view = &self.view;
         let residual = &self.residual;
         let reads = &mut self.read_counts;
@@ -521,12 +539,14 @@ impl MatchIter {
             }
         }
         self.batch_size = (self.batch_size * 2).min(self.batch_max);
-        let accepted = view.collection.read_batch(&mut self.reader, &seqs, |leaf| {
-            reads.record_count += 1;
-            residual.accepts(view, leaf, residual.is_covered)
-        })?;
-        self.buffer.extend(accepted);
+        let read = |seq| residual.read_if_accepted(view, &mut self.reader, seq, reads);
+        self.batch = LeafBatch::new(&seqs, read)?;
         Ok(has_entries)
+    }
+
+    fn next_in_batch(&mut self) -> Result<Option<StoredLeaf>> {
+        let MatchIter { batch, residual, view, reader, read_counts, .. } = self;
+        batch.next(|seq| residual.read_if_accepted(view, reader, seq, read_counts))
     }
 
     /// Calls `visit` with the values of all matching index entries, and with the number of entries that have them.

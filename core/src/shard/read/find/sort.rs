@@ -1,18 +1,19 @@
 //! Sorting matches when no index provides the order. Only sort keys and sequence numbers are kept in memory, at most
 //! as many as the query's limit, and within `SORT_BYTES_MAX`. The records are read again when they are returned.
 
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::BinaryHeap;
 
 use super::column_scan::{ColumnReads, MatchChunk};
 use super::matches::{MatchIter, to_encoded_record};
 use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
 use crate::document::Document;
 use crate::error::{Error, Result};
-use crate::host::supervision::MemoryReservation;
+use crate::host::supervision::{self, MemoryReservation};
 use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::limits::SORT_BYTES_MAX;
 use crate::query::Sort;
 use crate::query::column::{RowIndex, Stripe};
+use crate::shard::read::leaf_batch::LeafBatch;
 use crate::shard::state::CollectionView;
 
 /// Estimated memory of a sort entry in addition to its key.
@@ -24,6 +25,7 @@ pub(super) fn sort_key(sort: &Sort, leaf: &StoredLeaf) -> Result<Vec<u8>> {
         LedgerBodySlot::Live { body, .. } => body.clone(),
         _ => return Err(Error::invalid("the cursor's record was erased; repeat without a cursor")),
     };
+    let _turn = supervision::admit_decoding(body.len())?;
     let document = Document::from_trusted(body);
     sort.sort_key(&to_encoded_record(leaf, &document)?)
 }
@@ -35,11 +37,11 @@ pub(super) fn sample_sort_field_mismatches(
     leaf: &StoredLeaf,
 ) -> Result<()> {
     match &leaf.body_slot {
-        LedgerBodySlot::Live { body, .. } if tracker.claim_sample(sort) => tracker
-            .sample_sort_fields(
-                sort,
-                &to_encoded_record(leaf, &Document::from_trusted(body.clone()))?,
-            ),
+        LedgerBodySlot::Live { body, .. } if tracker.claim_sample(sort) => {
+            let _turn = supervision::admit_decoding(body.len())?;
+            let document = Document::from_trusted(body.clone());
+            tracker.sample_sort_fields(sort, &to_encoded_record(leaf, &document)?)
+        }
         _ => Ok(()),
     }
 }
@@ -175,7 +177,7 @@ pub(super) struct SortedRecords {
     view: CollectionView,
     reader: LedgerReader,
     seqs: std::vec::IntoIter<u64>,
-    buffer: VecDeque<StoredLeaf>,
+    batch: LeafBatch,
     pub read_counts: ReadCounts,
     pub column_reads: ColumnReads,
 }
@@ -195,7 +197,7 @@ impl SortedRecords {
             view: view.clone(),
             reader: view.collection.ledger.reader(),
             seqs: seqs.into_iter(),
-            buffer: VecDeque::new(),
+            batch: LeafBatch::default(),
             read_counts: matches.read_counts,
             column_reads: matches.column_reads(),
         })
@@ -203,16 +205,21 @@ impl SortedRecords {
 
     /// Returns the next record.
     pub fn next(&mut self) -> Result<Option<StoredLeaf>> {
-        if self.buffer.is_empty() {
-            self.view.check_not_dropped()?;
-        }
-        while self.buffer.is_empty() && !self.seqs.as_slice().is_empty() {
-            let seqs: Vec<u64> = self.seqs.by_ref().take(BATCH_RECORDS_MAX).collect();
+        let mut read = |seq| {
+            let leaf = self.view.collection.read_leaf_with(&mut self.reader, seq)?;
             // Records may have been erased since they were sorted.
-            let is_not_erased = |leaf: &StoredLeaf| Ok(!leaf.is_erased());
-            let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, is_not_erased)?;
-            self.buffer.extend(leaves);
+            Ok(Some(leaf).filter(|leaf| !leaf.is_erased()))
+        };
+        loop {
+            if let Some(leaf) = self.batch.next(&mut read)? {
+                return Ok(Some(leaf));
+            }
+            self.view.check_not_dropped()?;
+            let seqs: Vec<u64> = self.seqs.by_ref().take(BATCH_RECORDS_MAX).collect();
+            if seqs.is_empty() {
+                return Ok(None);
+            }
+            self.batch = LeafBatch::new(&seqs, &mut read)?;
         }
-        Ok(self.buffer.pop_front())
     }
 }

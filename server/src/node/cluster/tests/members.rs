@@ -268,9 +268,13 @@ fn the_reason_is_given_if_a_node_cannot_take_the_lead() {
     for (number, reason) in [(0, "the only voter"), (2, "a learner"), (3, "has no node 3")] {
         let error = node.runtime.block_on(async {
             cluster.leader().await.unwrap();
-            leader_transfer::transfer_leadership(cluster.raft_node(), cluster.applied_positions(), number)
-                .await
-                .unwrap_err()
+            leader_transfer::transfer_leadership(
+                cluster.raft_node(),
+                cluster.applied_positions(),
+                number,
+            )
+            .await
+            .unwrap_err()
         });
         assert!(error.detail().contains(reason), "{error}");
     }

@@ -2,7 +2,8 @@
 //!
 //! | use | if there is no room |
 //! |---|---|
-//! | a body, or a complete response | It is refused, because its memory is spent already. |
+//! | a body, or the output of a read | It is refused, because its memory is spent already. |
+//! | a long call | It keeps its turn for a while, and is then refused. |
 //! | a stream | It waits for some seconds before it begins, and is then refused. |
 //! | work | It waits, or gets the overdraft. |
 //!
@@ -11,6 +12,7 @@
 //! runs too. Commits, background jobs and Raft do not use the budget.
 
 mod ceilings;
+mod decoding;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +29,8 @@ use crate::config::Limits;
 #[cfg(test)]
 pub use ceilings::STREAMS_MAX;
 use ceilings::{Ceilings, Usage};
-pub use ceilings::{MemoryUse, STREAM_BYTES};
+pub use ceilings::{LONG_CALL_BYTES, MemoryUse, STREAM_BYTES};
+pub use decoding::DecodingTurns;
 
 /// The part of the budget that a node of a cluster leaves to the entries that it has stored but not applied.
 pub const REPLICATION_BYTES: u64 = 32 << 20;
@@ -40,6 +43,7 @@ const WORK_WAIT_MAX: Duration = Duration::from_secs(60);
 pub struct MemoryBudget {
     /// The part of the budget that a node of a cluster leaves to replication.
     replication_bytes: u64,
+    decoding_turns: DecodingTurns,
     state: Mutex<BudgetState>,
 }
 
@@ -127,7 +131,8 @@ impl MemoryBudget {
             tenant_usage: HashMap::new(),
             waiters: VecDeque::new(),
         };
-        Arc::new(MemoryBudget { replication_bytes, state: Mutex::new(state) })
+        let decoding_turns = DecodingTurns::default();
+        Arc::new(MemoryBudget { replication_bytes, decoding_turns, state: Mutex::new(state) })
     }
 
     /// Applies changed settings to all further reservations.
@@ -198,14 +203,21 @@ impl MemoryAccount {
         receiver.await.expect("a waiter stays in the list until it gets its memory")
     }
 
-    /// Reserves the memory of a complete response, if there is room. A response that could never fit counts less.
-    pub fn try_reserve_response(&self, bytes: u64) -> Option<MemoryGrant> {
-        let state = self.budget.lock();
-        let ceilings = if self.tenant.is_some() { state.tenant_ceilings } else { state.ceilings };
-        drop(state);
-        // The rest of the response may need a stream.
-        let bytes_max = ceilings.downloads.saturating_sub(STREAM_BYTES) / 2;
-        self.try_reserve(MemoryUse::Download, bytes.min(bytes_max))
+    /// Counts output that cannot be refused any more. Other uses then get less.
+    pub fn count_output(&self, bytes: u64) -> MemoryGrant {
+        let usage = Usage::of(MemoryUse::Output, bytes);
+        self.budget.lock().change(self.tenant.as_ref(), Usage::default(), usage);
+        MemoryGrant { account: self.clone(), usage }
+    }
+
+    /// The turns for decoding large documents. All callers share them.
+    pub fn decoding_turns(&self) -> &DecodingTurns {
+        &self.budget.decoding_turns
+    }
+
+    /// The access of this tenant to the same budget.
+    pub fn of_tenant(&self, tenant: Option<&str>) -> MemoryAccount {
+        self.budget.account(tenant.map(Arc::from))
     }
 
     /// Starts to count a body.

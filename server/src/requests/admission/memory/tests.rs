@@ -37,7 +37,7 @@ fn a_full_budget_refuses_large_bodies_and_accepts_small_ones() {
     let account = default_budget().account(None);
     let _work = take_all(&account, MemoryUse::Work, MIB);
     let downloads = take_all(&account, MemoryUse::Download, STREAM_BYTES);
-    assert_eq!(downloads.len(), 20, "work leaves room to streams");
+    assert_eq!(downloads.len(), 40, "work leaves room to streams");
     let large = account.begin_body();
     large.grow_to(32 * MIB).unwrap();
     assert_eq!(account.begin_body().grow_to(MIB).unwrap_err().code(), Code::RateLimited);
@@ -49,7 +49,7 @@ fn the_largest_body_and_the_largest_response_fit_if_they_are_alone() {
     let limits = Limits { bodies_bytes_max: 64 << 20, ..Limits::default() };
     let account = MemoryBudget::new(&limits, 32 * MIB).account(None);
     account.begin_body().grow_to(64 * MIB).unwrap();
-    assert!(account.try_reserve_response(1 << 40).is_some());
+    assert!(account.try_reserve(MemoryUse::Output, 1 << 40).is_some());
 }
 
 #[test]
@@ -57,11 +57,12 @@ fn slow_readers_of_two_tenants_leave_streams_to_a_third() {
     let budget = default_budget();
     let account = |tenant: &str| budget.account(Some(tenant.into()));
     let downloads = ["a", "b"].map(|it| take_all(&account(it), MemoryUse::Download, STREAM_BYTES));
-    assert_eq!(downloads.each_ref().map(Vec::len), [26, 26]);
-    assert!(budget.account(None).try_reserve(MemoryUse::Download, STREAM_BYTES).is_none());
+    assert_eq!(downloads.each_ref().map(Vec::len), [52, 52]);
+    let rest = take_all(&budget.account(None), MemoryUse::Download, STREAM_BYTES);
+    assert_eq!(rest.len(), 1);
     let export = take_all(&account("c"), MemoryUse::Download, STREAM_BYTES);
     assert_eq!(export.len(), 1);
-    assert_eq!(take_all(&account("c"), MemoryUse::Import, STREAM_BYTES).len(), 7);
+    assert_eq!(take_all(&account("c"), MemoryUse::Import, STREAM_BYTES).len(), 14);
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,6 +83,26 @@ async fn calls_that_hold_memory_and_need_more_get_the_overdraft_in_turn() {
     assert!(overdraft.is_overdraft());
     // The paused clock jumps to the end of the wait.
     assert_eq!(third_wait.await.unwrap_err().code(), Code::RateLimited);
+}
+
+#[test]
+fn unread_responses_stop_the_overdraft_of_their_tenant_only() {
+    let budget = default_budget();
+    let [slow, other] = ["slow", "other"].map(|name| budget.account(Some(name.into())));
+    let responses = take_all(&slow, MemoryUse::Output, 7 * MIB);
+    assert_eq!(responses.len(), 9);
+    assert!(slow.try_reserve(MemoryUse::Work, 1 << 40).is_none());
+    assert!(other.try_reserve(MemoryUse::Output, 7 * MIB).is_some());
+    assert!(other.try_reserve(MemoryUse::Work, 1 << 40).unwrap().is_overdraft());
+}
+
+#[test]
+fn an_oversized_document_is_decoded_alone_and_holds_up_no_smaller_one() {
+    let turns = DecodingTurns::default();
+    let _oversized = turns.try_take(1 << 40).unwrap();
+    assert!(turns.try_take(33 * MIB).is_none());
+    let smaller: Vec<_> = std::iter::from_fn(|| turns.try_take(4 * MIB)).collect();
+    assert_eq!(smaller.len(), 8);
 }
 
 #[test]
