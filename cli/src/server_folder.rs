@@ -146,7 +146,23 @@ impl Cli {
     /// Whether a cluster node runs in `folder`. Unlike a single server, a node serves no local clients through its
     /// folder.
     fn is_running_node(&self, folder: &ServerFolder) -> Result<bool> {
-        Ok(folder.is_in_use() && cluster_bootstrap::is_cluster_folder(&self.options()?, &self.db)?)
+        Ok(folder.is_in_use() && self.is_node_folder()?)
+    }
+
+    /// Whether `--db` is the folder of a cluster's node. This needs no master key.
+    pub fn is_node_folder(&self) -> Result<bool> {
+        match self.folder() {
+            Err(_) => Ok(false),
+            Ok(dir) if self.lacks_master_key()? => Ok(dir.join("raft").is_dir()),
+            Ok(dir) => cluster_bootstrap::is_cluster_folder(&self.options()?, dir),
+        }
+    }
+
+    /// Whether only the server can get the master key, from the program in its settings.
+    pub fn lacks_master_key(&self) -> Result<bool> {
+        let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
+        let config = folder.map(ServerFolder::settings).transpose()?;
+        Ok(config.is_some_and(|config| !config.encryption.master_key_command.is_empty()))
     }
 
     fn has_token(&self) -> bool {
@@ -169,16 +185,15 @@ impl Cli {
 
     /// The settings that name the master key. Returns `None` if the environment has a key, because that one applies.
     pub fn server_settings_for_master_key(&self) -> Result<Option<Config>> {
-        let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
-        let config = folder.map(ServerFolder::settings).transpose()?;
         // Otherwise the author of a folder could run any program as root, or as an auditor who only reads it.
-        if config.as_ref().is_some_and(|config| !config.encryption.master_key_command.is_empty()) {
+        if self.lacks_master_key()? {
             return Err(Error::invalid(
                 "only `serve` runs the program in encryption.master_key_command; if you trust it, name it in \
                  BLOCKDB_MASTER_KEY_COMMAND",
             ));
         }
-        Ok(config)
+        let folder = self.server_folder.as_ref().filter(|_| MasterKey::of_environment().is_none());
+        folder.map(ServerFolder::settings).transpose()
     }
 }
 

@@ -4,10 +4,15 @@ groups:
   - name: blockdb
     rules:
       - alert: BlockDBDown
-        expr: up{job="blockdb"} == 0
+        expr: up{job="blockdb"} == 0 and on (job) avg by (job) (up{job="blockdb"}) <= 0.5
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "{{ $labels.instance }} does not respond" }
+        annotations: { summary: "{{ $labels.instance }} does not respond, and no majority of the servers does" }
+      - alert: BlockDBNodeDown
+        expr: up{job="blockdb"} == 0
+        for: 10m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} has not responded for 10 minutes" }
       - alert: BlockDBNodeFailure
         expr: min by (instance) (blockdb_health_check{check=~"read|write"}) == 0
         labels: { severity: critical }

@@ -82,6 +82,8 @@ pub fn run(cli: &Cli, output: &mut Output) -> CommandResult {
         #[cfg(feature = "server")]
         Command::Init(args) => args.run(cli, output),
         #[cfg(feature = "server")]
+        Command::RenewRecovery(args) => args.run(cli, output),
+        #[cfg(feature = "server")]
         Command::Serve(args) => args.run(cli, output),
         #[cfg(feature = "server")]
         Command::Ui(args) => args.run(cli, output),

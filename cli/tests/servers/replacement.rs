@@ -66,7 +66,7 @@ fn a_restore_to_a_moment_keeps_the_old_backup_and_begins_a_new_one() {
     assert!(shell.run(&restore).stderr.contains("add --replace"));
     assert!(shell.run(&format!("{restore} --replace")).stderr.contains("still has a database"));
     let next_steps = shell.run_ok(&format!("mv shop/data old && {restore} --replace"));
-    assert!(next_steps.contains("shop/backup-restore-"), "{next_steps}");
+    assert!(next_steps.contains("shop/backup/restore-"), "{next_steps}");
     assert_protections_work(&protected, "shop");
     assert_eq!(shell.run_ok("blockdb --db shop count orders"), "2\n");
     assert!(shell.files("shop/backup/collections") == old_backup_files);
@@ -94,7 +94,7 @@ fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
         shell.run_ok(&format!(
             "rm -r shop/data && blockdb --db shop {restore} --replace --at {time}"
         ));
-        shell.run_ok("ls -d shop/backup-restore-* | tail -n 1").trim().to_owned()
+        shell.run_ok("ls -d shop/backup/restore-* | tail -n 1").trim().to_owned()
     };
     shell.run_ok("blockdb --db shop create orders");
     let good_time = insert(shell, "good");

@@ -30,9 +30,14 @@ fn files_matching(shell: &Shell, folder: &str, part: &str) -> Vec<PathBuf> {
 
 /// Serves the database `db`, with backups in `nas`.
 fn serve(shell: &Shell, db: &str) -> ServerProcess {
+    serve_with(shell, db, &[])
+}
+
+fn serve_with(shell: &Shell, db: &str, variables: &[(&str, &str)]) -> ServerProcess {
     let mut command =
         shell.blockdb_command(&format!("--db {db} serve --listen {}", ports::ANY_PORT_ADDRESS));
     command.env("BLOCKDB_BACKUP_PLACE", shell.path("nas")).env("BLOCKDB_HEALTH_INTERVAL_MS", "50");
+    command.envs(variables.iter().copied());
     ServerProcess::from_command(command)
 }
 
@@ -307,12 +312,18 @@ fn a_moved_database_continues_its_backups_and_a_copy_next_to_it_does_not() {
 }
 
 #[test]
-fn a_take_over_is_offered_only_to_a_database_that_has_all_of_the_backup() {
-    let shell = Shell::new();
-    shell.run_ok("blockdb create a && blockdb backup nas && blockdb --db early restore nas");
-    shell.run_ok("blockdb insert a '{}' && blockdb backup nas && blockdb --db late restore nas");
-    for (db, is_offered) in [("early", false), ("late", true)] {
+fn a_take_over_continues_the_backup_only_if_the_database_has_all_of_it() {
+    for (db, successor_count) in [("early", "1\n"), ("late", "0\n")] {
+        let shell = Shell::new();
+        shell.run_ok("blockdb create a && blockdb backup nas && blockdb --db early restore nas");
+        shell
+            .run_ok("blockdb insert a '{}' && blockdb backup nas && blockdb --db late restore nas");
         let refusal = back_up(&serve(&shell, db)).unwrap_err();
-        assert_eq!(refusal.detail().contains("take_over"), is_offered, "{refusal}");
+        let value = refusal.detail().rsplit('"').nth(1).unwrap();
+        back_up(&serve_with(&shell, db, &[("BLOCKDB_BACKUP_TAKE_OVER", value)])).unwrap();
+        assert_eq!(shell.run_ok("ls nas | grep restore- | wc -l").trim_start(), successor_count);
+        shell.run_ok("blockdb --db again restore nas");
+        let count = |db: &str| shell.run_ok(&format!("blockdb --db {db} count a"));
+        assert_eq!(count("again"), count(db));
     }
 }

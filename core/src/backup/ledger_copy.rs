@@ -365,7 +365,8 @@ pub(crate) fn check_folder<T>(
 fn reject_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_if_exists(vfs, dir)?;
     let is_expected = |name: &str| {
-        ["LOCK", ARCHIVE_SETTINGS_FILE, "lost+found"].contains(&name)
+        // A server claims a new destination of backups with the file `owner`.
+        ["LOCK", ARCHIVE_SETTINGS_FILE, "lost+found", "owner"].contains(&name)
             || DATABASE_FOLDERS.contains(&name)
             || name.starts_with(ENCRYPTION_KEY_FILES[0])
     };

@@ -13,9 +13,15 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::disk::Vfs;
 use crate::disk::encryption::EncryptedVfs;
+use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result};
 use crate::proof;
 use crate::shard::Shard;
+
+/// The file in a backup's destination that names the next destination, after another history has begun.
+pub const SUCCESSOR_LINK_FILE: &str = "continued";
+/// The file in a destination that names the copy of the database which may write there.
+pub const OWNER_FILE: &str = "owner";
 
 impl Database {
     /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
@@ -102,6 +108,20 @@ impl BackupManager<'_> {
         }
     }
 
+    /// Refuses a folder whose backups continue elsewhere. A restore follows the link, and would not find a new backup.
+    pub(super) fn check_has_no_successor(&self, dir: &Path) -> Result<()> {
+        let entries = list_if_exists(&*self.shard.env.host.vfs, dir)?;
+        if entries.iter().all(|entry| entry.name != SUCCESSOR_LINK_FILE) {
+            return Ok(());
+        }
+        let detail = format!(
+            "a restored copy has replaced the database of the backup in {0}, so a restore would not find a new backup there; \
+             use the folder that {0}/{SUCCESSOR_LINK_FILE} names, or a new one",
+            dir.display()
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
     /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
     pub(super) fn explain_history_mismatch(&self, dir: &Path, error: Error) -> Error {
         if error.code() != Code::IntegrityViolation {
@@ -128,7 +148,7 @@ fn database_generation(shard: &Shard) -> u64 {
 }
 
 /// The error of a database whose backups in `location` were continued by its restored copy with this generation.
-pub fn backups_continued_by_copy_error(location: &str, generation: u64) -> Error {
+fn backups_continued_by_copy_error(location: &str, generation: u64) -> Error {
     let detail = format!(
         "a restored copy of this database (restore-{generation}) has continued the backups in {location}, so a restore from there \
          returns the records of this copy; use a new destination for the backups of this database"

@@ -24,6 +24,7 @@ pub use crate::database::Database;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
 pub use crate::database::hosted::{CommitSignal, DatabaseStatus, FolderVersion};
 pub use crate::database::in_memory::{IN_MEMORY_PATH, is_in_memory};
+pub use crate::database::proofs::keyring::manager::CLUSTER_ROTATION_REFUSAL;
 pub use crate::database::recovery_report::{
     clock_jump_warning, clock_skew_warning, format_duration,
 };
@@ -51,7 +52,7 @@ pub mod backups {
         check_store_capabilities, is_archive_object,
     };
     pub use crate::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
-    pub use crate::backup::lineage::{backups_continued_by_copy_error, behind_original_error};
+    pub use crate::backup::lineage::{OWNER_FILE, SUCCESSOR_LINK_FILE, behind_original_error};
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
     pub use crate::backup::partial::format_group_names;
     pub use crate::backup::schedule::BackupSchedule;

@@ -23,6 +23,7 @@ mod damage_marks;
 mod direct;
 mod fetch;
 mod hashes;
+mod probe;
 mod scrub;
 
 use std::collections::{BTreeSet, HashMap};
@@ -44,6 +45,7 @@ pub use damage_marks::has_damage_marks;
 pub use direct::BlockingBucket;
 pub use fetch::{fetch, reset_local_copy};
 pub use hashes::FolderHashes;
+pub use probe::{PROBE_OBJECT, probe};
 pub use scrub::verify_backup;
 
 /// Size of a part. A change near the end of a file sends at most one unchanged part again.

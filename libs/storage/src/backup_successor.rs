@@ -4,14 +4,14 @@
 
 use std::path::{Path, PathBuf};
 
+use blockdb::hosting::backups::SUCCESSOR_LINK_FILE;
 use blockdb::{Code, Error, Result, Timestamp};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::block_on;
 use crate::{ObjectStorage, ObjectStoreOptions, backup, folder_from_file_url};
 
-/// The name of the link in the earlier destination.
-const LINK_OBJECT_NAME: &str = "continued";
 /// More links than this are a cycle.
 const LINKS_MAX: usize = 1000;
 
@@ -27,7 +27,10 @@ struct Link {
 
 impl Link {
     fn describe(&self) -> String {
-        format!("a restore has replaced this database at {}", Timestamp::from_micros(self.time_us))
+        format!(
+            "a restore or a recovery has replaced this database at {}",
+            Timestamp::from_micros(self.time_us)
+        )
     }
 
     /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
@@ -63,7 +66,7 @@ pub fn locate_backup(
 ) -> Result<LocatedBackup> {
     let mut located = LocatedBackup { address: first_address.to_owned(), note: None };
     let Some(first_address) = first_address.to_str() else { return Ok(located) };
-    let links = read_links(first_address, options)?;
+    let links = read_links(first_address, at, options)?;
     let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
     let (begun_links, later_links) = links.split_at(links.iter().take_while(has_begun).count());
     if let Some(link @ Link { place, .. }) = begun_links.last() {
@@ -85,11 +88,22 @@ pub fn locate_backup(
     Ok(located)
 }
 
-/// The last destination that follows `first_address`, or else `first_address`. It may have no backup yet.
-pub fn last_destination(first_address: &str, options: &ObjectStoreOptions) -> Result<String> {
-    Ok(read_links(first_address, options)?
-        .pop()
-        .map_or_else(|| first_address.to_owned(), |link| link.place))
+/// The last destination that follows `first_address`, and since when it does. It may have no backup yet.
+pub fn last_successor(
+    first_address: &str,
+    options: &ObjectStoreOptions,
+) -> Result<Option<(String, Timestamp)>> {
+    let last_link = read_links(first_address, None, options)?.pop();
+    Ok(last_link.map(|link| (link.place, Timestamp::from_micros(link.time_us))))
+}
+
+/// Reads the small file `name` in the folder or bucket at `address`. The folder may be missing.
+pub fn read_file(address: &str, name: &str, options: &ObjectStoreOptions) -> Result<Option<Bytes>> {
+    if as_folder(address).is_some_and(|folder| !folder.join(name).exists()) {
+        return Ok(None);
+    }
+    let storage = ObjectStorage::open(address, options)?;
+    block_on(|| storage.get(name))
 }
 
 /// Records in the backup `earlier` that it continues in `next_address` from `time` on. `restored_time` is the time of the
@@ -105,7 +119,7 @@ pub fn write_link(
         Link { place: next_address.to_owned(), time_us: time.micros(), restored: restored_time };
     let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
     let earlier_storage = ObjectStorage::open(earlier, options)?;
-    block_on(|| earlier_storage.put(LINK_OBJECT_NAME, text.into()))
+    block_on(|| earlier_storage.put(SUCCESSOR_LINK_FILE, text.into()))
 }
 
 /// Whether the folder or bucket at `address` has a backup, which may be damaged.
@@ -121,24 +135,30 @@ fn as_folder(address: &str) -> Option<PathBuf> {
     if address.contains("://") { folder_from_file_url(address) } else { Some(address.into()) }
 }
 
-/// The links that begin in `first_address`, in their order.
-fn read_links(first_address: &str, options: &ObjectStoreOptions) -> Result<Vec<Link>> {
+/// The links that begin in `first_address`, in their order. They end with the first one after `until`, so that an
+/// earlier time needs no access to later destinations.
+fn read_links(
+    first_address: &str,
+    until: Option<Timestamp>,
+    options: &ObjectStoreOptions,
+) -> Result<Vec<Link>> {
     let mut links: Vec<Link> = Vec::new();
     while links.len() < LINKS_MAX {
-        let address = links.last().map_or(first_address, |link| &link.place);
-        if as_folder(address).is_some_and(|folder| !folder.join(LINK_OBJECT_NAME).exists()) {
+        if links.last().zip(until).is_some_and(|(link, until)| link.time_us > until.micros()) {
             return Ok(links);
         }
-        let storage = ObjectStorage::open(address, options)?;
-        let Some(bytes) = block_on(|| storage.get(LINK_OBJECT_NAME))? else { return Ok(links) };
+        let address = links.last().map_or(first_address, |link| &link.place);
+        let Some(bytes) = read_file(address, SUCCESSOR_LINK_FILE, options)? else {
+            return Ok(links);
+        };
         let link = serde_json::from_slice(&bytes).map_err(|error| {
             let detail = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
-            Error::corrupt(&Path::new(address).join(LINK_OBJECT_NAME), 0, detail)
+            Error::corrupt(&Path::new(address).join(SUCCESSOR_LINK_FILE), 0, detail)
         })?;
         links.push(link);
     }
     Err(Error::corrupt(
-        &Path::new(first_address).join(LINK_OBJECT_NAME),
+        &Path::new(first_address).join(SUCCESSOR_LINK_FILE),
         0,
         "the backups continue each other in a cycle",
     ))

@@ -478,6 +478,10 @@ pub struct NodeStatus {
     /// the other nodes, except for those of earlier versions.
     #[prost(uint64, optional, tag = "7")]
     pub applied: ::core::option::Option<u64>,
+    /// The age of the oldest log entry that the node has not applied, in milliseconds. It is accurate to about a second.
+    /// Only the leader knows it, for the other nodes.
+    #[prost(uint64, optional, tag = "8")]
+    pub behind_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {

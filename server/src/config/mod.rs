@@ -229,7 +229,7 @@ settings! {
         live copy: String = String::new();
         /// Lost groups that the backups leave out, as `[2]`. Such backups are partial.
         live without_groups: Vec<u32> = Vec::new();
-        /// Lets a restored database continue the backups of its original. The error of its first backup names the value, as
+        /// Takes the destination from another copy of the database. The error of a refused backup names the value, as
         /// `restore-1797490000123`.
         live take_over: String = String::new();
         /// How many of the newest states a backup keeps.
@@ -363,6 +363,9 @@ settings! {
         live elections_max: u32 = 5;
         /// Warning: the next backup is late by more minutes.
         live backup_minutes_max: u32 = 60;
+        /// Critical: a voter, a witness or another service is away for more seconds, or the master keys of the nodes differ
+        /// for as long. Until then, this is a warning.
+        live outage_seconds_max: u32 = 600;
         /// Warning: the changes of a followed PostgreSQL database are late by more seconds.
         live source_seconds_max: u32 = 60;
         /// Warning: PostgreSQL keeps more WAL for the follower, in MiB.
@@ -410,7 +413,7 @@ impl ArchiveTable {
 
 impl Config {
     /// The value of a setting.
-    fn setting_value(&self, setting: &Setting) -> Value {
+    pub(crate) fn setting_value(&self, setting: &Setting) -> Value {
         let table = toml::Table::try_from(self).expect("every setting has a form in TOML");
         table[setting.section][setting.name].clone()
     }

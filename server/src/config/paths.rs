@@ -13,6 +13,35 @@ pub const SETTINGS_FILE: &str = "blockdb.toml";
 /// The warning for backups that are on the disk of their database.
 pub const LOCAL_BACKUPS_WARNING: &str = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
 
+/// A setting that names a small file which a replacement or a further node needs too.
+#[derive(Debug)]
+pub struct NamedFile<'a> {
+    /// The full name of the setting.
+    pub setting: &'static str,
+    /// Its value, which may be empty.
+    pub path: &'a mut String,
+    /// Whether the file has credentials.
+    pub is_secret: bool,
+}
+
+impl Config {
+    /// The settings that name such files. The keys and certificates of the server itself are not among them.
+    pub fn named_files(&mut self) -> [NamedFile<'_>; 8] {
+        let public = |setting, path| NamedFile { setting, path, is_secret: false };
+        let secret = |setting, path| NamedFile { setting, path, is_secret: true };
+        [
+            public("auth.jwt_key", &mut self.auth.jwt_key),
+            public("timestamp.certificate", &mut self.timestamp.certificate),
+            public("backup.authority", &mut self.backup.authority),
+            public("publish.authority", &mut self.publish.authority),
+            public("archive.authority", &mut self.archive.authority),
+            secret("backup.credentials", &mut self.backup.credentials),
+            secret("publish.credentials", &mut self.publish.credentials),
+            secret("archive.credentials", &mut self.archive.credentials),
+        ]
+    }
+}
+
 /// Whether `destination` is a folder on the file system of the database in `dir`. The folder need not exist yet.
 pub fn is_on_same_device(destination: &str, dir: &Path) -> bool {
     !destination.is_empty()

@@ -12,6 +12,7 @@ pub mod backups;
 pub(crate) mod cdc;
 pub(crate) mod cosigning;
 mod driver;
+pub(crate) mod outages;
 pub(crate) mod protections;
 pub(crate) mod publishing;
 pub(crate) mod status;

@@ -6,9 +6,6 @@ use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup};
 
 use crate::config::Config;
 
-/// The beginning of the name of the object with which a bucket is tested.
-const PROBE_OBJECT: &str = "blockdb-test";
-
 /// Copies the service that the environment names into the settings, because a supervisor starts the server without
 /// these variables. Then tests each bucket.
 pub(super) fn configure_and_probe(config: &mut Config) -> Result<()> {
@@ -34,33 +31,18 @@ pub(super) fn configure_and_probe(config: &mut Config) -> Result<()> {
         publish.authority = ca_path;
         let object_store = ObjectStorage::open(&publish.place, &publish.place_options())?;
         // It is only read, because object lock would keep anything that a test writes.
-        block_on(|| object_store.get(PROBE_OBJECT)).map_err(add_bucket_advice)?;
+        block_on(|| object_store.get(backup::PROBE_OBJECT)).map_err(add_bucket_advice)?;
     }
     Ok(())
 }
 
-/// Sends each kind of request that backups need.
 async fn probe_backup_bucket(object_store: &ObjectStorage) -> Result<()> {
     if backup::has_backup(object_store).await? {
         let detail =
             format!("{object_store} has the backups of another database; name another prefix");
         return Err(Error::invalid(detail));
     }
-    let name = format!("{PROBE_OBJECT}-{}", backup::random_id()?);
-    object_store.put_if_absent(&name, "first".into()).await?;
-    let read_back = async {
-        object_store.put_if_absent(&name, "second".into()).await?;
-        object_store.get(&name).await
-    };
-    let read_back = read_back.await;
-    object_store.delete(&name).await?;
-    if read_back? == Some("first".into()) {
-        return Ok(());
-    }
-    let detail = format!(
-        "{object_store} has replaced an object, but backups need conditional writes (If-None-Match); use another service or a folder"
-    );
-    Err(Error::new(Code::Unsupported, detail))
+    backup::probe(object_store).await
 }
 
 fn add_bucket_advice(error: Error) -> Error {

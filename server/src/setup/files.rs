@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists};
-use blockdb::{Error, Result};
+use blockdb::{Error, MasterKey, Result};
 
 use crate::config::read_file;
 
@@ -24,10 +24,17 @@ fn read_permission_of(path: &Path) -> FileReadPermission {
 
 /// Replaces a file durably, and creates its folder.
 pub fn write(path: &Path, text: &str) -> Result<()> {
+    write_bytes(path, text.as_bytes())
+}
+
+/// Copies the file `from` byte by byte. `purpose` names it in errors.
+pub fn copy(purpose: &str, from: &Path, to: &Path) -> Result<()> {
+    write_bytes(&absolute(to)?, &read_file(purpose, &from.to_string_lossy())?)
+}
+
+fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
     path.parent().into_iter().try_for_each(create_folder)?;
-    FileReplacement::new(path)
-        .readable_by(read_permission_of(path))
-        .write(&RealVfs, text.as_bytes())
+    FileReplacement::new(path).readable_by(read_permission_of(path)).write(&RealVfs, bytes)
 }
 
 /// Creates a folder for its owner only, unless it exists. Its path must be absolute.
@@ -44,10 +51,20 @@ pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
     for entry in list_if_exists(&RealVfs, from)?.iter().filter(|entry| !entry.is_dir) {
         let target = to.join(&entry.name);
         if !target.exists() {
-            write(&target, &read("a copy", from.join(&entry.name))?)?;
+            copy("a copy", &from.join(&entry.name), &target)?;
         }
     }
     Ok(())
+}
+
+/// Adds the keys of `source` to the end of the file of master keys at `path`. The file keeps its other keys, because
+/// earlier backups need them.
+pub fn add_master_keys(path: &Path, source: &MasterKey) -> Result<()> {
+    let new_keys = source.export(&RealVfs)?;
+    let mut keys = if path.exists() { MasterKey::file(path).export(&RealVfs)? } else { Vec::new() };
+    keys.retain(|key| !new_keys.contains(key));
+    let lines = keys.iter().chain(&new_keys).flat_map(|(_, text)| [text.as_str(), "\n"]);
+    write(&absolute(path)?, &lines.collect::<String>())
 }
 
 /// The absolute form of `path`.

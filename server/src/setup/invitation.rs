@@ -1,5 +1,5 @@
-//! The file from which a new machine makes the folder of its node. It has the secrets and the addresses. Witnesses,
-//! publishing and backups are not in it, because the node takes them from the database.
+//! The file from which a new machine makes the folder of its node. It has the secrets, the addresses, and the public
+//! files that the settings name. The node takes the settings of witnesses, publishing and backups from the database.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::new_folder::NewFolder;
 use super::{
-    OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificate_paths,
-    settings_text,
+    NAMED_FILES_FOLDER, OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files,
+    set_certificate_paths, settings_text,
 };
 use crate::config::Config;
 use crate::config::protection::Protection;
@@ -26,7 +26,7 @@ pub const EXTENSION: &str = "invitation";
 const CA_CERTIFICATE_FILE: &str = "certs/ca.crt";
 const MASTER_KEY_FILE: &str = "master.key";
 const JWT_KEY_FILE: &str = "certs/identity-provider.pem";
-/// The only files that an invitation can create.
+/// The only files that an invitation can create, besides those that its settings name.
 const ALLOWED_FILES: [&str; 8] = [
     CA_CERTIFICATE_FILE,
     "certs/server.crt",
@@ -97,6 +97,13 @@ impl Invitation {
         ] {
             if !path.is_empty() {
                 contents.insert(name.to_owned(), files::read(name, std::mem::take(path))?);
+            }
+        }
+        let mut own_config = config.clone();
+        for (own, new) in own_config.named_files().into_iter().zip(node_config.named_files()) {
+            if !own.is_secret && !own.path.is_empty() && own.setting != "auth.jwt_key" {
+                contents.insert(named_file(own.setting), files::read(own.setting, &*own.path)?);
+                new.path.clear();
             }
         }
         set_certificate_paths(&mut node_config, Path::new(""))?;
@@ -186,15 +193,26 @@ impl Invitation {
                 *path = files::path_to_setting(root.join(name))?;
             }
         }
+        let mut names = Vec::from(ALLOWED_FILES.map(str::to_owned));
+        for file in config.named_files() {
+            let name = named_file(file.setting);
+            if self.files.contains_key(&name) {
+                *file.path = files::path_to_setting(root.join(&name))?;
+                names.push(name);
+            }
+        }
         NewFolder::claim_empty_folder(&RealVfs, root)?.fill_or_roll_back(|folder| {
-            for (name, text) in
-                self.files.iter().filter(|(name, _)| ALLOWED_FILES.contains(&name.as_str()))
-            {
+            for (name, text) in self.files.iter().filter(|(name, _)| names.contains(name)) {
                 folder.write(name, text)?;
             }
             folder.write(SETTINGS_FILE, &settings_text(&config))
         })
     }
+}
+
+/// The name of the file for `setting` in an invitation, and its path in the folder of the node.
+fn named_file(setting: &str) -> String {
+    format!("{NAMED_FILES_FOLDER}/{setting}")
 }
 
 fn cluster_id_of(options: &Options, dir: &Path) -> Result<String> {

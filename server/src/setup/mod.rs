@@ -1,5 +1,6 @@
 //! Makes the folder of a server with TLS, tokens and encryption: `blockdb init`. `invite.rs` and
 //! `invitation.rs` make those of further nodes, and `replacement.rs` rebuilds one around a restored database.
+//! `drill.rs` checks the recovery folder, and `renewal.rs` renews it.
 //!
 //! | in the folder | content | for |
 //! |---|---|---|
@@ -13,12 +14,15 @@
 //! The settings are written last, so a server never starts from the folder of an interrupted run.
 
 mod buckets;
+mod drill;
 mod files;
 mod invitation;
 mod invite;
 mod new_folder;
 mod recovery;
+mod renewal;
 mod replacement;
+mod restore_sources;
 mod server_folder;
 
 use std::path::{Path, PathBuf};
@@ -28,11 +32,13 @@ use blockdb::hosting::system::Host;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 
+pub use self::drill::{DrillFindings, record_recovery_needs};
 pub use self::invitation::Invitation;
 pub use self::invite::{InviteReport, invite};
 use self::new_folder::NewFolder;
 pub use self::recovery::RecoveryFolder;
 pub use self::replacement::ServerReplacement;
+pub use self::restore_sources::RestoreSources;
 pub use self::server_folder::ServerFolder;
 use crate::config::Config;
 pub use crate::config::paths::DATA_FOLDER;
@@ -52,6 +58,9 @@ const INITIAL_TOKENS: [(&str, &str, &str); 4] = [
 ];
 /// Where a database stores its signing keys.
 const KEYS_FOLDER: &str = "data/global_metadata/keys";
+/// The copies of the files that settings name, in a recovery folder or in the folder of a server. Each has the name of its
+/// setting.
+const NAMED_FILES_FOLDER: &str = "files";
 const OPERATOR_TOKEN_FILE: &str = "tokens/operator.token";
 const WRITER_TOKEN_FILE: &str = "tokens/app.token";
 const DEFAULT_PORT: u16 = 7420;
@@ -59,6 +68,7 @@ const DEFAULT_PORT: u16 = 7420;
 const SETTINGS_FILE_HEADER: &str = "\
 # The settings that differ from the defaults. `blockdb serve FOLDER --print-config` describes all of them.
 # You can append a table again: its values replace the earlier ones.
+# After an edit, copy it to the recovery folder with `blockdb --db FOLDER renew-recovery RECOVERY`.
 ";
 
 /// What the operator chooses for a new server.
@@ -106,7 +116,7 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
         for (from, to) in [(KEYS_FOLDER, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
             files::copy_missing(&folder.path(from), &folder.path("recovery").join(to))?;
         }
-        folder.write(&format!("recovery/{SETTINGS_FILE}"), &settings_text(&config))?;
+        RecoveryFolder::open(&folder.path("recovery"))?.store_settings(&config)?;
         folder.write(SETTINGS_FILE, &settings_text(&config))
     })?;
     let name = init_options.hosts.first().map_or("localhost", String::as_str);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::system::Host;
 use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 
-use super::{SETTINGS_FILE, files};
+use super::{NAMED_FILES_FOLDER, SETTINGS_FILE, files};
 use crate::config::{Config, ConfigSources};
 use crate::transport::tls::authority::{
     CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
@@ -49,6 +49,16 @@ impl RecoveryFolder {
         self.root.join(name)
     }
 
+    /// The path of its copy of the file that `setting` names.
+    pub(super) fn named_file(&self, setting: &str) -> PathBuf {
+        self.root.join(NAMED_FILES_FOLDER).join(setting)
+    }
+
+    /// Whether its authority is among the certificates in `pem`, which are from `source`.
+    pub(super) fn is_trusted_by(&self, source: &str, pem: &str) -> Result<bool> {
+        self.authority()?.is_trusted_by(source, pem)
+    }
+
     pub(super) fn read(&self, name: &str) -> Result<String> {
         files::read("--recovery", self.path(name))
     }
@@ -57,14 +67,12 @@ impl RecoveryFolder {
     pub(super) fn check_authority(&self, config: &Config) -> Result<()> {
         // `tls.authority` is the path of the file with the trusted CA certificates.
         let trusted_ca_path = &config.tls.authority;
-        if self
-            .authority()?
-            .is_trusted_by(trusted_ca_path, &files::read("tls.authority", trusted_ca_path)?)?
-        {
+        if self.is_trusted_by(trusted_ca_path, &files::read("tls.authority", trusted_ca_path)?)? {
             return Ok(());
         }
         Err(Error::invalid(format!(
-            "{} belongs to another server, because its CA is not in {trusted_ca_path}; name the recovery folder of this one",
+            "the CA of {} is not in {trusted_ca_path}; name the recovery folder of this server. If you have changed the CA, run \
+             `blockdb renew-recovery` with --authority and the folder of the new one",
             self.root.display()
         )))
     }
@@ -100,6 +108,6 @@ impl RecoveryFolder {
     }
 }
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     Timestamp::from_micros(Host::real().clock.wall_us())
 }

@@ -5,20 +5,21 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::{Code, Db, Error, Options, Result, Timestamp};
-use blockdb_storage::backup_successor;
+use blockdb::{Code, Db, Error, MasterKey, Options, Result};
 
+use super::renewal::TRUSTED_AUTHORITIES;
 use super::server_folder::has_database;
 use super::{
-    DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, SETTINGS_FILE, ServerFolder, default_secure_config,
-    files, settings_text,
+    DATA_FOLDER, KEYS_FOLDER, NAMED_FILES_FOLDER, RecoveryFolder, RestoreSources, SETTINGS_FILE,
+    ServerFolder, default_secure_config, files, settings_text,
 };
 use crate::config::Config;
-use crate::config::paths::{is_on_same_device, server_folder_from_config};
+use crate::config::paths::server_folder_from_config;
 use crate::config::protection::Protection;
+use crate::jobs::backups::destination::BackupDestination;
+use crate::jobs::backups::ownership::{self, Entitlement};
 use crate::jobs::protections::{read_required_protections, rebase_paths};
-use crate::transport::tls::authority::{CertificateSubject, with_localhost_names};
-use crate::transport::tls::subject_alt_names;
+use crate::transport::tls::authority::CertificateSubject;
 
 /// The folder of a server whose database is being restored.
 #[derive(Debug)]
@@ -68,6 +69,11 @@ impl ServerReplacement {
         &self.config
     }
 
+    /// Where the restore finds the master key and the credentials.
+    pub fn sources(&self) -> Result<RestoreSources> {
+        RestoreSources::new(&self.recovery, self.has_settings.then(|| self.config.clone()))
+    }
+
     /// Creates the folder for the new database, and returns it.
     pub fn create_database_folder(&self) -> Result<PathBuf> {
         let dir = self.root.join(DATA_FOLDER);
@@ -80,16 +86,25 @@ impl ServerReplacement {
         self.restored_time = Some(time.to_owned());
     }
 
-    /// Completes the folder around the restored database, which `options` open. `full_backup` is its backup, if all of
-    /// that was restored. Returns the steps that the operator still has to take.
-    pub fn finish(mut self, options: &Options, full_backup: Option<&Path>) -> Result<Vec<String>> {
+    /// Completes the folder around the restored database, which `options` open with `master_key`. `full_backup` is its
+    /// backup, if all of that was restored. Returns the steps that the operator still has to take.
+    pub fn finish(
+        mut self,
+        options: &Options,
+        master_key: &MasterKey,
+        full_backup: Option<&Path>,
+    ) -> Result<Vec<String>> {
         files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS_FOLDER))?;
         let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
         let adopt_result = self.adopt_protections(&db, full_backup);
         adopt_result.and(db.close())?;
-        self.add_missing_files()?;
+        if !self.config.encryption.master_key.is_empty() {
+            files::add_master_keys(Path::new(&self.config.encryption.master_key), master_key)?;
+        }
+        self.add_certificates_and_tokens()?;
+        self.add_named_files()?;
 
         // The settings come last, so that no server starts from an incomplete folder.
         match self.has_settings {
@@ -123,16 +138,8 @@ impl ServerReplacement {
                 .fill_defaults_from(&self.config, &requirement.settings_for(self.root.to_str()))?;
         }
 
-        // This number identifies the restored copy of the database. Each restore changes it.
-        let copy_generation = db.database().copy_generation();
-        let now = Timestamp::from_micros(db.database().wall_us());
-        // The destination may be lost too, and must not keep the server from starting.
-        if let Err(error) =
-            self.continue_backups(&format!("restore-{copy_generation}"), full_backup, now)
-        {
-            self.manual_steps.push(format!(
-                "The destination of the backups cannot be used, so set a new backup.place: {error}"
-            ));
+        if !self.config.backup.place.is_empty() {
+            self.take_over_backups(db, full_backup);
         }
         if let Some(id) = db.database().keys().reload_missing_key()? {
             self.manual_steps.push(format!(
@@ -143,6 +150,7 @@ impl ServerReplacement {
             ));
         }
         if let Some(pair) = db.key_pairs()?.first() {
+            let copy_generation = db.database().copy_generation();
             self.manual_steps.push(format!(
                 "Witnesses, monitors and auditors who have seen later records refuse the restored logs. Tell their owners what was \
                  lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{copy_generation}",
@@ -161,74 +169,68 @@ impl ServerReplacement {
         Ok(())
     }
 
-    /// A backup has one history. Unless all of it was restored, it stays as it is, and gets a link to a new one.
-    fn continue_backups(
-        &mut self,
-        restore_name: &str,
-        full_backup: Option<&Path>,
-        now: Timestamp,
-    ) -> Result<()> {
-        let backup = &mut self.config.backup;
-        if backup.place.is_empty() {
-            return Ok(());
+    /// Makes the restored database the owner of its destination. That may be lost too, and must not keep the server from
+    /// starting.
+    fn take_over_backups(&mut self, db: &Db, full_backup: Option<&Path>) {
+        let acquire = || {
+            let place = Path::new(&self.config.backup.place);
+            let options = self.sources()?.store_options_of(&self.config, place);
+            let first = BackupDestination::with_options(&self.config.backup, options)?;
+            let entitlement = Entitlement::Replacement {
+                full_backup: full_backup.map(Path::to_owned),
+                restored_time: self.restored_time.clone(),
+            };
+            ownership::acquire(&first, db.database(), &entitlement)
+        };
+        match acquire() {
+            Ok(owned) => self.manual_steps.push(
+                owned.notice.unwrap_or_else(|| format!("New backups go to {}.", owned.destination)),
+            ),
+            Err(error) => {
+                self.config.backup.take_over = ownership::restore_name(db.database());
+                self.manual_steps.push(format!(
+                    "The server takes over {} when it can write there, and raises an alert until then. Now this has failed: {error}",
+                    self.config.backup.place
+                ));
+            }
         }
-        let store_options = backup.place_options();
-        backup.place = backup_successor::last_destination(&backup.place, &store_options)?;
-        let old_destination = backup.place.trim_end_matches('/').to_owned();
-        let canonical = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        if full_backup
-            .is_some_and(|restored| canonical(restored) == canonical(Path::new(&old_destination)))
-        {
-            // This setting lets the restored database continue the backups of its original.
-            backup.take_over = restore_name.to_owned();
-            return Ok(());
-        }
-        if !backup_successor::has_backup(&old_destination, &store_options)? {
-            self.manual_steps.push(format!("New backups go to {old_destination}."));
-            return Ok(());
-        }
+    }
 
-        let new_destination = next_destination(&old_destination, restore_name);
-        if Path::new(&new_destination).is_absolute() {
-            files::create_folder(Path::new(&new_destination))?;
-        }
-        backup_successor::write_link(
-            &old_destination,
-            &new_destination,
-            now,
-            self.restored_time.clone(),
-            &store_options,
-        )?;
-        self.manual_steps.push(format!(
-            "New backups go to {new_destination}, because {old_destination} may have records that were not restored. A later restore finds the new backup \
-             from the old address. Erasures reach only the new one, so empty the earlier ones when you no longer need them, \
-             except for their file `continued`."
-        ));
-        backup.place = new_destination;
-        // `backup.copy` is the local folder from which a backup in a bucket is uploaded.
-        if !backup.copy.is_empty() {
-            backup.copy = next_destination(&backup.copy, restore_name);
+    /// Puts back the files that the settings name. Those from outside of the server's folder get a path within it.
+    fn add_named_files(&mut self) -> Result<()> {
+        let ServerReplacement { root, recovery, config, manual_steps, .. } = self;
+        for file in config.named_files() {
+            if file.path.is_empty() || Path::new(file.path).exists() {
+                continue;
+            }
+            let copy = recovery.named_file(file.setting);
+            if !copy.exists() {
+                manual_steps.push(format!(
+                    "The server needs the file of {}, which the recovery folder lacks. Create {} before you start it.",
+                    file.setting, file.path
+                ));
+                continue;
+            }
+            if Path::new(file.path).parent() != Some(root) {
+                let path = root.join(NAMED_FILES_FOLDER).join(file.setting);
+                *file.path = files::path_to_setting(path)?;
+            }
+            files::copy(file.setting, &copy, Path::new(file.path))?;
         }
         Ok(())
     }
 
-    fn add_missing_files(&mut self) -> Result<()> {
+    fn add_certificates_and_tokens(&mut self) -> Result<()> {
         let ServerReplacement { root, recovery, config, manual_steps, .. } = self;
         let is_missing = |path: &str| !path.is_empty() && !Path::new(path).exists();
         let tls = &config.tls;
-        for (name, path) in
-            [("master.key", &config.encryption.master_key), ("ca.crt", &tls.authority)]
-        {
-            if is_missing(path) {
-                files::write(Path::new(path), &recovery.read(name)?)?;
-            }
+        if is_missing(&tls.authority) {
+            let trusted = Some(recovery.named_file(TRUSTED_AUTHORITIES)).filter(|it| it.exists());
+            let trusted = trusted.unwrap_or_else(|| recovery.path("ca.crt"));
+            files::copy("--recovery", &trusted, Path::new(&tls.authority))?;
         }
         if is_missing(&tls.certificate) {
-            let mut hosts = Vec::new();
-            if recovery.path("server.crt").exists() {
-                hosts = subject_alt_names("server.crt", recovery.read("server.crt")?.as_bytes())?;
-            }
-            let hosts = with_localhost_names(&hosts);
+            let hosts = recovery.host_names()?;
             recovery.write_certificate(
                 CertificateSubject::Server(&hosts),
                 &tls.certificate,
@@ -264,38 +266,4 @@ fn settings_from_recovery(recovery: &RecoveryFolder, root: &Path) -> Result<Conf
     let mut table = toml::Table::try_from(&config).expect("every setting has a form in TOML");
     rebase_paths(&mut table, original_root, root);
     Ok(table.try_into().expect("only texts have changed"))
-}
-
-/// The destination for the backups of the restore `restore_name`: next to `old_destination`, or within it if that is
-/// a whole bucket or volume.
-fn next_destination(old_destination: &str, restore_name: &str) -> String {
-    let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if let Some((prefix, _)) =
-        old_destination.rsplit_once("restore-").filter(|(_, number)| is_number(number))
-    {
-        return format!("{prefix}{restore_name}");
-    }
-    let has_siblings = match old_destination.strip_prefix("s3://") {
-        Some(bucket) => bucket.contains('/'),
-        None => Path::new(old_destination)
-            .parent()
-            .is_some_and(|parent| is_on_same_device(old_destination, parent)),
-    };
-    format!("{old_destination}{}{restore_name}", if has_siblings { "-" } else { "/" })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_destination_stays_in_the_bucket_of_the_old_one() {
-        for (old, new) in [
-            ("s3://backups/shop", "s3://backups/shop-restore-7"),
-            ("s3://backups", "s3://backups/restore-7"),
-            ("s3://backups/shop-restore-5", "s3://backups/shop-restore-7"),
-        ] {
-            assert_eq!(next_destination(old, "restore-7"), new);
-        }
-    }
 }

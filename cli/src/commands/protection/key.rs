@@ -138,6 +138,18 @@ struct KeyPairRow {
     cose: Option<String>,
 }
 
+/// Says that the spare copy of the keys is stale.
+fn print_renewal_note(cli: &Cli) {
+    #[cfg(feature = "server")]
+    if cli.server_folder.is_some() || cli.url().is_some() {
+        return print_note(
+            cli.output,
+            crate::commands::servers::renew_recovery::RENEW_RECOVERY_NOTE,
+        );
+    }
+    print_note(cli.output, RENEW_COPY_NOTE);
+}
+
 impl KeyCommand {
     /// Whether a running server can do this.
     #[cfg(feature = "server")]
@@ -173,7 +185,7 @@ impl KeyCommand {
                     Some(path) => Ok(db.database().encryptor().rotate_master_key(MasterKey::file(path))?),
                 })?;
                 print_note(cli.output, NEW_MASTER_KEY_NOTE);
-                print_note(cli.output, RENEW_COPY_NOTE);
+                print_renewal_note(cli);
                 print_note(
                     cli.output,
                     "to protect the existing files from the previous key too, run `blockdb encrypt`",
@@ -188,6 +200,12 @@ impl KeyCommand {
                 lost,
                 ..
             } => {
+                // Otherwise the operator would be told to stop the node first.
+                #[cfg(feature = "server")]
+                if cli.is_node_folder()? {
+                    let refusal = blockdb::hosting::CLUSTER_ROTATION_REFUSAL;
+                    return Err(Error::new(blockdb::Code::Unsupported, refusal).into());
+                }
                 let source = key_source(
                     new_signing_key.as_deref(),
                     new_cose_key.as_deref(),
@@ -231,7 +249,7 @@ impl KeyCommand {
                     );
                 }
                 if new_signing_command.is_none() {
-                    print_note(cli.output, RENEW_COPY_NOTE);
+                    print_renewal_note(cli);
                 }
                 Ok(())
             }

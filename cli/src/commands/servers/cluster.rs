@@ -18,8 +18,11 @@ use crate::args::{Cli, DB_DEFAULT, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
-const STATUS_TABLE_HEADINGS: [&str; 5] =
-    ["node", "role", "address", "entries behind", "last heard"];
+/// The last column is shown only for a cluster with a learner.
+const STATUS_TABLE_HEADINGS: [&str; 6] =
+    ["node", "role", "address", "entries behind", "last heard", "seconds behind"];
+const REMOVED_NODE_NOTE: &str = "the folder of this node and its invitation still have the keys of the cluster, and a certificate can \
+                                 join again until you change the CA";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -171,23 +174,31 @@ impl ClusterCommand {
         }
         let status = match cluster_request {
             NodeAdminRequest::Status => fetch_leader_status(&urls, &options)?,
-            NodeAdminRequest::RemoveNode(node) => remove_node(&urls, node, &options, output)?,
+            NodeAdminRequest::RemoveNode(node) => {
+                let status = remove_node(&urls, node, &options, output)?;
+                print_note(output.format(), REMOVED_NODE_NOTE);
+                status
+            }
             change => send_node_request_with_options(&urls, change, &options)?,
         };
         if output.is_json() {
             return Ok(output.write_object(&status_to_json(&status))?);
         }
+        let has_learner = status.nodes.iter().any(|node| node.role == "learner");
+        let column_count = STATUS_TABLE_HEADINGS.len() - usize::from(!has_learner);
         let rows = status.nodes.iter().map(|node| {
-            let format_age = |ms: u64| format!("{:.1} s ago", ms as f64 / 1000.0);
-            vec![
+            let seconds = |ms: u64| format!("{:.1}", ms as f64 / 1000.0);
+            let cells = [
                 node.node.to_string(),
                 node.role.clone(),
                 node.client_address.clone(),
                 node.behind.map(|behind| behind.to_string()).unwrap_or_default(),
-                node.silent_ms.map(format_age).unwrap_or_default(),
-            ]
+                node.silent_ms.map(|ms| format!("{} s ago", seconds(ms))).unwrap_or_default(),
+                node.behind_ms.map(seconds).unwrap_or_default(),
+            ];
+            cells[..column_count].to_vec()
         });
-        output.write_rows(&STATUS_TABLE_HEADINGS, rows.collect())?;
+        output.write_rows(&STATUS_TABLE_HEADINGS[..column_count], rows.collect())?;
         for problem in &status.problems {
             output.write_line(&format!("! {problem}"))?;
         }
@@ -200,6 +211,9 @@ impl ClusterCommand {
 pub(super) fn cluster_urls(cli: &Cli) -> Result<String> {
     if let Some(urls) = cli.url() {
         return Ok(urls.to_owned());
+    }
+    if cli.lacks_master_key()? && cli.is_node_folder()? {
+        return super::health::folder_server_url(cli);
     }
     let dir = cli.folder()?;
     let options = cli.options()?;
@@ -244,16 +258,18 @@ fn remove_node(
 
 /// Removes the node at `--db` from the cluster.
 fn leave_cluster(cli: &Cli, output: &mut Output) -> CommandResult {
-    let url = cli.url().filter(|url| !url.contains(',')).ok_or_else(|| {
-        Error::invalid(
-            "`cluster leave` needs the URL of one node: `blockdb --db http://NODE cluster leave`",
-        )
+    // A node must not leave because it happens to have the default address.
+    let is_named = cli.url().is_some() || cli.is_node_folder()?;
+    let url = &is_named.then(|| cluster_urls(cli)).transpose()?.filter(|url| !url.contains(','));
+    let url = url.as_deref().ok_or_else(|| {
+        Error::invalid("`cluster leave` needs the folder or the URL of one node in --db")
     })?;
     let options = cli.connect_options()?;
     let node = send_node_request_with_options(url, NodeAdminRequest::Status, &options)?.node;
     remove_node(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
     print_note(output.format(), &text);
+    print_note(output.format(), REMOVED_NODE_NOTE);
     Ok(())
 }
 

@@ -78,7 +78,8 @@ impl HealthCommand {
             ..ConfigSources::default()
         };
         let mut config = sources.load_without_validation()?;
-        if cli.names_server_folder {
+        // The address that a node has announced is in its encrypted files. It usually has the port of the settings.
+        if cli.names_server_folder && !cli.lacks_master_key()? {
             cli.set_node_listen_address(&mut config, &cli.options()?)?;
         }
         Ok(config)
@@ -92,13 +93,17 @@ pub fn folder_server_url(cli: &Cli) -> Result<String> {
 
 /// Returns the URL under which the machine itself reaches a server with this configuration.
 fn local_url(config: &Config) -> Result<String> {
+    let scheme = if config.tls.certificate.is_empty() { "http" } else { "https" };
     let listen_address = config.listen_address()?;
+    // The certificate of an invited node has its host name, and not the address of that name.
+    if config.server.listen.parse::<SocketAddr>().is_err() {
+        return Ok(format!("{scheme}://{}", config.server.listen));
+    }
     let ip: IpAddr = match listen_address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
     };
-    let scheme = if config.tls.certificate.is_empty() { "http" } else { "https" };
     Ok(format!("{scheme}://{}", SocketAddr::new(ip, listen_address.port())))
 }
 
@@ -112,6 +117,7 @@ mod tests {
             ("127.0.0.1:7420", "", "http://127.0.0.1:7420"),
             ("0.0.0.0:7000", "server.crt", "https://127.0.0.1:7000"),
             ("[::]:7000", "server.crt", "https://[::1]:7000"),
+            ("localhost:7420", "server.crt", "https://localhost:7420"),
             ("192.0.2.1:7420", "server.crt", "https://192.0.2.1:7420"),
         ] {
             let mut config = Config { insecure: true, ..Config::default() };

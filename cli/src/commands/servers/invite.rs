@@ -20,7 +20,8 @@ Example:
 
 Run the first command on the machine of a server from `blockdb init`, and the second one on each new
 machine. A single server becomes node 1; if it runs, it pauses for a few seconds. An invitation has
-certificates and the master key, so copy it over a safe connection, and delete it after use.")]
+certificates, the master key and the operator's token. It works any number of times, until you change
+the CA. So copy it over a safe connection, and delete it after use.")]
 pub struct InviteArgs {
     /// Name or IP address of a new machine. Clients use port 7420 or PORT, and the other nodes the port after it
     #[arg(value_name = "HOST[:PORT]", required = true)]
@@ -70,6 +71,10 @@ impl InviteArgs {
         for name in report.invitations.iter().filter_map(|path| path.file_name()) {
             lines.push(format!("  blockdb serve FOLDER --join {}", name.display()));
         }
+        lines.push(
+            "Delete each one after use. Until you change the CA, it lets anybody join, and so get all records and the signing keys."
+                .to_owned(),
+        );
         lines.push(
             "Give clients all addresses, so that they continue when a node fails:".to_owned(),
         );

@@ -8,5 +8,6 @@ pub mod init;
 mod invite;
 mod recover_group;
 mod recover_node;
+pub mod renew_recovery;
 pub mod serve;
 pub mod ui;

@@ -6,7 +6,7 @@ use std::path::Path;
 use blockdb::hosting::node::cluster_bootstrap;
 use blockdb::hosting::node::members::{KEEP_FOLDER_ADVICE, ReplicaIdentity};
 use blockdb::hosting::node::recovery::{self, RaftLogEnd, is_successor_cluster};
-use blockdb::{Error, Options, Result};
+use blockdb::{Error, Options, Result, Timestamp};
 use blockdb_server::node::cluster::{QuorumProbe, StatusResponse, probe_quorum};
 use serde_json::{Value, json};
 
@@ -18,6 +18,17 @@ use crate::output::{Output, print_note};
 const DATA_LOSS_WARNING: &str = "a recovery loses the writes that only the lost nodes have, even if they were acknowledged. So it can undo \
                       erasures, drops, holds, settings and revocations of tokens: repeat them. --erasures FILE repeats the erasures. All logs \
                       continue under new origins, as after a restore";
+
+const BACKUPS_NOTE: &str = "when this node starts, it takes over the destination of the scheduled backups. If that has lost records, the \
+                            backups continue in a subfolder, which a restore finds";
+
+/// The time of the newest record in the ledgers of the node in `dir`. Its Raft log can have later ones. `None` if the
+/// ledgers cannot be read, which the recovery itself reports.
+fn newest_record_time(dir: &Path, options: &Options) -> Option<Timestamp> {
+    let db = options.clone().create(false).read_only(true).open(dir).ok()?;
+    let time_us = db.database().status().last_time_us;
+    (time_us > 0).then(|| Timestamp::from_micros(time_us))
+}
 
 /// Shows the last entry of a stopped node, or lets the node continue alone.
 pub fn run(
@@ -51,7 +62,14 @@ pub fn run(
             "transactions over several groups can be incomplete afterwards",
         );
     }
+    if let Some(time) = newest_record_time(dir, &options) {
+        let text = format!(
+            "this node has all writes up to {time}. Later ones may be lost, above all if it was a learner or was behind"
+        );
+        print_note(output.format(), &text);
+    }
     if is_confirmed {
+        print_note(output.format(), BACKUPS_NOTE);
         let erasure_report = recovery::force_new_cluster(dir, &options, erasures)?;
         if erasures.is_some() {
             let text =
@@ -74,6 +92,15 @@ pub fn run(
         print_log_ends(group_0_end, &shard_log_ends, output)?;
     }
     let dir_name = dir.display();
+    if let Some(folder) =
+        cli.server_folder.as_ref().filter(|_| is_confirmed && shard_log_ends.is_empty())
+    {
+        return Ok(output.write_line(&format!(
+            "node {node} continues alone with everything up to term {term}, entry {index}. Start it with `blockdb serve {}`. Move the \
+             folders of all other old nodes away, then add these nodes again with `blockdb cluster invite`",
+            folder.root().display()
+        ))?);
+    }
     output.write_line(&match (is_confirmed, shard_log_ends.is_empty()) {
         (true, true) => format!(
             "node {node} continues alone with everything up to term {term}, entry {index}. Start it with `blockdb --db {dir_name} \

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Db, Error, ScheduledBackups, VerifiedBackup};
 #[cfg(feature = "server")]
-use blockdb_server::setup::RecoveryFolder;
+use blockdb_server::setup::{RecoveryFolder, RestoreSources, record_recovery_needs};
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
@@ -30,9 +30,9 @@ A server that has the database open continues to run during the backup. With a U
 an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
 in a bucket; --now makes the next one at once.
 
---verify needs no database. Its master key is that of --recovery, of the environment, or of the
-server's folder in --db. It marks damage in the backup, so that the next backup repairs it, and then
-exits with status 3.")]
+--verify needs no database. Its master key is that of the server's folder in --db, of the environment,
+or of --recovery. It marks damage in the backup, so that the next backup repairs it, and then exits
+with status 3. With --recovery, it also fails if this folder could not rebuild the server.")]
 pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
@@ -43,7 +43,7 @@ pub struct BackupCommand {
     /// List the states of the backup in this folder or s3://bucket/prefix, and check all its data
     #[arg(long, value_name = "LOCATION", conflicts_with_all = ["dir", "now"])]
     verify: Option<PathBuf>,
-    /// Recovery folder of init, whose master key --verify uses
+    /// Recovery folder of init. --verify checks that it has all that a replacement needs
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER", requires = "verify", conflicts_with_all = ["dir", "now"])]
     recovery: Option<PathBuf>,
@@ -72,6 +72,10 @@ impl BackupCommand {
                 false => dir,
             };
             let report = db.backup(&dir)?;
+            #[cfg(feature = "server")]
+            if cli.server_folder.is_some() && db.is_embedded() {
+                record_recovery_needs(db, &dir)?;
+            }
             if self.now {
                 destination_notes(db).iter().for_each(|text| print_note(cli.output, text));
             }
@@ -90,27 +94,30 @@ impl BackupCommand {
 
     #[cfg(feature = "server")]
     fn verify(&self, cli: &Cli, location: &Path, output: &mut Output) -> CommandResult {
-        let recovery = self.recovery.as_deref().map(RecoveryFolder::open).transpose()?;
-        let options = match &recovery {
-            Some(recovery) => crate::open::options().master_key(recovery.master_key()),
-            None => cli.options()?,
+        let settings = cli.server_folder.as_ref().map(|folder| folder.settings()).transpose()?;
+        let Some(recovery_path) = &self.recovery else {
+            let store_options = settings.map(|config| config.backup.store_options_for(location));
+            let store_options = store_options.unwrap_or_default();
+            let report = blockdb_storage::verify_backup(&cli.options()?, location, &store_options)?;
+            return print_verification_report(&report, location, output);
         };
-        let settings = match (&cli.server_folder, &recovery) {
-            (Some(folder), _) => Some(folder.settings()?),
-            (None, Some(recovery)) => recovery.settings()?,
-            (None, None) => None,
-        };
-        let store_options =
-            settings.map(|config| config.backup.store_options_for(location)).unwrap_or_default();
-        let report = blockdb_storage::verify_backup(&options, location, &store_options)?;
-        if report.place != location.to_string_lossy() {
-            let text = format!(
-                "a restore has replaced this database, so its backups continue in {}",
-                report.place
-            );
-            print_note(cli.output, &text);
-        }
-        print_verification_report(&report, output)
+        let recovery = RecoveryFolder::open(recovery_path)?;
+        let sources = RestoreSources::new(&recovery, settings)?;
+        let store_options = sources.store_options(location);
+        let (_, report) = sources.with_master_key(|key| {
+            let options = crate::open::options().master_key(key);
+            blockdb_storage::verify_backup(&options, location, &store_options)
+        });
+        let report = report?;
+        print_verification_report(&report, location, output)?;
+        let newest_state = report.states.last().map(|it| blockdb::Timestamp::parse(&it.time));
+        let findings = recovery.compare_with_backup(
+            &report.place,
+            &store_options,
+            newest_state.transpose()?,
+        )?;
+        super::restore::print_drill_warnings(&findings, cli);
+        Ok(findings.check(recovery_path)?)
     }
 
     #[cfg(not(feature = "server"))]
@@ -122,12 +129,23 @@ impl BackupCommand {
             )
             .into());
         }
-        print_verification_report(&cli.options()?.verify_backup(location)?, output)
+        print_verification_report(&cli.options()?.verify_backup(location)?, location, output)
     }
 }
 
 /// Prints the states and the faults. Fails if there are faults.
-fn print_verification_report(report: &VerifiedBackup, output: &mut Output) -> CommandResult {
+fn print_verification_report(
+    report: &VerifiedBackup,
+    first_address: &Path,
+    output: &mut Output,
+) -> CommandResult {
+    if report.place != first_address.to_string_lossy() {
+        let text = format!(
+            "a restore or a recovery has replaced this database, so its backups continue in {}",
+            report.place
+        );
+        print_note(output.format(), &text);
+    }
     if output.is_json() {
         output.write_object(report)?;
     } else {

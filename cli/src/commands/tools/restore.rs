@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use blockdb::hosting::system::Host;
 use blockdb::{Error, Options, RestoreReport, Result, Timestamp};
 #[cfg(feature = "server")]
-use blockdb_server::{Config, setup::RecoveryFolder};
+use blockdb_server::setup::{DrillFindings, RecoveryFolder};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::files::check_output_path;
 use blockdb_transfer::period::Period;
@@ -18,9 +18,11 @@ use crate::args::Cli;
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
-/// A build without the server has no settings.
+#[cfg(feature = "server")]
+type StoreOptions = blockdb_storage::ObjectStoreOptions;
+/// A build without the server reaches no buckets.
 #[cfg(not(feature = "server"))]
-type Config = std::convert::Infallible;
+type StoreOptions = ();
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -44,7 +46,7 @@ pub struct RestoreCommand {
     /// this day. Times without an offset are in UTC
     #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
     at: Option<String>,
-    /// The folder `recovery` of `init`, with the master key of the backup
+    /// The folder `recovery` of `init`. A trial fails at its end if this folder could not rebuild the server
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER")]
     recovery: Option<PathBuf>,
@@ -86,24 +88,35 @@ fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     }
 }
 
+/// Prints what a drill could not check, and the differences with which a replacement works.
+#[cfg(feature = "server")]
+pub(super) fn print_drill_warnings(findings: &DrillFindings, cli: &Cli) {
+    for warning in &findings.warnings {
+        print_note(cli.output, &format!("warning: {warning}"));
+    }
+}
+
 impl RestoreCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let target_dir = cli.folder()?;
         check_output_path(target_dir)?;
         #[cfg(feature = "server")]
-        if let Some(recovery) = &self.recovery {
-            let recovery = RecoveryFolder::open(recovery)?;
+        if let Some(recovery_path) = &self.recovery {
+            let recovery = RecoveryFolder::open(recovery_path)?;
             return match self.replace {
-                true => self.restore_as_replacement(recovery, cli, output),
-                false => self.restore_as_trial(&recovery, cli, output),
+                true => self.restore_as_replacement(&recovery, cli, output),
+                false => self.restore_as_trial(&recovery, recovery_path, cli, output),
             };
         }
 
         #[cfg(feature = "server")]
-        let settings = cli.server_settings_for_master_key()?;
+        let store_options = cli
+            .server_settings_for_master_key()?
+            .map(|config| config.backup.store_options_for(&self.dir))
+            .unwrap_or_default();
         #[cfg(not(feature = "server"))]
-        let settings = None;
-        let report = self.restore(&cli.write_options()?, settings.as_ref(), target_dir)?;
+        let store_options = ();
+        let report = self.restore(&cli.write_options()?, &store_options, target_dir)?;
         self.print_report(&report, cli, output)?;
         if let Some(keys) = cli.stored_signing_keys_dir() {
             let keys = keys.display();
@@ -115,11 +128,11 @@ impl RestoreCommand {
         Ok(())
     }
 
-    /// Restores into the folder `target_dir`. The `settings` of the server describe its bucket.
+    /// Restores into the folder `target_dir`.
     fn restore(
         &self,
         options: &Options,
-        settings: Option<&Config>,
+        store_options: &StoreOptions,
         target_dir: &Path,
     ) -> Result<RestoreReport> {
         let at = self.at.as_deref().map(parse_restore_time).transpose()?.flatten();
@@ -133,17 +146,17 @@ impl RestoreCommand {
 
         #[cfg(feature = "server")]
         {
-            let store_options = settings
-                .map(|config| config.backup.store_options_for(&self.dir))
-                .unwrap_or_default();
-            let restore_options =
-                blockdb_storage::RestoreOptions { blocks: &blocks, at, place: store_options };
+            let restore_options = blockdb_storage::RestoreOptions {
+                blocks: &blocks,
+                at,
+                place: store_options.clone(),
+            };
             blockdb_storage::restore(&options, &self.dir, target_dir, &restore_options)
         }
 
         #[cfg(not(feature = "server"))]
         {
-            let _ = settings;
+            let () = store_options;
             if self.dir.to_str().is_some_and(|address| address.contains("://")) {
                 let detail = "this build of blockdb restores only from folders";
                 return Err(Error::new(blockdb::Code::Unsupported, detail));

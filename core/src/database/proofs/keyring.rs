@@ -11,7 +11,7 @@
 //! newest key. It lists, for each log, the last size for which the revoked key is still trusted.
 
 mod files;
-mod manager;
+pub(crate) mod manager;
 mod pair;
 mod revocation;
 mod source;

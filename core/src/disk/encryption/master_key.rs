@@ -121,23 +121,34 @@ impl MasterKey {
         Zeroizing::new(STANDARD.encode(secret.bytes()))
     }
 
-    /// Requests the keys. Errors never contain them, nor a text that may be a mistyped key.
+    /// Requests the keys, and returns the id and the text of each, the newest one last.
+    #[doc(hidden)]
+    pub fn export(&self, vfs: &dyn Vfs) -> Result<Vec<(String, Zeroizing<String>)>> {
+        let id_and_text = |secret: &SecretKeyBytes| {
+            (LoadedMasterKey::new(secret).id, Zeroizing::new(STANDARD.encode(secret.bytes())))
+        };
+        Ok(self.secrets(vfs)?.iter().map(id_and_text).collect())
+    }
+
+    /// Requests the keys.
     pub(super) fn load(&self, vfs: &dyn Vfs) -> Result<MasterKeyring> {
-        let secrets = match &self.0 {
-            MasterKeySource::Secrets(secrets) => secrets.clone(),
-            MasterKeySource::File(path) => read_keys(vfs, path)?,
-            // `SigningCommand` runs any external key program, and `command_output` passes it the subcommand.
+        Ok(MasterKeyring(self.secrets(vfs)?.iter().map(LoadedMasterKey::new).collect()))
+    }
+
+    /// Errors never contain the keys, nor a text that may be a mistyped key.
+    fn secrets(&self, vfs: &dyn Vfs) -> Result<Vec<SecretKeyBytes>> {
+        match &self.0 {
+            MasterKeySource::Secrets(secrets) => Ok(secrets.clone()),
+            MasterKeySource::File(path) => read_keys(vfs, path),
             MasterKeySource::Command(command) => {
                 let command_output = Zeroizing::new(command.run_subcommand("master")?);
-                parse_keys(std::str::from_utf8(&command_output).unwrap_or_default()).ok_or_else(
-                    || {
-                        let detail = "the output is not the base64 of 32 bytes";
-                        Error::invalid(format!("{command} master: {detail}"))
-                    },
-                )?
+                let text = std::str::from_utf8(&command_output).unwrap_or_default();
+                parse_keys(text).ok_or_else(|| {
+                    let detail = "the output is not the base64 of 32 bytes";
+                    Error::invalid(format!("{command} master: {detail}"))
+                })
             }
-        };
-        Ok(MasterKeyring(secrets.iter().map(LoadedMasterKey::new).collect()))
+        }
     }
 }
 

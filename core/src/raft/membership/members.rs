@@ -335,6 +335,7 @@ pub fn status(
             // `behind` counts the entries that the node has not applied; `silent_ms` is the time since its last response.
             behind: is_follower.then(|| last_log_index.saturating_sub(progress.unwrap_or(0))),
             silent_ms: ms_since_last_response(&metrics, *node_id).filter(|_| is_follower),
+            behind_ms: None,
             applied: match *node_id == local_identity.node_id {
                 true => Some(applied),
                 // Without a confirmed entry, the report may be from an earlier term.

@@ -13,6 +13,7 @@ use super::report::HealthReport;
 use crate::config::Thresholds;
 use crate::context::ServerContext;
 use crate::health::metrics::ServerTotals;
+use crate::jobs::outages::Outages;
 
 /// With fewer requests in the window, the shares of failed and slow requests are not evaluated.
 const REQUESTS_MIN: u64 = 20;
@@ -81,7 +82,7 @@ pub enum Alert {
     OtherHistory,
     /// Copies of checkpoints cannot be stored.
     Publish,
-    /// The next backup is late.
+    /// The next backup is late, or cannot be made.
     Backup,
     /// The archive does not respond, segments cannot move to it or back, or it keeps the documents of a purged
     /// collection.
@@ -90,7 +91,7 @@ pub enum Alert {
     Source,
     /// The cluster cannot write.
     NoLeader,
-    /// A node with a vote does not answer the leader.
+    /// A node with a vote has not answered the leader for a long time.
     NodeLost,
     /// A node of the cluster is missing, late, or has different data.
     Cluster,
@@ -251,6 +252,7 @@ impl AlertInputs {
         report: &HealthReport,
         start_totals: &ServerTotals,
         end_totals: &ServerTotals,
+        voter_outages: &mut Outages<u64>,
     ) -> Self {
         let now_us = server.database().wall_us();
         let now_s = now_us / 1_000_000;
@@ -272,8 +274,13 @@ impl AlertInputs {
             let is_silent = node.silent_ms.map_or(is_term_stable, |ms| ms > UNRESPONSIVE_MS_MAX);
             is_silent && node.behind.is_some() && node.role == "voter"
         };
-        let unresponsive_voter_ids =
-            status.nodes.iter().filter(is_unresponsive_voter).map(|node| node.node.to_string());
+        let silent_voters = || status.nodes.iter().filter(is_unresponsive_voter).map(|it| it.node);
+        let now = Instant::now();
+        voter_outages.update(silent_voters(), now);
+        // Until then the cluster works without them, and lists them among its problems.
+        let unresponsive_voter_ids = silent_voters()
+            .filter(|node| voter_outages.is_long(node, thresholds.outage_seconds_max, now))
+            .map(|node| node.to_string());
         // Collect the findings of the health checks and the jobs, and the counts within the window.
         let tuning = server.database().tuning();
         let mut inputs = AlertInputs {
@@ -293,7 +300,8 @@ impl AlertInputs {
             fork_reports: server.fork_reports(),
             publish_error: server.attestation_jobs.publishing.alert_message(Instant::now()),
             backup_warning: backups
-                .and_then(|state| state.alert_message(now_us, thresholds.backup_minutes_max)),
+                .and_then(|state| state.alert_message(now_us, thresholds.backup_minutes_max))
+                .or_else(|| server.protections.master_key_warning()),
             archive_error: server.databases().iter().find_map(|db| {
                 let (since_ms, error) = db.database().archive_problem()?;
                 (since_ms > UNRESPONSIVE_MS_MAX).then_some(error)

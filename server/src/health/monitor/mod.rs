@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::{ServerContext, duration_from_ms};
 use crate::health::metrics::ServerTotals;
+use crate::jobs::outages::Outages;
 use crate::tasks::spawn_blocking;
 use alerts::{AlertInputs, evaluate_alerts};
 use checks::ReadinessChecks;
@@ -47,6 +48,8 @@ pub struct HealthMonitor {
     last_verified_sample_at: Option<Instant>,
     /// The counts of each round within [`ALERT_WINDOW`], and one older, oldest first.
     totals_history: VecDeque<(Instant, ServerTotals)>,
+    /// The voters that do not respond, by their numbers.
+    voter_outages: Outages<u64>,
     /// When the log last warned about `--insecure`.
     insecure_warned_at: Option<Instant>,
 }
@@ -110,7 +113,7 @@ impl HealthMonitor {
             self.totals_history.pop_front();
         }
         let start_totals = self.totals_history.front().map_or(totals, |(_, counts)| *counts);
-        AlertInputs::measure(server, report, &start_totals, &totals)
+        AlertInputs::measure(server, report, &start_totals, &totals, &mut self.voter_outages)
     }
 
     /// Updates the metrics, and logs each alert that was raised or cleared since the last report.

@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::http::call::{HttpCall, parse_arguments};
 use crate::http::openapi::path_params;
 use crate::http::portable_schema::allows_type;
-use crate::http::response::{JSON, created_response, json_response as json_text, with_media_type};
+use crate::http::response::{JSON, created_response, json_response as json_text};
 use crate::http::route::{BodySpec, HttpResult, ParamLocation, ResponseSpec, Route, RouteParam};
 use crate::http::schema;
 use crate::requests::problem::HttpProblem;

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{ScrubOutcome, ScrubSlice};
+use blockdb::hosting::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice};
 use blockdb::hosting::system::{RealVfs, list_if_exists};
 use blockdb::{Error, Result};
 use blockdb_storage::backup::{self, BlockingBucket};
-use blockdb_storage::runtime::run_blocking;
-use blockdb_storage::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
+use blockdb_storage::runtime::{block_on, run_blocking};
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor, folder_from_file_url};
 
+use super::recovery_needs::NEEDS_FILE;
 use crate::config::BackupSettings;
 
 /// Where scheduled backups are stored.
@@ -44,6 +45,14 @@ impl fmt::Display for BackupDestination {
 impl BackupDestination {
     /// Reads the settings. This sends no request.
     pub fn new(settings: &BackupSettings) -> Result<BackupDestination> {
+        BackupDestination::with_options(settings, settings.place_options())
+    }
+
+    /// Like [`BackupDestination::new`], but reaches a bucket with `options`.
+    pub fn with_options(
+        settings: &BackupSettings,
+        options: ObjectStoreOptions,
+    ) -> Result<BackupDestination> {
         // The setting `copy` names a local folder in which the backup is made before it is uploaded.
         let BackupSettings { place: object_store, copy, .. } = settings;
         if object_store.starts_with("s3://") {
@@ -52,7 +61,6 @@ impl BackupDestination {
                     "backup.copy is invalid: use an absolute path instead of {copy:?}, or remove the setting"
                 )));
             }
-            let options = settings.place_options();
             let object_store = ObjectStorage::open(object_store, &options)
                 .map_err(|error| Error::invalid(format!("backup.place: {}", error.detail())))?;
             return Ok(match copy.is_empty() {
@@ -74,16 +82,82 @@ impl BackupDestination {
         }
     }
 
-    /// Whether it has no trace of a backup, like a folder below a lost mount.
+    /// The destination of the same kind at `address`.
+    pub fn with_address(&self, address: &str) -> Result<BackupDestination> {
+        let mut moved = self.clone();
+        match &mut moved {
+            BackupDestination::Folder(dir) => {
+                *dir = folder_from_file_url(address).unwrap_or_else(|| address.into());
+            }
+            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
+            | BackupDestination::DirectBucket { object_store, options } => {
+                *object_store = ObjectStorage::open(address, options)?;
+            }
+        }
+        Ok(moved)
+    }
+
+    /// Whether `address` names this destination.
+    pub fn is_at(&self, address: &Path) -> bool {
+        let canonical = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        canonical(address) == canonical(Path::new(&self.to_string()))
+    }
+
+    /// How its bucket is reached.
+    pub fn store_options(&self) -> ObjectStoreOptions {
+        match self {
+            BackupDestination::Folder(_) => ObjectStoreOptions::default(),
+            BackupDestination::BucketViaLocalCopy { options, .. }
+            | BackupDestination::DirectBucket { options, .. } => options.clone(),
+        }
+    }
+
+    /// The names of the folders or prefixes that have the data of its backup.
+    pub fn data_folders(&self) -> &'static [&'static str] {
+        match self {
+            BackupDestination::Folder(_) => &["collections", "global_metadata", "log", "shard"],
+            _ => &["backups", "parts"],
+        }
+    }
+
+    /// The generation of the database that has made its backup. `None` if it has none. Fails if it has the backup of
+    /// another database. This blocks.
+    pub fn backup_generation(&self, database: &Database) -> Result<Option<u64>> {
+        match self {
+            BackupDestination::Folder(dir) => {
+                let backups = database.backups();
+                if let Ok(Some(generation)) = backups.backup_generation(dir) {
+                    return Ok(Some(generation));
+                }
+                // Damage can hide it.
+                backups.repair_marked_damage(dir)?;
+                backups.backup_generation(dir)
+            }
+            BackupDestination::BucketViaLocalCopy { object_store, .. }
+            | BackupDestination::DirectBucket { object_store, .. } => {
+                let id = database.status().id.to_string();
+                let newest = block_on(|| backup::newest_manifest_for(object_store, &id))?;
+                // Any copy may continue a backup that is too old to have a generation.
+                let own_generation = database.restore_generation();
+                Ok(newest.map(|(_, manifest)| manifest.incarnation.unwrap_or(own_generation)))
+            }
+        }
+    }
+
+    /// Whether it has neither a backup nor a link to one, like a folder below a lost mount.
     pub async fn is_empty(&self) -> Result<bool> {
         match self.clone() {
             BackupDestination::Folder(dir) => {
                 let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
-                Ok(entries.iter().all(|entry| entry.name == "lost+found"))
+                let other_names = ["lost+found", OWNER_FILE, NEEDS_FILE];
+                Ok(entries.iter().all(|entry| other_names.contains(&entry.name.as_str())))
             }
-            BackupDestination::BucketViaLocalCopy { object_store, .. }
-            | BackupDestination::DirectBucket { object_store, .. } => {
-                Ok(!backup::has_backup(&object_store).await?)
+            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
+            | BackupDestination::DirectBucket { object_store, options } => {
+                let address = object_store.to_string();
+                let read_link = move || backup_successor::last_successor(&address, &options);
+                Ok(!backup::has_backup(&object_store).await?
+                    && run_blocking(read_link).await?.is_none())
             }
         }
     }
@@ -116,17 +190,14 @@ impl BackupDestination {
         .await
     }
 
-    /// Whether its backup is known to have records that `database` lacks.
-    pub async fn is_ahead_of(&self, database: &Arc<Database>) -> Result<bool> {
-        let database = database.clone();
-        let target = self.clone();
-        run_blocking(move || match target {
-            BackupDestination::Folder(dir) => database.backups().is_behind_folder_backup(&dir),
+    /// Whether its backup is known to have records that `database` lacks. This blocks.
+    pub fn is_ahead_of(&self, database: &Arc<Database>) -> Result<bool> {
+        match self {
+            BackupDestination::Folder(dir) => database.backups().is_behind_folder_backup(dir),
             BackupDestination::BucketViaLocalCopy { object_store, options, .. }
             | BackupDestination::DirectBucket { object_store, options } => {
-                BlockingBucket::open(&object_store.to_string(), &options)?.is_ahead_of(&database)
+                BlockingBucket::open(&object_store.to_string(), options)?.is_ahead_of(database)
             }
-        })
-        .await
+        }
     }
 }

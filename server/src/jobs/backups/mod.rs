@@ -8,13 +8,17 @@
 //!
 //! Each node of a cluster reads the destination when a backup is due, and makes the backup if it is missing. The
 //! followers have different delays, and the leader has the longest one. So one node makes the backup, and another one
-//! takes over if it does not. Between backups, `scrubbing.rs` verifies them.
+//! takes over if it does not. Between backups, `scrubbing.rs` verifies them. `ownership.rs` decides whether this
+//! database may use the destination.
 
-mod destination;
+pub(crate) mod destination;
+pub(crate) mod ownership;
 mod plan;
+pub(crate) mod recovery_needs;
 mod schedule;
 mod scrubbing;
 mod state_file;
+mod status;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -22,10 +26,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{BackupSchedule, format_group_names};
-use blockdb::hosting::system::Backoff;
+use blockdb::hosting::backups::BackupSchedule;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
+use blockdb_storage::runtime::run_blocking;
 use serde::Serialize;
 use tokio::sync::{Mutex as TurnMutex, mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -34,17 +38,15 @@ use crate::config::BackupSettings;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, is_on_same_device};
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
+use ownership::{Entitlement, OwnedDestination};
 use plan::{BackupPlan, LocalCopyCache};
+use recovery_needs::RecoveryNeeds;
 use scrubbing::BackupScrubState;
+pub use status::BackupStatus;
+use status::partial_warning;
 
 /// How often the schedule is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pauses after failures.
-const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
-/// How much longer each node of a cluster waits than the node with the rank before it.
-const NODE_STAGGER_US: i64 = 120 * 1_000_000;
-/// A state that is later than now by more than this was dated by a wrong clock.
-const FUTURE_SKEW_US_MAX: i64 = 600 * 1_000_000;
 
 const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `backup --now` \
                            renews only the backup of the node that gets the call";
@@ -64,44 +66,6 @@ pub struct BackupScheduler {
     is_stopping: watch::Sender<bool>,
     /// Asks the process to reload its configuration file. Empty if no process does this.
     reload_requests: OnceLock<mpsc::UnboundedSender<oneshot::Sender<()>>>,
-}
-
-/// The results of backups so far. Times are microseconds since 1970.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct BackupStatus {
-    /// The settings that this state belongs to. Other ones reset everything except `success_count` and
-    /// `failure_count`.
-    settings: BackupSettings,
-    /// When these settings came into force.
-    configured_us: i64,
-    /// Whether the destination was read since the start.
-    has_read_destination: bool,
-    /// Whether the destination is on the disk of the database. `None` until this is checked.
-    is_on_database_disk: Option<bool>,
-    /// Whether the server is a node of a cluster.
-    is_cluster_node: bool,
-    /// The time of the newest backup in the destination, by the clock of the log. Any node may have stored it.
-    pub last_backup_us: Option<i64>,
-    /// The groups that this backup lacks.
-    missing_groups: Vec<u32>,
-    /// When this server began its last good backup, by the clock of the machine.
-    last_started_us: Option<i64>,
-    /// When the next one is due.
-    pub due_us: i64,
-    /// Whether a backup is being made.
-    pub is_running: bool,
-    /// Why the last attempt failed. `None` after a good backup.
-    pub failure: Option<String>,
-    /// Backups that this server has made.
-    pub success_count: u64,
-    /// Attempts that failed.
-    pub failure_count: u64,
-    /// The schedule makes no attempt before this time.
-    retry_at_us: i64,
-    /// The last backoff, from which the next one is computed. `None` after a good backup.
-    backoff: Option<Duration>,
-    /// The results of scrubbing. Only the holder of `run_lock` changes them.
-    scrub_state: BackupScrubState,
 }
 
 /// The state for `/health/ready`.
@@ -194,7 +158,7 @@ impl BackupScheduler {
     /// The destination of the backups; `unsupported` if none is configured.
     pub fn destination(&self) -> Result<String> {
         self.plan()?;
-        Ok(self.lock_state().settings.place.clone())
+        Ok(self.lock_state().destination().to_owned())
     }
 
     fn plan(&self) -> Result<Arc<BackupPlan>> {
@@ -214,12 +178,73 @@ impl BackupScheduler {
     pub async fn back_up_now(&self, database: &Arc<Database>) -> Result<BackupReport> {
         let mut copy_cache = self.run_lock.lock().await;
         let plan = self.plan()?;
+        let plan = self
+            .acquire_destination(&plan, database, &mut copy_cache)
+            .await
+            .inspect_err(|error| self.record_failure(&plan, error, database.wall_us()))?;
         let report = self.run_locked(&plan, database, &mut copy_cache).await?;
         let Some(partial_message) = partial_warning(&plan.skipped_groups) else {
             return Ok(report);
         };
         let detail = format!("{} records were stored, but {partial_message}", report.records);
         Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// Makes sure that this database owns the destination. Returns `plan`, or the plan for the destination's successor.
+    async fn acquire_destination(
+        &self,
+        plan: &Arc<BackupPlan>,
+        database: &Arc<Database>,
+        copy_cache: &mut LocalCopyCache,
+    ) -> Result<Arc<BackupPlan>> {
+        let (task_plan, task_database) = (plan.clone(), database.clone());
+        let acquired = run_blocking(move || {
+            let entitlement = Entitlement::Setting(task_plan.take_over.clone());
+            ownership::acquire(&task_plan.first_destination, &task_database, &entitlement)
+        });
+        let acquired = acquired.await;
+        let mut state = self.lock_if_current(plan);
+        if let Some(state) = &mut state {
+            match &acquired {
+                Ok(_) => state.ownership_refusal = None,
+                Err(error) if error.code() == Code::PreconditionFailed => {
+                    state.ownership_refusal = Some(error.detail().to_owned());
+                }
+                Err(_) => {}
+            }
+        }
+        let OwnedDestination { destination, notice } = acquired?;
+        notice.iter().for_each(|notice| tracing::warn!("{notice}"));
+        let address = destination.to_string();
+        if address == plan.destination.to_string() {
+            return Ok(plan.clone());
+        }
+        let moved_plan = Arc::new(plan.with_destination(destination));
+        *copy_cache = LocalCopyCache::default();
+        if let Some(mut state) = state {
+            state.successor = Some(address);
+            state.last_backup_us = None;
+            state.last_started_us = None;
+            state.due_us = database.wall_us();
+            state.scrub_state.forget_backup();
+            self.plan.store(Some(moved_plan.clone()));
+        }
+        Ok(moved_plan)
+    }
+
+    fn record_failure(&self, plan: &Arc<BackupPlan>, error: &Error, now_us: i64) {
+        if let Some(mut state) = self.lock_if_current(plan) {
+            state.record_failure(error, now_us);
+        }
+    }
+
+    /// Notes that another node has a backup of this time. It may have its own folder, so this is only a hint.
+    pub fn note_backup_of_peer(&self, time_us: i64) {
+        let mut state = self.lock_state();
+        if Some(time_us) > state.reported_us.max(state.last_backup_us) {
+            state.reported_us = Some(time_us);
+            state.has_unread_report = true;
+        }
     }
 
     async fn run_locked(
@@ -240,7 +265,10 @@ impl BackupScheduler {
         let work = async {
             scrub_state.inspect_destination(plan, database).await?;
             self.warn_if_local(database).await;
-            plan.run(database, copy_cache).await
+            let (report, time_us) = plan.run(database, copy_cache).await?;
+            let (plan, database) = (plan.clone(), database.clone());
+            run_blocking(move || complete_backup(&plan, &database, time_us)).await?;
+            Ok((report, time_us))
         };
         let result = tokio::select! {
             result = work => result,
@@ -277,12 +305,22 @@ impl BackupScheduler {
     /// Inspects the destination and reads a slice of its backup, if this is due.
     async fn scrub_if_due(&self, database: &Arc<Database>) {
         let Some(plan) = self.plan.load_full() else { return };
-        let Ok(_guard) = self.run_lock.try_lock() else { return };
-        let BackupStatus { mut scrub_state, last_backup_us, .. } = self.lock_state().clone();
-        if scrub_state.is_due(database) {
-            scrub_state.run_step(&plan, database, last_backup_us).await;
-            self.set_scrub_state(&plan, scrub_state);
+        let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
+        if !self.lock_state().scrub_state.is_due(database) {
+            return;
         }
+        // This also raises the alert between two backups, if another copy has taken the destination.
+        let plan = match self.acquire_destination(&plan, database, &mut copy_cache).await {
+            Ok(plan) => plan,
+            Err(error) if error.code() == Code::PreconditionFailed => {
+                return self.lock_state().scrub_state.postpone(database);
+            }
+            // The step meets the same fault, and counts it.
+            Err(_) => plan,
+        };
+        let BackupStatus { mut scrub_state, last_backup_us, .. } = self.lock_state().clone();
+        scrub_state.run_step(&plan, database, last_backup_us).await;
+        self.set_scrub_state(&plan, scrub_state);
     }
 
     /// Warns when the destination is first found on the disk of the database, for example after a mount was lost. A
@@ -305,9 +343,18 @@ impl BackupScheduler {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
         let now_us = database.wall_us();
-        if !self.lock_state().is_due(now_us, nodes_before) {
+        let has_unread_report = std::mem::take(&mut self.lock_state().has_unread_report);
+        if !has_unread_report && !self.lock_state().is_due(now_us, nodes_before) {
             return;
         }
+        let plan = match self.acquire_destination(&plan, database, &mut copy_cache).await {
+            Ok(plan) => plan,
+            Err(error) => {
+                tracing::warn!(%error, "the destination of the backups cannot be used");
+                return self.record_failure(&plan, &error, now_us);
+            }
+        };
+        let now_us = database.wall_us();
         // Another node may have made it meanwhile.
         match plan.newest_backup(database).await {
             Ok(newest) => {
@@ -323,10 +370,7 @@ impl BackupScheduler {
             }
             Err(error) => {
                 tracing::warn!(%error, "the destination of the backups cannot be read");
-                if let Some(mut state) = self.lock_if_current(&plan) {
-                    state.record_failure(&error, now_us);
-                }
-                return;
+                return self.record_failure(&plan, &error, now_us);
             }
         }
         if self.lock_state().is_due(now_us, nodes_before) {
@@ -347,7 +391,7 @@ impl BackupScheduler {
 impl BackupSchedule for BackupScheduler {
     fn status(&self) -> Option<ScheduledBackups> {
         let BackupSummary { last, due, is_running, failure } = self.summary()?;
-        let destination = Some(self.lock_state().settings.place.clone());
+        let destination = Some(self.lock_state().destination().to_owned());
         let BackupStatus { is_on_database_disk: is_local, is_cluster_node, .. } =
             *self.lock_state();
         let warning = (is_local == Some(true)).then(|| match is_cluster_node {
@@ -365,123 +409,23 @@ impl BackupSchedule for BackupScheduler {
     }
 }
 
-impl BackupStatus {
-    /// Where the backups are stored.
-    pub fn destination(&self) -> &str {
-        &self.settings.place
-    }
-
-    fn is_due(&self, now_us: i64, nodes_before: i64) -> bool {
-        // The first check after a start has to find the last backup, so it does not wait.
-        let delay_us = if self.has_read_destination { nodes_before * NODE_STAGGER_US } else { 0 };
-        let due_us = self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX));
-        now_us >= due_us.saturating_add(delay_us).max(self.retry_at_us)
-    }
-
-    /// Records the newest backup in the destination, and when the next one is due. After the clock of the machine was
-    /// wrong, the log can be ahead of it for years or behind it for days. Then the backups of this server count from
-    /// their beginning, so that they neither end nor follow each other without a pause.
-    fn record_newest_backup(&mut self, plan: &BackupPlan, last_us: Option<i64>, now_us: i64) {
-        self.has_read_destination = true;
-        self.last_backup_us = last_us.max(self.last_backup_us);
-        let is_plausible = |last_us: &i64| *last_us <= now_us.saturating_add(FUTURE_SKEW_US_MAX);
-        if let Some(last_us) = self.last_backup_us.filter(is_plausible).max(self.last_started_us) {
-            self.due_us = plan.schedule.next_us(last_us);
+/// Makes sure that a restore finds the backup of `time_us`, and records what its drill has to check.
+fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
+    ownership::confirm(&plan.first_destination, &plan.destination, database)?;
+    match RecoveryNeeds::of_server(database, time_us) {
+        Ok(None) => Ok(()),
+        Ok(Some(needs)) => {
+            let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
+            let (address, options) =
+                (plan.destination.to_string(), plan.destination.store_options());
+            RecoveryNeeds { next_backup_us, ..needs }.write(&address, &options)
+        }
+        // An invalid file of settings has its own alert, and the drill says that it could not check everything.
+        Err(error) => {
+            tracing::warn!(%error, "the backup does not describe what a replacement needs");
+            Ok(())
         }
     }
-
-    fn record_result(
-        &mut self,
-        plan: &BackupPlan,
-        result: Result<(BackupReport, i64)>,
-        began_us: i64,
-        now_us: i64,
-    ) -> Result<BackupReport> {
-        self.is_running = false;
-        match result {
-            Ok((report, time_us)) => {
-                self.last_started_us = Some(began_us);
-                self.missing_groups.clone_from(&plan.skipped_groups);
-                self.record_newest_backup(plan, Some(time_us), now_us);
-                self.failure = None;
-                self.retry_at_us = 0;
-                self.backoff = None;
-                self.success_count += 1;
-                Ok(report)
-            }
-            Err(error) => {
-                self.record_failure(&error, now_us);
-                Err(error)
-            }
-        }
-    }
-
-    fn record_failure(&mut self, error: &Error, now_us: i64) {
-        if error.code() == Code::Locked {
-            // Another node is making the backup.
-            self.retry_at_us =
-                now_us.saturating_add(RETRY_BACKOFF.next_delay(None).as_micros() as i64);
-            return;
-        }
-        if error.code() == Code::Corrupt && self.failure.is_none() {
-            self.scrub_state.start_pass_now();
-        }
-        self.failure_count += 1;
-        self.failure = Some(error.to_string());
-        let pause = RETRY_BACKOFF.next_delay(self.backoff);
-        self.backoff = Some(pause);
-        self.retry_at_us = now_us.saturating_add(pause.as_micros() as i64);
-    }
-
-    /// Why the last attempt has failed, or else what the last backup lacks. `None` after a complete one.
-    pub fn failure_or_partial_warning(&self) -> Option<String> {
-        self.failure.clone().or_else(|| partial_warning(&self.missing_groups))
-    }
-
-    /// A message for operators if the backups are gone, damaged, partial, or late by more than `minutes_max`.
-    pub fn alert_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
-        let scrub_message = self.scrub_state.alert_message(now_us, self.failure.as_deref());
-        let messages = self.overdue_message(now_us, minutes_max).into_iter().chain(scrub_message);
-        messages.reduce(|first, second| format!("{first}. Also, {second}"))
-    }
-
-    /// Why backups, which the database may require as a protection, do not work. Unlike
-    /// [`BackupStatus::alert_message`], this ignores damage that is repaired.
-    pub fn protection_failure(&self, now_us: i64, minutes_max: u32) -> Option<String> {
-        self.scrub_state
-            .damage_or_failure_message(self.failure.as_deref())
-            .or_else(|| self.overdue_message(now_us, minutes_max))
-    }
-
-    /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.
-    fn overdue_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
-        let late_us = now_us.saturating_sub(self.due_us);
-        if late_us <= i64::from(minutes_max) * 60_000_000 {
-            return partial_warning(&self.missing_groups);
-        }
-        let last = match self.last_backup_us {
-            Some(last_us) => {
-                format!("the last good backup is of {}", Timestamp::from_micros(last_us))
-            }
-            None => "there is no good backup yet".to_owned(),
-        };
-        let reason = match (self.failure_or_partial_warning(), self.is_running) {
-            (Some(failure), _) => format!(": {failure}"),
-            (None, true) => "; one is being made".to_owned(),
-            (None, false) => String::new(),
-        };
-        Some(format!("{last}, and the next one is {} minutes late{reason}", late_us / 60_000_000))
-    }
-}
-
-/// A message for operators if a backup lacks groups.
-fn partial_warning(missing_groups: &[u32]) -> Option<String> {
-    (!missing_groups.is_empty()).then(|| {
-        format!(
-            "the last backup is partial: it lacks the collections of {}; clear backup.without_groups when all groups work",
-            format_group_names(missing_groups)
-        )
-    })
 }
 
 /// The position of this node in the order in which nodes try: first the followers by their number, then the leader.

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{backups_continued_by_copy_error, behind_original_error};
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{BackupReport, BackupRetention, Code, Error, Result, Timestamp};
 use blockdb_storage::backup::{self, BackupUpload, BlockingBucket, BucketManifest, FolderHashes};
@@ -44,7 +43,7 @@ const CURRENT_FOLDER: &str = "current";
 const INCOMING_FOLDER: &str = "incoming";
 
 /// Scheduled backups as the settings describe them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct BackupPlan {
     /// When they are made.
     pub schedule: BackupCadence,
@@ -52,10 +51,12 @@ pub struct BackupPlan {
     pub skipped_groups: Vec<u32>,
     /// The retention rules for earlier backups.
     retention: BackupRetention,
-    /// Where they are stored.
+    /// The destination in the settings.
+    pub first_destination: BackupDestination,
+    /// Where they are stored: the first destination, or a successor of it.
     pub destination: BackupDestination,
-    /// The restored database that may continue the backups of its original.
-    take_over_restore_name: String,
+    /// The setting `backup.take_over`.
+    pub take_over: String,
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
@@ -104,8 +105,9 @@ impl BackupPlan {
             schedule,
             skipped_groups,
             retention,
+            first_destination: destination.clone(),
             destination,
-            take_over_restore_name: settings.take_over.clone(),
+            take_over: settings.take_over.clone(),
         }))
     }
 
@@ -123,14 +125,22 @@ impl BackupPlan {
             schedule,
             skipped_groups: Vec::new(),
             retention,
+            first_destination: destination.clone(),
             destination,
-            take_over_restore_name: String::new(),
+            take_over: String::new(),
         }
+    }
+
+    /// The same plan for a successor of its first destination.
+    pub fn with_destination(&self, destination: BackupDestination) -> BackupPlan {
+        BackupPlan { destination, ..self.clone() }
     }
 
     /// Whether the backups are in the folder `dir`.
     pub fn writes_to(&self, dir: &Path) -> bool {
-        matches!(&self.destination, BackupDestination::Folder(folder) if folder.as_path() == dir)
+        [&self.first_destination, &self.destination]
+            .into_iter()
+            .any(|it| matches!(it, BackupDestination::Folder(folder) if folder.as_path() == dir))
     }
 
     /// Returns when the newest backup was made, in microseconds since 1970, and the groups that it lacks. `None` if
@@ -138,7 +148,6 @@ impl BackupPlan {
     pub async fn newest_backup(&self, database: &Arc<Database>) -> Result<Option<(i64, Vec<u32>)>> {
         match &self.destination {
             BackupDestination::Folder(dir) => {
-                self.check_folder(database, dir).await?;
                 let database = database.clone();
                 let dir = dir.clone();
                 let read = move || {
@@ -176,7 +185,6 @@ impl BackupPlan {
     ) -> Result<Option<BucketManifest>> {
         let newest = backup::newest_manifest_for(object_store, &database_id(database)).await?;
         let Some((_, manifest)) = newest else { return Ok(None) };
-        self.check_owner(database, manifest.incarnation).await?;
         manifest.check_same_backup_kind(
             object_store,
             matches!(self.destination, BackupDestination::DirectBucket { .. }),
@@ -193,7 +201,7 @@ impl BackupPlan {
         match &self.destination {
             BackupDestination::Folder(dir) => self.back_up_to_folder(database, dir).await,
             BackupDestination::BucketViaLocalCopy { object_store, local_copy, .. } => {
-                // Check the owner first, because a claim would delay the backups of the owner.
+                // A claim would delay the backups of another database.
                 self.checked_manifest(database, object_store).await?;
                 let dir = local_copy.clone();
                 let id = run_blocking(move || read_or_create_copy_id(&dir)).await?;
@@ -297,57 +305,11 @@ impl BackupPlan {
         }
     }
 
-    /// Fails if another copy of the database, with `backup_generation`, has made the last backup. A restored database
-    /// is often a trial that has the settings of its original, so the setting must name this one restore.
-    async fn check_owner(
-        &self,
-        database: &Arc<Database>,
-        backup_generation: Option<u64>,
-    ) -> Result<()> {
-        let own_generation = database.restore_generation();
-        let name = format!("restore-{own_generation}");
-        let destination = self.destination.to_string();
-        match backup_generation {
-            Some(backup_generation) if backup_generation > own_generation => {
-                Err(backups_continued_by_copy_error(&destination, backup_generation))
-            }
-            Some(backup_generation)
-                if backup_generation < own_generation && self.take_over_restore_name != name =>
-            {
-                if self.destination.is_ahead_of(database).await? {
-                    return Err(behind_original_error(&destination));
-                }
-                let detail = format!(
-                    "this database is a restored copy, and {destination} has the backups of its original; set backup.place to \
-                     a new destination, or, if the original is gone for good, set backup.take_over = \"{name}\""
-                );
-                Err(Error::new(Code::PreconditionFailed, detail))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn check_folder(&self, database: &Arc<Database>, dir: &Path) -> Result<()> {
-        let task_database = database.clone();
-        let dir = dir.to_owned();
-        let backup_generation =
-            run_blocking(move || match task_database.backups().backup_generation(&dir) {
-                Ok(Some(owner)) => Ok(Some(owner)),
-                // Damage can hide the owner.
-                _ => task_database
-                    .backups()
-                    .repair_marked_damage(&dir)
-                    .and_then(|()| task_database.backups().backup_generation(&dir)),
-            });
-        self.check_owner(database, backup_generation.await?).await
-    }
-
     async fn back_up_to_folder(
         &self,
         database: &Arc<Database>,
         dir: &Path,
     ) -> Result<(BackupReport, i64)> {
-        self.check_folder(database, dir).await?;
         let database = database.clone();
         let dir = dir.to_owned();
         let retention = self.retention;

@@ -132,7 +132,7 @@ impl BackupScrubState {
                 "this database is a copy of the one in {folder}, whose backups are in {destination}; set another backup.place. If the original \
                  is gone for good, delete {file}"
             ))
-        } else if self.state.had_backups && plan.destination.is_empty().await? {
+        } else if self.state.had_backups && plan.first_destination.is_empty().await? {
             Some(format!(
                 "the earlier backups in {destination} are gone; mount it again, or check its endpoint. To begin without them, set another \
                  backup.place, or delete {file}"
@@ -192,6 +192,19 @@ impl BackupScrubState {
         self.persist(database).await;
     }
 
+    /// Forgets what it knows about the backup, because another one has begun.
+    pub fn forget_backup(&mut self) {
+        self.state.made_us = None;
+        self.state.cursor = None;
+        self.state.is_damaged = false;
+        self.repair_due_us = None;
+    }
+
+    /// Delays the next step, because the destination cannot be used now.
+    pub fn postpone(&mut self, database: &Database) {
+        self.next_check_us = database.host().clock.monotonic_us() + SLICE_PAUSE_US.unsigned_abs();
+    }
+
     /// Begins a pass now, unless one runs or has found damage. It is called when a backup meets damage, because only a
     /// scrub marks damage for a repair.
     pub fn start_pass_now(&mut self) {
@@ -203,7 +216,7 @@ impl BackupScrubState {
 
     async fn load(&mut self, plan: &BackupPlan, database: &Arc<Database>) -> Result<()> {
         let task_database = database.clone();
-        let destination = plan.destination.to_string();
+        let destination = plan.first_destination.to_string();
         let persisted =
             run_blocking(move || DestinationState::load(&task_database, &destination)).await?;
         let task_database = database.clone();

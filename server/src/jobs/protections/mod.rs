@@ -34,6 +34,7 @@ use crate::config::Config;
 use crate::config::paths::server_folder_of;
 use crate::config::protection::Protection;
 use crate::context::ServerContext;
+use crate::jobs::outages::Outages;
 use crate::tasks::{Task, spawn_blocking};
 use crate::timer_alignment;
 
@@ -49,6 +50,10 @@ pub struct ProtectionState {
     settings: Mutex<SettingSources>,
     /// The shortfalls of this server in its last round.
     shortfalls: Mutex<Vec<String>>,
+    /// The protections that fail for a reason that can end by itself, or during planned work.
+    outages: Mutex<Outages<Protection>>,
+    /// Says that this node has another master key than the first one. A change of the key causes this for a while.
+    master_key_warning: Mutex<Option<String>>,
     /// Locked during a round.
     round_state: tokio::sync::Mutex<RoundState>,
 }
@@ -84,6 +89,9 @@ pub struct NodeProtections {
     declared: ProtectionDeclaration,
     /// The id of its master key.
     master_key: Option<String>,
+    /// The time of the newest backup that it knows, in microseconds since 1970.
+    #[serde(default)]
+    last_backup_us: Option<i64>,
     /// Each begins with the name of a protection.
     pub shortfalls: Vec<String>,
 }
@@ -95,6 +103,8 @@ impl ProtectionState {
         ProtectionState {
             settings,
             shortfalls: Mutex::default(),
+            outages: Mutex::default(),
+            master_key_warning: Mutex::default(),
             round_state: tokio::sync::Mutex::default(),
         }
     }
@@ -102,6 +112,11 @@ impl ProtectionState {
     /// The settings of the server itself, without those from the database.
     pub fn local_settings(&self) -> Arc<Config> {
         self.settings.lock().local.clone()
+    }
+
+    /// Why this node cannot continue the backups of the others, if their master keys differ.
+    pub fn master_key_warning(&self) -> Option<String> {
+        self.master_key_warning.lock().clone()
     }
 
     /// The shortfalls of this server.
@@ -133,6 +148,31 @@ pub fn read_required_protections(database: &Database) -> Result<RequiredProtecti
 
 fn parse_requirements(record: Option<&Document>) -> Result<RequiredProtections> {
     record.map_or_else(|| Ok(RequiredProtections::default()), Document::deserialize)
+}
+
+/// Adds the settings that `database` has recorded to those of the server in `folder`. Its own ones win.
+pub fn with_recorded_settings(
+    local: &Config,
+    database: &Database,
+    folder: &std::path::Path,
+) -> Result<Config> {
+    let required = read_required_protections(database)?;
+    let mut inherited = InheritedSettings::new();
+    for protection in Protection::ALL {
+        let Some((section, requirement)) = protection.section().zip(required.get(protection))
+        else {
+            continue;
+        };
+        let settings = requirement.settings_for(folder.to_str());
+        // The recorded settings do not suit another destination.
+        let enabling_setting = section.cluster_wide_settings[0];
+        let own_values = section.values_if_enabled(local);
+        if own_values.is_none_or(|own| own.get(enabling_setting) == settings.get(enabling_setting))
+        {
+            inherited.insert(protection, settings);
+        }
+    }
+    effective_config(local, &inherited)
 }
 
 /// Whether a server of `database` with the settings `local` demands tokens.
@@ -248,21 +288,28 @@ fn check_protections(server: &ServerContext) -> Result<CheckedProtections> {
     }
 
     // The right settings are not enough: the jobs must also succeed.
-    if required.get(Protection::Backups).is_some() {
-        failure_causes.extend(
-            master_key_mismatch(node, master_key_id.as_deref(), &peer_reports)
-                .map(|cause| (Protection::Backups, cause)),
-        );
-    }
-    for protection in Protection::ALL.into_iter().filter(|each| required.get(*each).is_some()) {
-        let cause = failure_causes.remove(&protection).or_else(|| job_failure(server, protection));
+    let is_required = |protection: &Protection| required.get(*protection).is_some();
+    let key_warning = master_key_mismatch(node, master_key_id.as_deref(), &peer_reports)
+        .filter(|_| is_required(&Protection::Backups));
+    server.protections.master_key_warning.lock().clone_from(&key_warning);
+    let mut long_outages = long_outages(server, key_warning);
+    let minutes_max = server.config.load().alerts.backup_minutes_max;
+    let backups = server.app.backups.state();
+    let backup_failure =
+        backups.as_ref().and_then(|it| it.protection_failure(database.wall_us(), minutes_max));
+    long_outages.extend(backup_failure.map(|cause| (Protection::Backups, cause)));
+    for protection in Protection::ALL.into_iter().filter(is_required) {
+        let cause = failure_causes.remove(&protection).or_else(|| long_outages.remove(&protection));
         shortfalls.extend(cause.map(|cause| format!("{}: {cause}", protection.as_str())));
     }
     shortfalls
         .extend(signing_key_problem(server.database()).map(|cause| format!("signing: {cause}")));
 
+    let peer_backups_us = peer_reports.values().filter_map(|report| report.last_backup_us);
+    peer_backups_us.for_each(|time_us| server.app.backups.note_backup_of_peer(time_us));
+    let last_backup_us = backups.and_then(|state| state.last_backup_us);
     Ok(CheckedProtections {
-        report: NodeProtections { declared, master_key: master_key_id, shortfalls },
+        report: NodeProtections { declared, master_key: master_key_id, last_backup_us, shortfalls },
         requires_encryption: required.get(Protection::Encryption).is_some(),
     })
 }
@@ -320,22 +367,29 @@ fn record_declarations<'d>(
     Ok(())
 }
 
-/// Why the job of a protection has been failing, in any group that this node leads.
-fn job_failure(server: &ServerContext, protection: Protection) -> Option<String> {
+/// The causes of the outages that have lasted for `alerts.outage_seconds_max`, in any group that this node leads. Shorter
+/// ones raise only the warnings of their jobs.
+fn long_outages(
+    server: &ServerContext,
+    key_warning: Option<String>,
+) -> BTreeMap<Protection, String> {
     let now = Instant::now();
     let replicas = server.replicas.load();
     let other_groups = replicas.values().map(|replica| replica.attestation());
-    let mut groups = [&*server.attestation_jobs].into_iter().chain(other_groups);
-    match protection {
-        Protection::Tokens | Protection::Encryption => None,
-        Protection::Witnesses => groups.find_map(|group| group.witness_quorum_problem(now)),
-        Protection::Publishing => groups.find_map(|group| group.publishing.alert_message(now)),
-        Protection::Timestamps => groups.find_map(|group| group.timestamping.alert_message(now)),
-        Protection::Backups => {
-            let minutes_max = server.config.load().alerts.backup_minutes_max;
-            server.app.backups.state()?.protection_failure(server.database().wall_us(), minutes_max)
-        }
+    let mut causes = BTreeMap::from_iter(key_warning.map(|cause| (Protection::Backups, cause)));
+    for group in [&*server.attestation_jobs].into_iter().chain(other_groups) {
+        let group_causes = [
+            (Protection::Witnesses, group.witness_quorum_problem(now)),
+            (Protection::Publishing, group.publishing.alert_message(now)),
+            (Protection::Timestamps, group.timestamping.alert_message(now)),
+        ];
+        causes.extend(group_causes.into_iter().filter_map(|(it, cause)| Some((it, cause?))));
     }
+    let seconds_max = server.config.load().alerts.outage_seconds_max;
+    let mut outages = server.protections.outages.lock();
+    outages.update(causes.keys().copied(), now);
+    causes.retain(|protection, _| outages.is_long(protection, seconds_max, now));
+    causes
 }
 
 /// Compares the master key of `node` with that of the first node that has one. A backup has only one key.
@@ -350,8 +404,8 @@ fn master_key_mismatch(
         .find_map(|(first_node, report)| Some((first_node, report.master_key.as_deref()?)))?;
     (first_key_id != local_key_id).then(|| {
         format!(
-            "the master key is {local_key_id} here and {first_key_id} on node {first_node}, so they cannot continue each other's backups; append the \
-             newer key to the key file of the other node, and run `blockdb key rotate --master` there"
+            "the master key is {local_key_id} here and {first_key_id} on node {first_node}, so they cannot continue each other's backups; on the node \
+             that still has the earlier key, append the new one to its key file, and run `blockdb key rotate --master`"
         )
     })
 }

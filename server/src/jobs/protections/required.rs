@@ -243,21 +243,11 @@ fn settings_after_edit(
         return None;
     }
 
-    // Another destination comes with all its settings. Any other edit changes only its own lines.
-    let cluster_requirement =
-        cluster_requirement.filter(|cluster_requirement| !cluster_requirement.settings.is_empty());
-    let Some((cluster_requirement, section)) = cluster_requirement.zip(protection.section()) else {
+    // An edit changes only its own lines, because the file of this node may lack the others.
+    let Some(cluster_requirement) = cluster_requirement.filter(|it| !it.settings.is_empty()) else {
         return enabled.cloned();
     };
     let mut settings = cluster_requirement.settings_for(after.site.folder.as_deref());
-    // These settings must be equal on all nodes. The first one turns the protection on.
-    let enabling_setting = section.cluster_wide_settings[0];
-    if enabled.is_some()
-        && new.get(enabling_setting) != old.get(enabling_setting)
-        && new.get(enabling_setting) != settings.get(enabling_setting)
-    {
-        return Some(new);
-    }
     settings.retain(|name, _| new.contains_key(name) || !old.contains_key(name));
     settings.extend(new.into_iter().filter(|(name, value)| old.get(name) != Some(value)));
     Some(settings)

@@ -183,6 +183,7 @@ pub fn status_to_json(status: &StatusResponse) -> Value {
                 "peer_address": node.peer_address,
                 "applied": node.applied,
                 "behind": node.behind,
+                "behind_ms": node.behind_ms,
                 "silent_ms": node.silent_ms,
             })
         })

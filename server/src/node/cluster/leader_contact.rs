@@ -11,6 +11,7 @@ use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};
 
 use super::leader_client::LeaderRpcClient;
+use super::log_timeline::LogTimeline;
 use crate::timer_alignment;
 
 /// Interval of the checks.
@@ -25,6 +26,8 @@ const ELECTION_GRACE: Duration = Duration::from_secs(4);
 pub struct LeaderContact {
     /// Only the task `monitor` writes it. Requests and health checks read it.
     last_contact: Arc<Mutex<LastContact>>,
+    /// The positions that the leaders have confirmed.
+    timeline: Arc<Mutex<LogTimeline>>,
     /// Why this node does not belong to the cluster any more.
     retirement_reason: Arc<OnceLock<String>>,
 }
@@ -50,6 +53,7 @@ impl LeaderContact {
         };
         LeaderContact {
             last_contact: Arc::new(Mutex::new(last)),
+            timeline: Arc::default(),
             retirement_reason: Arc::default(),
         }
     }
@@ -91,6 +95,12 @@ impl LeaderContact {
     /// The newest log entry that the leader had applied at the last contact.
     pub fn leader_index(&self) -> u64 {
         self.last_contact().leader_index
+    }
+
+    /// For how long the cluster has had a log entry after `applied_index`.
+    pub fn lag_of(&self, applied_index: u64) -> Duration {
+        let timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        timeline.lag(applied_index, Instant::now())
     }
 
     /// Returns `unavailable` if the contact is lost, or if this node does not belong to the cluster any more.
@@ -144,6 +154,8 @@ impl LeaderContact {
                     leader_index,
                 };
                 *self.last_contact.lock().unwrap_or_else(PoisonError::into_inner) = last;
+                let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+                timeline.record(leader_index, last.confirmed_at);
             }
             timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;
         }

@@ -19,6 +19,7 @@ mod leader_contact;
 mod leader_transfer;
 // A light node is a learner in group 0 that stores only the system collection of that group.
 mod light_nodes;
+mod log_timeline;
 mod membership_monitor;
 mod node_health;
 mod peer_listener;
@@ -170,6 +171,11 @@ impl ClusterNode {
             self.identity,
             &BTreeSet::new(),
         ));
+        // Only the leader knows `behind`.
+        for node in status.nodes.iter_mut().filter(|node| node.behind.is_some()) {
+            let lag = node.applied.map(|applied| self.leader_contact.lag_of(applied));
+            node.behind_ms = lag.map(|lag| lag.as_millis() as u64);
+        }
         // As with other problems, only the leader lists those of other nodes.
         for (node, causes) in self.missing_protections() {
             if node == status.node || status.leader == status.node {

@@ -248,7 +248,8 @@ impl Supervisor for CallSupervisor {
         } else if let Some(grant) = self.work_memory().try_reserve(account, copies_bytes) {
             grant
         } else {
-            let _while_waiting = reserve_output(bytes)?;
+            // The document and its frame are in memory already.
+            let _while_waiting = reserve_output(2 * bytes)?;
             self.wait_for_memory(copies_bytes)?
         };
         self.document_memory.replace(Some(grant));

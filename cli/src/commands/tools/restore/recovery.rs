@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use blockdb::{Code, Error, MasterKey};
-use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, ServerReplacement};
+use blockdb::{Code, Error};
+use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, RestoreSources, ServerReplacement};
 
-use super::RestoreCommand;
+use super::{RestoreCommand, print_drill_warnings};
 use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, escape_control_chars, print_note};
@@ -16,6 +16,7 @@ impl RestoreCommand {
     pub(super) fn restore_as_trial(
         &self,
         recovery: &RecoveryFolder,
+        recovery_path: &Path,
         cli: &Cli,
         output: &mut Output,
     ) -> CommandResult {
@@ -23,9 +24,14 @@ impl RestoreCommand {
             let detail = "--db names a server; add --replace if its database is gone for good, or name a new folder for a trial";
             return Err(Error::invalid(detail).into());
         }
-        // A trial gets no signing keys, also if the environment names some.
-        let options = crate::open::options().master_key(recovery.master_key());
-        let report = self.restore(&options, recovery.settings()?.as_ref(), cli.folder()?)?;
+        let dir = cli.folder()?;
+        let sources = RestoreSources::new(recovery, None)?;
+        let store_options = sources.store_options(&self.dir);
+        let (_, report) = sources.with_master_key(|key| {
+            // A trial gets no signing keys, also if the environment names some.
+            self.restore(&crate::open::options().master_key(key), &store_options, dir)
+        });
+        let report = report?;
         self.print_report(&report, cli, output)?;
         let master_key_path = recovery.path("master.key");
         let text = format!(
@@ -33,12 +39,15 @@ impl RestoreCommand {
             shell_quote(&master_key_path.to_string_lossy())
         );
         print_note(cli.output, &text);
-        Ok(())
+        let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
+        let findings = recovery.compare_with_backup(&source, &store_options, None)?;
+        print_drill_warnings(&findings, cli);
+        Ok(findings.check(recovery_path).map_err(|error| error.note("the trial is complete"))?)
     }
 
     pub(super) fn restore_as_replacement(
         &self,
-        recovery: RecoveryFolder,
+        recovery: &RecoveryFolder,
         cli: &Cli,
         output: &mut Output,
     ) -> CommandResult {
@@ -49,20 +58,15 @@ impl RestoreCommand {
         if root.exists() {
             check_folder_owner(root)?;
         }
-        let recovery_key = recovery.master_key();
-        let mut replacement = ServerReplacement::begin(root, recovery)?;
-
-        // The server's own key comes first, because its copy can be from before a rotation.
-        let config = replacement.settings();
-        let server_key =
-            Some(Path::new(&config.encryption.master_key)).filter(|path| path.is_file());
-        let master_key = server_key
-            .map(MasterKey::file)
-            .or_else(MasterKey::of_environment)
-            .unwrap_or(recovery_key);
-        let options = cli.server_options(config)?.master_key(master_key);
+        let mut replacement = ServerReplacement::begin(root, recovery.clone())?;
+        let sources = replacement.sources()?;
+        let store_options = sources.store_options(&self.dir);
+        let options = cli.server_options(replacement.settings())?;
         let dir = replacement.create_database_folder()?;
-        let result = self.restore(&options, Some(config), &dir);
+        let (master_key, result) = sources.with_master_key(|key| {
+            self.restore(&options.clone().master_key(key), &store_options, &dir)
+        });
+        let options = options.master_key(master_key.clone());
         if let Ok(report) = &result
             && self.blocks.is_empty()
         {
@@ -84,12 +88,24 @@ impl RestoreCommand {
             }
             Err(_) => return Ok(result.map(drop)?),
         };
-        let mut next_steps = replacement.finish(&options, continuable_backup).map_err(|error| {
+        let next_steps = replacement.finish(&options, &master_key, continuable_backup);
+        let mut next_steps = next_steps.map_err(|error| {
             error.note(format!(
                 "the server is incomplete; delete {}, and repeat the restore",
                 root.join(DATA_FOLDER).display()
             ))
         })?;
+        if let Some(source) = result.as_ref().ok().and_then(|report| report.source.as_ref()) {
+            match recovery.compare_with_backup(&source.to_string_lossy(), &store_options, None) {
+                Ok(findings) if findings.missing.is_empty() => print_drill_warnings(&findings, cli),
+                Ok(findings) => next_steps.push(format!(
+                    "The recovery folder lacks {}. If the server's folder was lost too, put this right now. Then run `blockdb \
+                     renew-recovery`.",
+                    findings.missing.join(", ")
+                )),
+                Err(error) => next_steps.push(format!("The recovery folder was not checked: {error}")),
+            }
+        }
         next_steps.push(format!(
             "Start the server with `blockdb serve {}`.",
             shell_quote(&root.to_string_lossy())

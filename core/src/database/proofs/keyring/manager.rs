@@ -17,6 +17,10 @@ use crate::shard::signing::CheckpointSigner;
 use crate::shard::state::CollectionView;
 use crate::sorting::SizeOptimizedSort;
 
+/// The limit of a cluster, and the way around it.
+pub const CLUSTER_ROTATION_REFUSAL: &str = "the signing keys of a cluster cannot be rotated. After a theft, make a backup, stop all nodes, \
+    run `blockdb restore --replace`, rotate and revoke the keys of this single server, and invite the other nodes again";
+
 /// The keyring of all handles and groups of a database. It is empty if the database was opened read-only.
 #[derive(Clone, Debug, Default)]
 pub(in crate::database) struct SharedKeyring(Arc<Mutex<Option<Arc<Keyring>>>>);
@@ -130,8 +134,7 @@ impl KeyManager<'_> {
         self.handle.check_writable()?;
         if self.shard.is_replica() {
             // The new secret would exist only on this node, so the next leader could not sign.
-            let detail = "the signing keys of a cluster cannot be rotated yet";
-            return Err(Error::new(Code::Unsupported, detail));
+            return Err(Error::new(Code::Unsupported, CLUSTER_ROTATION_REFUSAL));
         }
         self.handle.check_is_group_zero()?;
         let admin_op = AdminOp::begin(self.shard)?;

@@ -1,0 +1,292 @@
+//! Decides which copy of a database may write to a destination. Servers and `restore --replace` both call [`acquire`].
+//!
+//! A backup has one history. A new owner that lacks records of the backup begins another one, in a subfolder, and
+//! leaves a link to it. Restores and servers follow the links, so the first address stays valid.
+//!
+//! ```text
+//!   shop/            continued ──┐
+//!   shop/restore-N/  owner     ◀─┘
+//! ```
+//!
+//! A backup without the file `owner` belongs to the copy that has made it. Each backup records that copy's generation.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use blockdb::hosting::Database;
+use blockdb::hosting::backups::OWNER_FILE;
+use blockdb::{Code, Error, Result, Timestamp};
+use blockdb_storage::runtime::block_on;
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup, backup_successor};
+use serde::{Deserialize, Serialize};
+
+use super::destination::BackupDestination;
+
+/// The content of the file `owner`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Owner {
+    /// The id of the database.
+    database: String,
+    /// Each restore, and each recovery of a cluster, gives the database a higher one.
+    generation: u64,
+    /// The generation that the last restore has given to the database, if it is known.
+    copy_generation: Option<u64>,
+    /// The generations of the earlier owners, in their order.
+    earlier: Vec<u64>,
+}
+
+/// Why a database may take a destination from its owner.
+#[derive(Clone, Debug)]
+pub enum Entitlement {
+    /// The server has this `backup.take_over`, which may be empty.
+    Setting(String),
+    /// `restore --replace` has just made the database.
+    Replacement {
+        /// The backup that it has restored, if it has restored all of it.
+        full_backup: Option<PathBuf>,
+        /// The time of the restored state, if `--at` with this time gives the same state.
+        restored_time: Option<String>,
+    },
+}
+
+/// The result of [`acquire`].
+#[derive(Debug)]
+pub struct OwnedDestination {
+    /// Where the next backup belongs.
+    pub destination: BackupDestination,
+    /// What the operator has to know, if this call has begun a new backup.
+    pub notice: Option<String>,
+}
+
+/// The value of `backup.take_over` with which the restored `database` takes the destination of its original.
+pub fn restore_name(database: &Database) -> String {
+    format!("restore-{}", database.restore_generation())
+}
+
+/// Follows the links from `first`, and takes the last destination if `database` may. Otherwise fails with
+/// `precondition_failed`, and says how to take it. This blocks.
+pub fn acquire(
+    first: &BackupDestination,
+    database: &Arc<Database>,
+    entitlement: &Entitlement,
+) -> Result<OwnedDestination> {
+    let last = LastDestination::read(first, database)?;
+    let Some(owner) = last.owner.as_ref().filter(|it| !it.is(database)) else {
+        return Ok(OwnedDestination { destination: last.destination, notice: None });
+    };
+    let own_generation = database.restore_generation();
+    let is_recovered = owner.is_recovered_as(database);
+    let (may_continue, restored_time) = match entitlement {
+        Entitlement::Replacement { full_backup, restored_time } => {
+            let is_restored = |backup: &PathBuf| last.destination.is_at(backup);
+            (full_backup.as_ref().is_some_and(is_restored), restored_time.clone())
+        }
+        Entitlement::Setting(value)
+            if is_recovered || *value == owner.take_over_value(database) =>
+        {
+            // The other groups of a recovered cluster can still lose records.
+            (!(is_recovered && database.status().has_groups), None)
+        }
+        Entitlement::Setting(_) => return Err(owner.refusal(first, database)),
+    };
+
+    let earlier = [&owner.earlier[..], &[owner.generation]].concat();
+    let new_owner = Owner { earlier, ..Owner::of(database) };
+    let keeps_destination = match last.backup_generation {
+        None => true,
+        Some(generation) => {
+            may_continue
+                && generation <= own_generation
+                && !last.destination.is_ahead_of(database)?
+        }
+    };
+    if keeps_destination {
+        new_owner.write(&last.destination)?;
+        return Ok(OwnedDestination { destination: last.destination, notice: None });
+    }
+
+    let next = first.with_address(&successor_address(first, &last.destination, own_generation))?;
+    let storage = open(&next)?;
+    block_on(|| backup::probe(&storage))?;
+    new_owner.write(&next)?;
+    let now = Timestamp::from_micros(database.wall_us());
+    let (old, new) = (last.destination.to_string(), next.to_string());
+    backup_successor::write_link(&old, &new, now, restored_time, &next.store_options())?;
+    let notice = format!(
+        "New backups go to {new}, because {old} may have records that this database lacks. A restore from {first} finds them. \
+         Erasures do not reach the old backup. When you no longer need it, delete only these folders directly in {old}: {}.",
+        last.destination.data_folders().join(", ")
+    );
+    Ok(OwnedDestination { destination: next, notice: Some(notice) })
+}
+
+/// Must be called after a backup to `used`. Fails if another copy has taken the destination meanwhile, because a restore
+/// may then miss this backup. This blocks.
+pub fn confirm(
+    first: &BackupDestination,
+    used: &BackupDestination,
+    database: &Arc<Database>,
+) -> Result<()> {
+    let last = LastDestination::read(first, database)?;
+    match last.owner {
+        Some(owner) if !owner.is(database) => Err(owner.refusal(first, database)),
+        _ if last.destination.to_string() != used.to_string() => Err(Error::new(
+            Code::Unavailable,
+            format!("the backups have just moved to {}; repeat this one", last.destination),
+        )),
+        Some(owner) if owner.copy_generation.is_some() => Ok(()),
+        owner => {
+            let earlier = owner.map(|it| it.earlier).unwrap_or_default();
+            Owner { earlier, ..Owner::of(database) }.write(used)
+        }
+    }
+}
+
+/// The destination at the end of the links.
+struct LastDestination {
+    destination: BackupDestination,
+    /// The generation of the database that has made its backup. `None` if it has none.
+    backup_generation: Option<u64>,
+    /// `None` if it is unused.
+    owner: Option<Owner>,
+}
+
+impl LastDestination {
+    fn read(first: &BackupDestination, database: &Database) -> Result<LastDestination> {
+        let options = first.store_options();
+        let successor = backup_successor::last_successor(&first.to_string(), &options)?;
+        let destination = match &successor {
+            Some((address, _)) => first.with_address(address)?,
+            None => first.clone(),
+        };
+        let backup_generation = destination.backup_generation(database)?;
+        let recorded = Owner::read(&destination, &options)?
+            .filter(|owner| owner.database == Owner::of(database).database);
+        // Version 0.2 and backups by hand leave the record as it is. A link of 0.2 has only its time.
+        let link_generation = successor.map(|(_, time)| time.micros().unsigned_abs() / 1000);
+        let owner = match (recorded, backup_generation) {
+            (Some(owner), Some(generation)) if !owner.knows(generation) => {
+                let earlier = [&owner.earlier[..], &[owner.generation]].concat();
+                Some(Owner { generation, earlier, ..Owner::default() })
+            }
+            (Some(owner), _) => Some(owner),
+            (None, _) => backup_generation
+                .or(link_generation)
+                .map(|generation| Owner { generation, ..Owner::default() }),
+        };
+        Ok(LastDestination { destination, backup_generation, owner })
+    }
+}
+
+impl Owner {
+    fn of(database: &Database) -> Owner {
+        Owner {
+            database: database.status().id.to_string(),
+            generation: database.restore_generation(),
+            copy_generation: Some(database.copy_generation()),
+            earlier: Vec::new(),
+        }
+    }
+
+    fn read(
+        destination: &BackupDestination,
+        options: &ObjectStoreOptions,
+    ) -> Result<Option<Owner>> {
+        let bytes = backup_successor::read_file(&destination.to_string(), OWNER_FILE, options)?;
+        let parse = |bytes: bytes::Bytes| {
+            serde_json::from_slice(&bytes).map_err(|error| {
+                let detail = format!(
+                    "{destination}/{OWNER_FILE} is damaged: {error}; delete it, and the copy that has made the last backup continues"
+                );
+                Error::new(Code::PreconditionFailed, detail)
+            })
+        };
+        bytes.map(parse).transpose()
+    }
+
+    fn write(&self, destination: &BackupDestination) -> Result<()> {
+        let text = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
+        let storage = open(destination)?;
+        block_on(|| storage.put(OWNER_FILE, text.into()))
+    }
+
+    fn is(&self, database: &Database) -> bool {
+        self.generation == database.restore_generation()
+    }
+
+    /// Whether a backup of this generation can be from before this owner's first one, or is its own.
+    fn knows(&self, generation: u64) -> bool {
+        generation <= self.generation || self.earlier.contains(&generation)
+    }
+
+    /// Whether `database` is newer than this owner, and has never lost the destination.
+    fn precedes(&self, database: &Database) -> bool {
+        !self.knows(database.restore_generation())
+    }
+
+    /// Whether `cluster recover` has made `database` from this owner.
+    fn is_recovered_as(&self, database: &Database) -> bool {
+        let copy_generation = self.copy_generation.unwrap_or(self.generation);
+        self.precedes(database) && copy_generation == database.copy_generation()
+    }
+
+    /// The value of `backup.take_over` with which `database` takes the destination. Each value works once, so two
+    /// servers never take it in turn, and a trial with the settings of its original does not take it.
+    fn take_over_value(&self, database: &Database) -> String {
+        match self.precedes(database) {
+            true => restore_name(database),
+            false => format!("from-{}-{}", self.generation, self.earlier.len()),
+        }
+    }
+
+    fn refusal(&self, first: &BackupDestination, database: &Database) -> Error {
+        let value = self.take_over_value(database);
+        let detail = match self.precedes(database) {
+            true => format!(
+                "this database is a restored copy, and {first} has the backups of its original; set backup.place to a new \
+                 destination, or, if the original is gone for good, set backup.take_over = \"{value}\""
+            ),
+            false => format!(
+                "a restored copy or another recovery of this database has taken over the backups in {first}, so a restore returns \
+                 its records. If that copy is in use, stop this server. To take the destination back, stop that copy, and set \
+                 backup.take_over = \"{value}\""
+            ),
+        };
+        Error::new(Code::PreconditionFailed, detail)
+    }
+}
+
+fn open(destination: &BackupDestination) -> Result<ObjectStorage> {
+    ObjectStorage::open(&destination.to_string(), &destination.store_options())
+}
+
+/// The address of the destination after `last`. It is within `first`, because credentials and rules of a bucket often
+/// cover only that prefix. All nodes compute the same one.
+fn successor_address(
+    first: &BackupDestination,
+    last: &BackupDestination,
+    generation: u64,
+) -> String {
+    let last = last.to_string();
+    let last_number = last.rsplit_once("restore-").and_then(|(_, number)| number.parse().ok());
+    let number = generation.max(last_number.map_or(0, |number: u64| number.saturating_add(1)));
+    format!("{}/restore-{number}", first.to_string().trim_end_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_successor_is_a_new_subfolder_of_the_first_destination() {
+        let folder = |path: &str| BackupDestination::Folder(path.into());
+        for (last, generation, next) in [
+            ("/b/shop", 7, "/b/shop/restore-7"),
+            ("/b/shop/restore-5", 7, "/b/shop/restore-7"),
+            ("/b/shop-restore-5", 7, "/b/shop/restore-7"),
+            ("/b/shop/restore-7", 1, "/b/shop/restore-8"),
+        ] {
+            assert_eq!(successor_address(&folder("/b/shop"), &folder(last), generation), next);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! The results of scheduled backups so far: when the next one is due, and what operators have to know.
+
+use std::time::Duration;
+
+use blockdb::hosting::backups::format_group_names;
+use blockdb::hosting::system::Backoff;
+use blockdb::{BackupReport, Code, Error, Result, Timestamp};
+
+use super::plan::BackupPlan;
+use super::scrubbing::BackupScrubState;
+use crate::config::BackupSettings;
+
+/// The pauses after failures.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
+/// How much longer each node of a cluster waits than the node with the rank before it.
+const NODE_STAGGER_US: i64 = 120 * 1_000_000;
+/// A state that is later than now by more than this was dated by a wrong clock.
+const FUTURE_SKEW_US_MAX: i64 = 600 * 1_000_000;
+
+/// The results of backups so far. Times are microseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct BackupStatus {
+    /// The settings that this state belongs to. Other ones reset everything except `success_count` and
+    /// `failure_count`.
+    pub(super) settings: BackupSettings,
+    /// When these settings came into force.
+    pub(super) configured_us: i64,
+    /// The successor of the destination in the settings, if the backups continue in one.
+    pub(super) successor: Option<String>,
+    /// Why this database must not use the destination.
+    pub(super) ownership_refusal: Option<String>,
+    /// The newest backup that another node has reported. A newer one makes this node read the destination again.
+    pub(super) reported_us: Option<i64>,
+    /// Whether this has not happened yet.
+    pub(super) has_unread_report: bool,
+    /// Whether the destination was read since the start.
+    pub(super) has_read_destination: bool,
+    /// Whether the destination is on the disk of the database. `None` until this is checked.
+    pub(super) is_on_database_disk: Option<bool>,
+    /// Whether the server is a node of a cluster.
+    pub(super) is_cluster_node: bool,
+    /// The time of the newest backup in the destination, by the clock of the log. Any node may have stored it.
+    pub last_backup_us: Option<i64>,
+    /// The groups that this backup lacks.
+    pub(super) missing_groups: Vec<u32>,
+    /// When this server began its last good backup, by the clock of the machine.
+    pub(super) last_started_us: Option<i64>,
+    /// When the next one is due.
+    pub due_us: i64,
+    /// Whether a backup is being made.
+    pub is_running: bool,
+    /// Why the last attempt failed. `None` after a good backup.
+    pub failure: Option<String>,
+    /// Backups that this server has made.
+    pub success_count: u64,
+    /// Attempts that failed.
+    pub failure_count: u64,
+    /// The schedule makes no attempt before this time.
+    pub(super) retry_at_us: i64,
+    /// The last backoff, from which the next one is computed. `None` after a good backup.
+    pub(super) backoff: Option<Duration>,
+    /// The results of scrubbing. Only the holder of `run_lock` changes them.
+    pub(super) scrub_state: BackupScrubState,
+}
+
+impl BackupStatus {
+    /// Where the backups are stored.
+    pub fn destination(&self) -> &str {
+        self.successor.as_ref().unwrap_or(&self.settings.place)
+    }
+
+    pub(super) fn is_due(&self, now_us: i64, nodes_before: i64) -> bool {
+        // The first check after a start has to find the last backup, so it does not wait.
+        let delay_us = if self.has_read_destination { nodes_before * NODE_STAGGER_US } else { 0 };
+        let due_us = self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX));
+        now_us >= due_us.saturating_add(delay_us).max(self.retry_at_us)
+    }
+
+    /// Records the newest backup in the destination, and when the next one is due. After the clock of the machine was
+    /// wrong, the log can be ahead of it for years or behind it for days. Then the backups of this server count from
+    /// their beginning, so that they neither end nor follow each other without a pause.
+    pub(super) fn record_newest_backup(
+        &mut self,
+        plan: &BackupPlan,
+        last_us: Option<i64>,
+        now_us: i64,
+    ) {
+        self.has_read_destination = true;
+        if last_us > self.last_backup_us && self.last_backup_us.is_some() {
+            // Another node has succeeded since the last attempt of this one.
+            self.failure = None;
+        }
+        self.last_backup_us = last_us.max(self.last_backup_us);
+        let is_plausible = |last_us: &i64| *last_us <= now_us.saturating_add(FUTURE_SKEW_US_MAX);
+        if let Some(last_us) = self.last_backup_us.filter(is_plausible).max(self.last_started_us) {
+            self.due_us = plan.schedule.next_us(last_us);
+        }
+    }
+
+    pub(super) fn record_result(
+        &mut self,
+        plan: &BackupPlan,
+        result: Result<(BackupReport, i64)>,
+        began_us: i64,
+        now_us: i64,
+    ) -> Result<BackupReport> {
+        self.is_running = false;
+        match result {
+            Ok((report, time_us)) => {
+                self.last_started_us = Some(began_us);
+                self.missing_groups.clone_from(&plan.skipped_groups);
+                self.record_newest_backup(plan, Some(time_us), now_us);
+                self.failure = None;
+                self.retry_at_us = 0;
+                self.backoff = None;
+                self.success_count += 1;
+                Ok(report)
+            }
+            Err(error) => {
+                self.record_failure(&error, now_us);
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) fn record_failure(&mut self, error: &Error, now_us: i64) {
+        if error.code() == Code::Locked {
+            // Another node is making the backup.
+            self.retry_at_us =
+                now_us.saturating_add(RETRY_BACKOFF.next_delay(None).as_micros() as i64);
+            return;
+        }
+        if error.code() == Code::Corrupt && self.failure.is_none() {
+            self.scrub_state.start_pass_now();
+        }
+        self.failure_count += 1;
+        self.failure = Some(error.to_string());
+        let pause = RETRY_BACKOFF.next_delay(self.backoff);
+        self.backoff = Some(pause);
+        self.retry_at_us = now_us.saturating_add(pause.as_micros() as i64);
+    }
+
+    /// Why the last attempt has failed, or else what the last backup lacks. `None` after a complete one.
+    pub fn failure_or_partial_warning(&self) -> Option<String> {
+        self.failure.clone().or_else(|| partial_warning(&self.missing_groups))
+    }
+
+    /// A message for operators if the backups are gone, damaged, partial, or late by more than `minutes_max`.
+    pub fn alert_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
+        if self.ownership_refusal.is_some() {
+            return self.ownership_refusal.clone();
+        }
+        // After a recovery, the server cannot claim a destination that it has never reached.
+        let unreached = self.failure.as_ref().filter(|_| !self.has_read_destination);
+        let unreached =
+            unreached.map(|failure| format!("the destination cannot be read: {failure}"));
+        let scrub_message = self.scrub_state.alert_message(now_us, self.failure.as_deref());
+        let messages = self
+            .overdue_message(now_us, minutes_max)
+            .or(unreached)
+            .into_iter()
+            .chain(scrub_message);
+        messages.reduce(|first, second| format!("{first}. Also, {second}"))
+    }
+
+    /// Why backups, which the database may require as a protection, do not work. Unlike
+    /// [`BackupStatus::alert_message`], this ignores damage that is repaired.
+    pub fn protection_failure(&self, now_us: i64, minutes_max: u32) -> Option<String> {
+        self.ownership_refusal
+            .clone()
+            .or_else(|| self.scrub_state.damage_or_failure_message(self.failure.as_deref()))
+            .or_else(|| self.overdue_message(now_us, minutes_max))
+    }
+
+    /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.
+    fn overdue_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
+        let late_us = now_us.saturating_sub(self.due_us);
+        if late_us <= i64::from(minutes_max) * 60_000_000 {
+            return partial_warning(&self.missing_groups);
+        }
+        let last = match self.last_backup_us {
+            Some(last_us) => {
+                format!("the last good backup is of {}", Timestamp::from_micros(last_us))
+            }
+            None => "there is no good backup yet".to_owned(),
+        };
+        let reason = match (self.failure_or_partial_warning(), self.is_running) {
+            (Some(failure), _) => format!(": {failure}"),
+            (None, true) => "; one is being made".to_owned(),
+            (None, false) => String::new(),
+        };
+        Some(format!("{last}, and the next one is {} minutes late{reason}", late_us / 60_000_000))
+    }
+}
+
+/// A message for operators if a backup lacks groups.
+pub(super) fn partial_warning(missing_groups: &[u32]) -> Option<String> {
+    (!missing_groups.is_empty()).then(|| {
+        format!(
+            "the last backup is partial: it lacks the collections of {}; clear backup.without_groups when all groups work",
+            format_group_names(missing_groups)
+        )
+    })
+}

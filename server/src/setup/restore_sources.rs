@@ -1,0 +1,78 @@
+//! Where a restore or a drill finds the master key and the credentials of the bucket. The order is always the same: the
+//! folder of the server, the environment, and the recovery folder.
+
+use std::path::Path;
+
+use blockdb::{Code, MasterKey, Result};
+use blockdb_storage::ObjectStoreOptions;
+
+use super::RecoveryFolder;
+use crate::config::Config;
+
+/// The sources of one command.
+#[derive(Debug)]
+pub struct RestoreSources {
+    recovery: RecoveryFolder,
+    /// The settings of the server if its folder still exists, and otherwise those in the recovery folder.
+    settings: Option<Config>,
+    has_server_folder: bool,
+}
+
+impl RestoreSources {
+    /// `server_settings` are those of the server's folder, if the command names one that still has them.
+    pub fn new(recovery: &RecoveryFolder, server_settings: Option<Config>) -> Result<Self> {
+        let has_server_folder = server_settings.is_some();
+        let settings = if has_server_folder { server_settings } else { recovery.settings()? };
+        Ok(RestoreSources { recovery: recovery.clone(), settings, has_server_folder })
+    }
+
+    /// Calls `read` with one master key after the other, until the backup accepts one. Returns this key and the result.
+    pub fn with_master_key<T>(
+        &self,
+        read: impl Fn(MasterKey) -> Result<T>,
+    ) -> (MasterKey, Result<T>) {
+        let server_file = self.settings.as_ref().map(|it| Path::new(&it.encryption.master_key));
+        let server_file = server_file.filter(|file| self.has_server_folder && file.is_file());
+        let keys = server_file.map(MasterKey::file).into_iter().chain(MasterKey::of_environment());
+        let mut first_refusal = None;
+        for key in keys.chain([self.recovery.master_key()]) {
+            match read(key.clone()) {
+                // A wrong key is refused before anything is written.
+                Err(error) if error.code() == Code::InvalidArgument => {
+                    first_refusal.get_or_insert((key, Err(error)));
+                }
+                result => return (key, result),
+            }
+        }
+        first_refusal.expect("the recovery folder is always tried")
+    }
+
+    /// How to reach the bucket of the backup at `address`.
+    pub fn store_options(&self, address: &Path) -> ObjectStoreOptions {
+        match &self.settings {
+            Some(settings) => self.store_options_of(settings, address),
+            None => ObjectStoreOptions::default(),
+        }
+    }
+
+    /// Like [`RestoreSources::store_options`], for a bucket that `settings` describe.
+    pub(super) fn store_options_of(&self, settings: &Config, address: &Path) -> ObjectStoreOptions {
+        let mut backup = settings.backup.clone();
+        for (setting, path, variable) in [
+            ("backup.credentials", &mut backup.credentials, "AWS_ACCESS_KEY_ID"),
+            ("backup.authority", &mut backup.authority, "AWS_CA_BUNDLE"),
+        ] {
+            // A drill on the server's machine must not depend on files that are lost with it.
+            if path.is_empty() || (self.has_server_folder && Path::new(path).exists()) {
+                continue;
+            }
+            let copy = self.recovery.named_file(setting);
+            if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+                path.clear();
+            } else if copy.exists() {
+                *path = copy.to_string_lossy().into_owned();
+            }
+        }
+        backup.store_options_for(address)
+    }
+}
