@@ -47,6 +47,7 @@ pub use process::signals::begin_windows_service;
 #[cfg(feature = "console")]
 pub use process::viewer::serve_read_only_console;
 pub use process::{NodeFolder, run, run_node};
+pub use requests::admission::memory::on_memory_pressure;
 #[cfg(feature = "authority")]
 pub use transport::tls::authority;
 pub use transport::tls::subject_alt_names;

@@ -1,10 +1,14 @@
 //! Tests that a server stays within the formula of `docs/operate/deployment.md`, whatever its clients request. Each round
-//! draws a mix of large requests and of readers that stall. Small calls must succeed meanwhile.
+//! draws a mix of large requests and of readers that stall, and plays it with 2 and with 64 reported processors. Small
+//! calls must succeed meanwhile.
 //!
-//! `cargo xtask soak memory` uses the default settings, larger requests and more rounds.
+//! `cargo xtask soak memory` uses the default settings, larger requests and more rounds. It needs the right to create a
+//! control group, in which the kernel ends a server that exceeds the formula.
 
 #![cfg(target_os = "linux")] // It reads the memory of the server from `/proc`.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // This test uses real processes.
+
+mod machine;
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -13,6 +17,8 @@ use blockdb::{Db, doc};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 use blockdb_tests::simulation::campaign::{CaseId, TestCampaign};
+
+use self::machine::{MemoryCap, processors_library};
 
 /// The part of the formula that no setting changes.
 const PROCESS_MIB: u64 = 100;
@@ -25,6 +31,14 @@ struct Scale {
     requests_mib: u64,
     /// Multiplies the sizes and the numbers of requests.
     factor: usize,
+    /// Whether the kernel enforces the formula.
+    has_cap: bool,
+}
+
+impl Scale {
+    fn formula_mib(&self) -> u64 {
+        self.database_mib + PROCESS_MIB + self.requests_mib
+    }
 }
 
 /// A kind of request, and the status with which it ends if the server has room for it.
@@ -50,6 +64,8 @@ fn large_requests(factor: usize) -> Vec<LargeRequest> {
         post("collections/events/find", r#"{"limit":1000}"#.to_owned(), 200),
         post("collections/events/evidence", format!(r#"{{"limit":{}}}"#, 30 * factor), 200),
         post("collections/events/aggregate", r#"{"by":["$key"]}"#.to_owned(), 200),
+        post("collections/files/find", r#"{"sort":["-$seq"],"limit":4}"#.to_owned(), 200),
+        post("collections/arrays/count", r#"{"filter":{"zeros":1}}"#.to_owned(), 200),
         post("collections/events/verify", "{}".to_owned(), 200),
         LargeRequest {
             path: "collections/imported/import",
@@ -101,19 +117,27 @@ fn peak_mib(server: &ServerProcess) -> u64 {
 }
 
 /// Runs one round on a new server, and returns its highest memory.
-fn run_round(scale: &Scale, seed: u64) -> u64 {
+fn run_round(scale: &Scale, seed: u64, processors: u32) -> u64 {
     let folder = tempfile::tempdir().unwrap();
     let database_mb = scale.database_mib.to_string();
     let requests_bytes = (scale.requests_mib << 20).to_string();
+    let library = processors_library(folder.path(), processors);
     let settings = [
+        ("LD_PRELOAD", library.to_str().unwrap()),
         ("BLOCKDB_SERVER_MEMORY_MB", &database_mb[..]),
         ("BLOCKDB_LIMITS_BODIES_BYTES_MAX", &requests_bytes[..]),
     ];
+    // The cap is dropped after the server, because only an empty group can be removed.
+    let cap = scale.has_cap.then(|| MemoryCap::new(scale.formula_mib()));
     let server = ServerProcess::start_with_env(folder.path(), &[], &settings);
+    cap.iter().for_each(|cap| cap.add(server.id()));
     let address = server.url.strip_prefix("http://").unwrap();
     let db = Db::connect(&server.url).unwrap();
     let create = |name| db.create_collection(name, Default::default()).unwrap();
     let [events, _, small] = ["events", "imported", "small"].map(create);
+    let files = (0..12).map(|_| doc! { "text": "x".repeat(1 << 20) });
+    create("files").insert_many(files).unwrap();
+    create("arrays").insert(doc! { "zeros": vec![0; scale.factor << 18] }).unwrap();
     // An export of these records does not fit into the buffers of a connection.
     events
         .insert_many((0..400 * scale.factor).map(|_| doc! { "text": "x".repeat(32 << 10) }))
@@ -127,8 +151,9 @@ fn run_round(scale: &Scale, seed: u64) -> u64 {
         &requests[(state >> 33) as usize % requests.len()]
     };
     std::thread::scope(|scope| {
-        let stall = || send(address, "collections/events/export", JSON, "{}").unwrap();
-        let readers: Vec<_> = (0..64 * scale.factor).map(|_| scope.spawn(stall)).collect();
+        let paths = ["collections/events/export", "collections/files/export"].into_iter().cycle();
+        let stall = |path| scope.spawn(move || send(address, path, JSON, "{}").unwrap());
+        let readers: Vec<_> = paths.take(64 * scale.factor).map(stall).collect();
         let mix = requests.iter().chain((0..24 * scale.factor).map(|_| draw()));
         let clients: Vec<_> = mix.map(|it| scope.spawn(move || is_refused(address, it))).collect();
         wait::retry_within(10 * wait::TIMEOUT, || {
@@ -150,17 +175,18 @@ fn run_round(scale: &Scale, seed: u64) -> u64 {
 #[test]
 fn no_mix_of_requests_takes_more_memory_than_the_formula() {
     let scale = match std::env::var_os("BLOCKDB_FULL") {
-        Some(_) => Scale { database_mib: 256, requests_mib: 256, factor: 4 },
-        None => Scale { database_mib: 32, requests_mib: 64, factor: 1 },
+        Some(_) => Scale { database_mib: 256, requests_mib: 256, factor: 4, has_cap: true },
+        None => Scale { database_mib: 32, requests_mib: 64, factor: 1, has_cap: false },
     };
-    let formula_mib = scale.database_mib + PROCESS_MIB + scale.requests_mib;
+    let formula_mib = scale.formula_mib();
     let campaign = TestCampaign::begin("memory", "no_mix_of_requests", 1).in_package("blockdb-cli");
     campaign.run_rounds(|campaign, seed| {
         campaign.run_case(&CaseId { seed, ..CaseId::default() }, || {
-            let peak_mib = run_round(&scale, seed);
-            let summary = format!("seed {seed}: the server took {peak_mib} of {formula_mib} MiB");
+            let peaks_mib = [2, 64].map(|processors| run_round(&scale, seed, processors));
+            let summary =
+                format!("seed {seed}: the servers took {peaks_mib:?} of {formula_mib} MiB");
             println!("{summary}");
-            if peak_mib <= formula_mib { Ok(1) } else { Err(summary) }
+            if peaks_mib.iter().all(|peak| *peak <= formula_mib) { Ok(2) } else { Err(summary) }
         });
     });
 }

@@ -7,7 +7,8 @@
 //! | part of the file that is left | what stops |
 //! |---|---|
 //! | less than all | new records, columns, maps and the building of indexes |
-//! | 10/16 | writes to all files except the log |
+//! | 11/16 | writes to large files, except the log |
+//! | 10/16 | writes to small files, such as restart points |
 //! | 9/16 | new log entries |
 //! | 8/16 | entries from the leader |
 //!
@@ -49,8 +50,10 @@ pub struct ReserveSizes {
 /// A kind of write. Its value is the number of sixteenths of the file that it must leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReserveUse {
-    /// A write to a file outside the log.
-    OtherFile = 10,
+    /// A write to a large file outside the log.
+    LargeFile = 11,
+    /// A write to a small file. A purge needs only those.
+    SmallFile = 10,
     /// An entry that this node commits or proposes.
     NewEntry = 9,
     /// An entry from the leader. It may use more, so that a leader stops before its followers.
@@ -198,6 +201,19 @@ impl DiskReserve {
         let _guard = self.file_lock.lock();
         self.grow_to(self.whole_bytes.load(Ordering::Relaxed))?;
         if self.is_whole() { self.enlarge() } else { Ok(()) }
+    }
+
+    /// Takes back the space of a file that was just deleted, before another program takes it.
+    fn reclaim(&self) -> Result<()> {
+        let size_bytes = match self.whole_bytes.load(Ordering::Relaxed) {
+            0 => self.initial_bytes.min(self.sizes.file_bytes),
+            whole_bytes => whole_bytes,
+        };
+        if self.held_bytes() >= size_bytes {
+            return Ok(());
+        }
+        let _guard = self.file_lock.lock();
+        self.grow_to(size_bytes)
     }
 
     /// Lets a whole file grow to its target size, unless this would take most of the free space.

@@ -173,6 +173,7 @@ pub fn page(
         memory.grow_to(3 * bytes as u64)?;
         records.push(record);
     }
+    memory.keep_for_result();
     results.report_warnings()?;
     let next_cursor = match records.last().filter(|_| has_more) {
         None => None,

@@ -42,6 +42,8 @@ pub trait Supervisor {
     fn acquire_memory(&self, _bytes: u64) -> Result<MemoryPermit> {
         Ok(MemoryPermit::Unlimited)
     }
+    /// Keeps `memory` until the operation ends, or until the next call of this method.
+    fn keep_memory(&self, _memory: MemoryReservation) {}
     /// Called when the operation has read a large document. It may read further ones of this size until its end.
     fn count_document(&self, _bytes: u64) -> Result<()> {
         Ok(())
@@ -219,6 +221,13 @@ impl MemoryReservation {
     /// work should then do so, before it begins the next part.
     pub fn is_overdrawn(&self) -> bool {
         matches!(self.permits.last(), Some(MemoryPermit::Overdraft(_)))
+    }
+
+    /// Keeps the memory for the result of the operation, which its server still has to convert.
+    pub(crate) fn keep_for_result(self) {
+        if let Some(supervisor) = supervisor().filter(|_| !self.permits.is_empty()) {
+            supervisor.keep_memory(self);
+        }
     }
 
     fn reserve(&mut self, bytes: u64) -> Result<()> {

@@ -159,6 +159,9 @@ pub struct NodeReport {
     /// The protections in the settings of the node, and those that fail on it, as JSON. Nodes of earlier versions do not send it.
     #[prost(string, tag = "5")]
     pub protections: ::prost::alloc::string::String,
+    /// True if the node has too little space on its disk for new records.
+    #[prost(bool, tag = "6")]
+    pub disk_full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WantLeadRequest {

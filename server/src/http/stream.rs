@@ -6,7 +6,7 @@
 use std::io;
 
 use axum::body::Body;
-use blockdb::hosting::supervision::MemoryReservation;
+use blockdb::hosting::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -16,6 +16,7 @@ use super::call::HttpCall;
 use super::response::{JSON, NDJSON, with_media_type};
 use super::route::HttpResult;
 use crate::app::App;
+use crate::requests::admission::memory::MemoryUse;
 use crate::requests::stream::ChunkSender;
 
 /// Lines are collected up to this size before they are sent.
@@ -62,28 +63,25 @@ where
     let read_first_parts = move |app: &App| {
         let mut parts = open(app)?;
         let mut text = Vec::new();
-        let mut memory = MemoryReservation::default();
         while text.len() < BUFFERED_BYTES_MAX {
-            if is_safe_method {
-                memory.grow_to(text.capacity() as u64)?;
-            }
             match parts.next() {
                 Some(part) => text.extend_from_slice(part?.as_ref()),
                 None => return Ok((text, None)),
             }
         }
-        Ok((text, Some(parts)))
+        // The other parts usually come from a page, which is in memory as a whole.
+        let bytes = text.capacity() + PAGE_BYTES_MAX;
+        Ok((text, Some((parts, app.caller_permits().memory().count_output(bytes as u64)))))
     };
     let (text, rest) = call.run(read_first_parts).await?;
-    let Some(rest) = rest else { return Ok(with_media_type(JSON, text)) };
+    let Some((rest, memory)) = rest else { return Ok(with_media_type(JSON, text)) };
     let permit = match is_safe_method {
-        true => call.app.try_stream_permit()?,
+        true => call.app.admit_stream(MemoryUse::Download).await?,
         false => call.app.acquire_stream_permit().await?,
     };
-    let text_memory = call.app.caller_permits().memory().count_output(text.capacity() as u64);
     let produce = move |_: &App, sender: &ChunkSender<Bytes>| {
+        let _memory = memory;
         send_in_chunks(std::iter::once(Ok(text)), b"", sender)?;
-        drop(text_memory);
         send_in_chunks(rest, b"", sender)
     };
     // With `true`, the production ends when the client disconnects.

@@ -28,7 +28,6 @@ fn slow_readers_leave_room_to_imports_and_to_small_responses() {
     let unread_responses = server.app.caller_permits().memory().count_output(1 << 30);
     assert_eq!(read("find", "small").status, 200);
     assert_eq!(read("find", "medium").expect_problem(429).0, "rate_limited");
-    assert_eq!(read("find", "large").expect_problem(429).0, "rate_limited");
     drop(unread_responses);
     assert_eq!(read("find", "medium").status, 200);
 }

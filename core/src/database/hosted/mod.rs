@@ -191,6 +191,11 @@ impl Database {
         if env.disk_reserve.is_some() { env.free_space.check(env, 0) } else { Ok(()) }
     }
 
+    /// Lets a leader refuse new records while too few voters have space for them.
+    pub fn set_majority_full(&self, is_full: bool) {
+        self.env().free_space.set_majority_full(is_full);
+    }
+
     /// Returns the files that were found damaged since the opening, also the repaired ones.
     pub fn damaged_files(&self) -> Vec<DamagedFile> {
         self.env().file_pool.damage_registry().list()

@@ -8,6 +8,9 @@ use super::{DiskReserve, ReserveUse};
 use crate::disk::encryption::EncryptedVfs;
 use crate::disk::{DirEntry, FileAccess, FolderIdentity, LOG_DIRS, Vfs, VfsFile, VfsLock};
 
+/// A file counts as large from this size on.
+const SMALL_FILE_BYTES_MAX: u64 = 128 << 10;
+
 /// The file system of a database with this reserve.
 #[derive(Debug)]
 pub struct ReserveVfs(pub Arc<DiskReserve>);
@@ -17,7 +20,7 @@ impl ReserveVfs {
     fn usage_of(&self, path: &Path) -> Option<ReserveUse> {
         let folder = path.strip_prefix(&self.0.dir).ok()?.parent()?;
         let is_log = LOG_DIRS.iter().any(|name| folder.ends_with(name));
-        Some(if is_log { ReserveUse::LogFile } else { ReserveUse::OtherFile })
+        Some(if is_log { ReserveUse::LogFile } else { ReserveUse::SmallFile })
     }
 
     /// Runs `add`, which adds the name `path` to its folder.
@@ -25,6 +28,14 @@ impl ReserveVfs {
         match self.usage_of(path) {
             Some(usage) => self.0.retry_with_space(usage, 0, add),
             None => add(),
+        }
+    }
+
+    /// Must be called after the file at `path` was deleted or replaced.
+    fn reclaim_space_of(&self, path: &Path) {
+        if self.usage_of(path).is_some() {
+            // The deletion has succeeded. The sealer repeats the refill, and reports its error.
+            let _ = self.0.reclaim();
         }
     }
 
@@ -64,11 +75,11 @@ impl Vfs for ReserveVfs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.add_entry(to, || self.0.vfs.rename(from, to))
+        self.add_entry(to, || self.0.vfs.rename(from, to)).inspect(|()| self.reclaim_space_of(to))
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        self.0.vfs.unlink(path)
+        self.0.vfs.unlink(path).inspect(|()| self.reclaim_space_of(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -138,7 +149,13 @@ impl VfsFile for FileWithReserve {
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let write = || self.file.write_all_at(buf, offset);
-        self.reserve.retry_with_space(self.usage, buf.len() as u64, write)
+        let usage = match self.usage {
+            ReserveUse::SmallFile if offset + buf.len() as u64 > SMALL_FILE_BYTES_MAX => {
+                ReserveUse::LargeFile
+            }
+            usage => usage,
+        };
+        self.reserve.retry_with_space(usage, buf.len() as u64, write)
     }
 
     fn size(&self) -> io::Result<u64> {

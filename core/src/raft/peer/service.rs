@@ -339,6 +339,7 @@ impl PeerService {
             drained: self.is_drained.load(Ordering::Relaxed),
             problems: self.state.health_problems(),
             protections: self.state.protections_json(),
+            disk_full: self.database.check_disk_reserve().is_err(),
         };
         Ok(Response::new(wire::CompareResponse { differing, report: Some(report) }))
     }

@@ -428,7 +428,7 @@ pub(in crate::shard) fn run_compaction_job(
             let input_bytes: u64 = inputs.iter().map(|table| table.meta().file_bytes).sum();
             // A merge frees its inputs, so it may use the disk reserve.
             let reserve = env.disk_reserve.as_ref();
-            let reserve_bytes = reserve.map_or(0, |it| it.usable_bytes(ReserveUse::OtherFile));
+            let reserve_bytes = reserve.map_or(0, |it| it.usable_bytes(ReserveUse::LargeFile));
             collection.check_space(
                 env,
                 "merging tables",

@@ -67,6 +67,7 @@ pub fn throttle_non_blocking(
         return Err(Error::new(Code::Unavailable, "the write has to wait for background work"));
     }
     if !shard.env.free_space.take_credit(&shard.env, &write_bytes) {
+        shard.env.free_space.check_majority()?;
         shard.env.free_space.check(&shard.env, write_bytes())?;
     }
     shard.env.check_healthy()

@@ -28,6 +28,8 @@ const REFILL_INTERVAL_US: u64 = 1_000_000;
 pub struct FreeSpaceGuard {
     /// The bytes that writers can use before one of them checks the free space again.
     credit_bytes: AtomicI64,
+    /// Whether too few nodes of the cluster have space for new records.
+    is_majority_full: AtomicBool,
     /// Whether the archive is working on a due segment.
     is_archiving: AtomicBool,
     /// When the next attempt to refill the reserve file is due, in monotonic microseconds.
@@ -39,9 +41,26 @@ impl FreeSpaceGuard {
         self.is_archiving.store(is_archiving, Ordering::Release);
     }
 
+    /// Records whether too few nodes of the cluster have space for new records.
+    pub fn set_majority_full(&self, is_full: bool) {
+        self.is_majority_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Fails with `storage_full` if too few nodes of the cluster have space. New records would take their reserves, and
+    /// then nothing could be committed.
+    pub fn check_majority(&self) -> Result<()> {
+        if !self.is_majority_full.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let detail = "the disks of half of the voters or more are nearly full; `blockdb cluster status` names them. Free some space there, \
+                      or purge a collection";
+        Err(Error::new(Code::StorageFull, detail))
+    }
+
     /// Whether a write is admitted without a look at the disk.
     pub fn take_credit(&self, env: &ShardEnv, write_bytes: impl Fn() -> u64) -> bool {
         match &env.disk_reserve {
+            _ if self.is_majority_full.load(Ordering::Relaxed) => return false,
             Some(reserve) if !reserve.is_whole() => return false,
             None if !env.archive.settings().moves_segments() => return true,
             _ => {}
@@ -52,6 +71,7 @@ impl FreeSpaceGuard {
 
     /// Like [`FreeSpaceGuard::check`], but refills the reserve file, and waits for a segment that is moving.
     pub fn wait_for_space(&self, env: &ShardEnv, write_bytes: u64) -> Result<()> {
+        self.check_majority()?;
         let deadline_us = env.host.clock.monotonic_us() + WAIT_US_MAX;
         loop {
             let signal_count = env.progress_signal.count();

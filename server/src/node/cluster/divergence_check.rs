@@ -64,6 +64,7 @@ pub async fn compare_ledgers_loop(
         let local_ends = ledger_ends(&database);
         let mut diverged_now = Vec::new();
         let mut reports = BTreeMap::new();
+        let mut full_voter_count = 0;
         let others = members::other_members(&node, identity.node_id);
         peer_states.retain(|node_id, _| others.contains_key(node_id));
         let voters = members::voters(&node);
@@ -87,6 +88,7 @@ pub async fn compare_ledgers_loop(
                 if voters.contains(node_id) && report.time_us != 0 {
                     voter_times.push((report.time_us, clock.monotonic_us()));
                 }
+                full_voter_count += usize::from(report.disk_full && voters.contains(node_id));
                 let health = NodeHealth::from_report(report, sent_us, clock.wall_us());
                 reports.insert(*node_id, health);
             }
@@ -112,6 +114,7 @@ pub async fn compare_ledgers_loop(
         // The trusted time, by which records expire, is derived from the clocks of the voters.
         times_us.extend(voters.contains(&identity.node_id).then(|| clock.wall_us()));
         database.update_voter_times(&times_us, voters.len());
+        database.set_majority_full(full_voter_count > 0 && 2 * full_voter_count >= voters.len());
         // Publish the results. If most voters have other data, this node must stop writing.
         let diverged_voters =
             diverged_now.iter().filter(|node_id| voters.contains(node_id)).count();

@@ -1,5 +1,6 @@
 //! Supervises the call on the current thread. The engine asks it regularly whether a long read may continue.
 
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -7,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::supervision::{self, DecodingTurn, HelperPermit, MemoryPermit, Supervisor};
+use blockdb::hosting::supervision::{
+    self, DecodingTurn, HelperPermit, MemoryPermit, MemoryReservation, Supervisor,
+};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -21,8 +24,8 @@ const SHORT_CALL_MAX: Duration = Duration::from_millis(5);
 const TIME_SLICE: Duration = Duration::from_millis(10);
 /// A call for which the memory has no room is refused after this many checks, which are some thousand records.
 const CHECKS_WITHOUT_ROOM_MAX: u32 = 64;
-/// A document is in memory as a compressed frame, as a frame, as JSON, and as a part of a response.
-const DOCUMENT_COPIES: u64 = 4;
+/// A document is in memory as a compressed frame, as a frame, and as a part of a response.
+const DOCUMENT_COPIES: u64 = 3;
 
 /// A call on a thread for blocking work.
 /// Only this thread uses it, so the cells need no lock.
@@ -52,6 +55,8 @@ pub struct CallSupervisor {
     checks_without_room: Cell<u32>,
     /// The memory for the largest document so far.
     document_memory: RefCell<Option<Arc<MemoryGrant>>>,
+    /// The memory of the result, such as a page.
+    result_memory: RefCell<Option<Box<dyn Any>>>,
     /// The size of the documents for which this memory is enough.
     counted_document_bytes: Cell<u64>,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
@@ -111,6 +116,7 @@ impl CallSupervisor {
             long_call_memory: OnceCell::new(),
             checks_without_room: Cell::default(),
             document_memory: RefCell::default(),
+            result_memory: RefCell::default(),
             counted_document_bytes: Cell::default(),
             is_waiting_for_memory: OnceCell::new(),
         }
@@ -147,15 +153,20 @@ impl CallSupervisor {
         self.client.as_ref().map_or(&self.work_memory, |client| &client.work_memory)
     }
 
-    fn wait_for_memory(&self, bytes: u64) -> Result<Arc<MemoryGrant>> {
-        if !self.try_become_long_call() {
-            return Err(no_room_error("this call"));
-        }
+    /// Counts the thread of a call that is going to wait for memory, and the `held_bytes` that it has already.
+    fn count_as_waiting(&self, held_bytes: u64) -> Result<MemoryGrant> {
+        let bytes = held_bytes.max(LONG_CALL_BYTES);
+        let grant = self.permits.memory().try_reserve(MemoryUse::Waiting, bytes);
+        grant.ok_or_else(|| no_room_error("this call"))
+    }
+
+    /// Waits for `grant`, unless the call has to end.
+    fn wait_for_memory<T>(&self, grant: impl Future<Output = Result<T>>) -> Result<T> {
         // An operation that has the memory may be waiting for a CPU permit.
         self.release_cpu_permit();
         // Further threads must not fill the memory meanwhile.
         self.set_waiting_for_memory(true);
-        let grant = self.wait_for(self.work_memory().reserve(self.permits.memory(), bytes));
+        let grant = self.wait_for(grant);
         self.set_waiting_for_memory(false);
         grant
     }
@@ -223,34 +234,53 @@ impl Supervisor for CallSupervisor {
     }
 
     fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
-        let grant = self.work_memory().try_reserve(self.permits.memory(), bytes);
-        let grant = grant.map_or_else(|| self.wait_for_memory(bytes), Ok)?;
+        let (work, account) = (self.work_memory(), self.permits.memory());
+        let grant = match work.try_reserve(account, bytes) {
+            Some(grant) => grant,
+            None => {
+                let _waiting = self.count_as_waiting(0)?;
+                self.wait_for_memory(work.reserve(account, bytes))?
+            }
+        };
         Ok(match grant.is_overdraft() {
             true => MemoryPermit::Overdraft(grant),
             false => MemoryPermit::Bytes(grant),
         })
     }
 
+    fn keep_memory(&self, memory: MemoryReservation) {
+        if self.began_as_short_call {
+            self.result_memory.replace(Some(Box::new(memory)));
+        }
+    }
+
     fn count_document(&self, bytes: u64) -> Result<()> {
         if bytes <= self.counted_document_bytes.get() {
             return Ok(());
         }
-        let account = self.permits.memory();
-        let reserve_output = |bytes| {
-            let grant = account.try_reserve(MemoryUse::Output, bytes);
-            grant.ok_or_else(|| no_room_error("a large document"))
-        };
+        let (work, account) = (self.work_memory(), self.permits.memory());
         let copies_bytes = DOCUMENT_COPIES * bytes;
         self.document_memory.take();
-        let grant = if !self.began_as_short_call {
-            // A stream depends on its client, so it must not hold the overdraft.
-            Arc::new(reserve_output(copies_bytes)?)
-        } else if let Some(grant) = self.work_memory().try_reserve(account, copies_bytes) {
-            grant
-        } else {
-            // The document and its frame are in memory already.
-            let _while_waiting = reserve_output(2 * bytes)?;
-            self.wait_for_memory(copies_bytes)?
+        // A stream depends on its client, so it must not hold the overdraft.
+        let is_stream = !self.began_as_short_call;
+        let grant = match is_stream {
+            true => account.try_reserve(MemoryUse::StreamedDocument, copies_bytes).map(Arc::new),
+            false => work.try_reserve(account, copies_bytes),
+        };
+        let grant = match grant {
+            Some(grant) => grant,
+            None => {
+                let _waiting = self.count_as_waiting(bytes)?;
+                self.wait_for_memory(async {
+                    match is_stream {
+                        true => {
+                            let purpose = MemoryUse::StreamedDocument;
+                            account.reserve_in_time(purpose, copies_bytes).await.map(Arc::new)
+                        }
+                        false => work.reserve(account, copies_bytes).await,
+                    }
+                })?
+            }
         };
         self.document_memory.replace(Some(grant));
         self.counted_document_bytes.set(bytes);

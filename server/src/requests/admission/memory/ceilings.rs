@@ -1,8 +1,8 @@
 //! Decides whether the memory budget has room for a reservation. `mod.rs` keeps the accounts.
 //!
 //! ```text
-//!   0                     5/8                               3/4                 the budget
-//!   ├── all uses ──────────┼── all but downloads and work ────┼── the overdraft ──┤
+//!   0                     5/8                               3/4                                      the budget
+//!   ├── all uses ──────────┼── all but downloads and work ────┼── the overdraft, and calls that wait ──┤
 //! ```
 //!
 //! Only bodies can fill the common part alone. Each other use leaves room to the rest.
@@ -29,10 +29,14 @@ pub enum MemoryUse {
     Download,
     /// The buffers of an import, without its batches.
     Import,
-    /// A call that has given its turn to others, because it takes long or waits for memory.
+    /// A call that has given its turn to others, because it takes long.
     LongCall,
-    /// Large documents and responses on their way to a client.
+    /// A call that waits for memory, with the document that it has read.
+    Waiting,
+    /// Large responses on their way to a client.
     Output,
+    /// The large documents of a stream. They count as output, and leave half of it to responses.
+    StreamedDocument,
     /// Parsed requests, sorts, groups, batches and proofs.
     Work,
     /// All work of the one call that may exceed the ceilings. Its bytes are not counted.
@@ -47,6 +51,8 @@ pub(super) struct Usage {
     pub large_bodies: u64,
     pub streams: u64,
     pub long_calls: u64,
+    /// This is not a part of the total, because waiting calls must not keep others from ending.
+    pub waiting: u64,
     pub output: u64,
     pub work: u64,
     /// The number of calls that have the overdraft.
@@ -65,7 +71,8 @@ impl Usage {
             },
             MemoryUse::Download | MemoryUse::Import => Usage { streams: bytes, ..none },
             MemoryUse::LongCall => Usage { long_calls: bytes, ..none },
-            MemoryUse::Output => Usage { output: bytes, ..none },
+            MemoryUse::Waiting => Usage { waiting: bytes, ..none },
+            MemoryUse::Output | MemoryUse::StreamedDocument => Usage { output: bytes, ..none },
             MemoryUse::Work => Usage { work: bytes, ..none },
             MemoryUse::Overdraft => Usage { overdrafts: 1, ..none },
         }
@@ -78,6 +85,7 @@ impl Usage {
             large_bodies: self.large_bodies - old.large_bodies + new.large_bodies,
             streams: self.streams - old.streams + new.streams,
             long_calls: self.long_calls - old.long_calls + new.long_calls,
+            waiting: self.waiting - old.waiting + new.waiting,
             output: self.output - old.output + new.output,
             work: self.work - old.work + new.work,
             overdrafts: self.overdrafts - old.overdrafts + new.overdrafts,
@@ -95,7 +103,7 @@ impl Usage {
 pub(super) struct Ceilings {
     bodies: u64,
     /// The total up to which downloads and work are admitted.
-    low_total: u64,
+    pub low_total: u64,
     /// The total up to which the other uses are admitted.
     high_total: u64,
     /// The ceiling of long calls, of output and of work.
@@ -145,6 +153,11 @@ impl Ceilings {
                 others.output == 0
                     || (others.output < self.one_use && others.total() < self.high_total)
             }
+            MemoryUse::StreamedDocument => {
+                others.output == 0
+                    || (usage.output <= self.one_use / 2 && others.total() < self.high_total)
+            }
+            MemoryUse::Waiting => others.waiting == 0 || usage.waiting <= self.high_total / 3,
             MemoryUse::Work => usage.work <= self.one_use && is_below_low,
             // Otherwise one call after the other could add a response that its client does not read.
             MemoryUse::Overdraft => usage.overdrafts == 1 && usage.output < self.one_use,

@@ -5,7 +5,9 @@
 //! | a body, or the output of a read | It is refused, because its memory is spent already. |
 //! | a long call | It keeps its turn for a while, and is then refused. |
 //! | a stream | It waits for some seconds before it begins, and is then refused. |
+//! | a large document of a stream | It waits. |
 //! | work | It waits, or gets the overdraft. |
+//! | a call that is going to wait | It is refused. |
 //!
 //! Work grows while it holds memory, so all calls could wait for each other. The *overdraft* prevents this: one call at
 //! a time continues without room, and never waits for memory again. So a call that needs more than the whole budget
@@ -13,6 +15,7 @@
 
 mod ceilings;
 mod decoding;
+mod pressure;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +34,8 @@ pub use ceilings::STREAMS_MAX;
 use ceilings::{Ceilings, Usage};
 pub use ceilings::{LONG_CALL_BYTES, MemoryUse, STREAM_BYTES};
 pub use decoding::DecodingTurns;
+use pressure::Pressure;
+pub use pressure::on_memory_pressure;
 
 /// The part of the budget that a node of a cluster leaves to the entries that it has stored but not applied.
 pub const REPLICATION_BYTES: u64 = 32 << 20;
@@ -53,6 +58,7 @@ struct BudgetState {
     ceilings: Ceilings,
     tenant_ceilings: Ceilings,
     usage: Usage,
+    pressure: Pressure,
     /// The usage by the name of the tenant. Each entry is created at its first use, and never removed.
     tenant_usage: HashMap<Arc<str>, Usage>,
     /// The reservations that wait, oldest first. Later ones pass those that do not fit.
@@ -100,6 +106,9 @@ impl BudgetState {
 
     fn change(&mut self, tenant: Option<&Arc<str>>, old: Usage, new: Usage) {
         self.usage = self.usage.replacing(old, new);
+        // The overdraft has an unknown size.
+        let used_bytes = if self.usage.overdrafts > 0 { u64::MAX } else { self.usage.total() };
+        self.pressure.update(used_bytes, self.ceilings.low_total);
         if let Some(name) = tenant {
             let usage = self.tenant_usage.entry(name.clone()).or_default();
             *usage = usage.replacing(old, new);
@@ -128,6 +137,7 @@ impl MemoryBudget {
             ceilings: Ceilings::new(limits, replication_bytes, 1.0),
             tenant_ceilings: Ceilings::new(limits, replication_bytes, limits.tenant_share_max),
             usage: Usage::default(),
+            pressure: Pressure::default(),
             tenant_usage: HashMap::new(),
             waiters: VecDeque::new(),
         };
@@ -201,6 +211,12 @@ impl MemoryAccount {
             receiver
         };
         receiver.await.expect("a waiter stays in the list until it gets its memory")
+    }
+
+    /// Like [`MemoryAccount::reserve`], but fails with `rate_limited` after [`WORK_WAIT_MAX`].
+    pub async fn reserve_in_time(&self, purpose: MemoryUse, bytes: u64) -> Result<MemoryGrant> {
+        let grant = timeout(WORK_WAIT_MAX, self.reserve(purpose, bytes)).await;
+        grant.map_err(|_| no_room_error("this call"))
     }
 
     /// Counts output that cannot be refused any more. Other uses then get less.
@@ -309,10 +325,7 @@ impl WorkMemory {
         if let Some(grant) = self.try_reserve(account, bytes) {
             return Ok(grant);
         }
-        match timeout(WORK_WAIT_MAX, account.reserve(MemoryUse::Work, bytes)).await {
-            Ok(grant) => Ok(self.share(grant)),
-            Err(_) => Err(no_room_error("this call")),
-        }
+        account.reserve_in_time(MemoryUse::Work, bytes).await.map(|grant| self.share(grant))
     }
 
     fn share(&self, grant: MemoryGrant) -> Arc<MemoryGrant> {
