@@ -35,6 +35,9 @@ pub use scrubbing::Scrubber;
 
 /// Alerts about requests and connections count what happened in this time.
 const ALERT_WINDOW: Duration = Duration::from_secs(60);
+/// In a cluster, requests fail for some seconds after a crash of the leader, and the clients repeat them. So failures
+/// count for an alert only if they are spread over more than this time.
+const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(15);
 /// How often abandoned transactions are rolled back.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the engine is checked for a failure that must end the process.
@@ -112,7 +115,10 @@ impl HealthMonitor {
         {
             self.totals_history.pop_front();
         }
-        let start_totals = self.totals_history.front().map_or(totals, |(_, counts)| *counts);
+        let mut start_totals = self.totals_history.front().map_or(totals, |(_, counts)| *counts);
+        if server.cluster.is_some() && failure_span(&self.totals_history) <= FAILOVER_DURATION_MAX {
+            start_totals.failed_requests = totals.failed_requests;
+        }
         AlertInputs::measure(server, report, &start_totals, &totals, &mut self.voter_outages)
     }
 
@@ -140,6 +146,16 @@ impl HealthMonitor {
             }
         }
     }
+}
+
+/// The time between the first and the last round of `history` that has found new failed requests.
+fn failure_span(history: &VecDeque<(Instant, ServerTotals)>) -> Duration {
+    let rounds = history.iter().zip(history.iter().skip(1));
+    let mut failure_times = rounds
+        .filter(|((_, before), (_, after))| after.failed_requests > before.failed_requests)
+        .map(|(_, (at, _))| *at);
+    let first_and_last = failure_times.next().zip(failure_times.next_back());
+    first_and_last.map_or(Duration::ZERO, |(first, last)| last.duration_since(first))
 }
 
 /// Logs what has expired since the last call.
