@@ -15,6 +15,7 @@ mod scenario;
 #[path = "../shell/mod.rs"]
 mod shell;
 
+mod alerts;
 mod backups;
 mod conformance;
 mod copying;
@@ -30,6 +31,7 @@ mod members;
 mod pauses;
 mod reads;
 mod recovery;
+mod regions;
 mod upgrade;
 
 /// Whether the tests use large counts.

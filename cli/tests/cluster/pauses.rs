@@ -17,7 +17,7 @@
 )]
 #![cfg(unix)] // Windows has no signal that pauses a process.
 
-mod relay;
+pub mod relay;
 mod systems;
 
 use std::path::Path;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::SeededRng;
@@ -29,7 +29,11 @@ struct Link {
 
 /// The links between the nodes, by sender and receiver.
 #[derive(Default)]
-pub struct LinkMatrix([[Link; NODE_COUNT]; NODE_COUNT]);
+pub struct LinkMatrix {
+    links: [[Link; NODE_COUNT]; NODE_COUNT],
+    is_held: Mutex<bool>,
+    hold_changed: Condvar,
+}
 
 impl LinkMatrix {
     pub fn new() -> Arc<LinkMatrix> {
@@ -43,8 +47,8 @@ impl LinkMatrix {
         delay_ms: u64,
         loss_per_thousand: u64,
     ) {
-        self.0[from][to].delay_ms.store(delay_ms, Ordering::Relaxed);
-        self.0[from][to].loss_per_thousand.store(loss_per_thousand, Ordering::Relaxed);
+        self.links[from][to].delay_ms.store(delay_ms, Ordering::Relaxed);
+        self.links[from][to].loss_per_thousand.store(loss_per_thousand, Ordering::Relaxed);
     }
 
     pub fn heal(&self) {
@@ -53,9 +57,19 @@ impl LinkMatrix {
         }
     }
 
+    /// While the links are held, they deliver nothing. The bytes wait, and the connections stay open.
+    pub fn set_held(&self, is_held: bool) {
+        *self.is_held.lock().unwrap() = is_held;
+        self.hold_changed.notify_all();
+    }
+
+    fn await_release(&self) {
+        drop(self.hold_changed.wait_while(self.is_held.lock().unwrap(), |is_held| *is_held));
+    }
+
     /// Returns how much longer the next packet takes.
     fn latency(&self, from: usize, to: usize, rng: &mut SeededRng) -> Duration {
-        let link = &self.0[from][to];
+        let link = &self.links[from][to];
         let mut delay = Duration::from_millis(link.delay_ms.load(Ordering::Relaxed));
         let loss_per_thousand = link.loss_per_thousand.load(Ordering::Relaxed);
         let mut retransmit_timeout = RETRANSMIT_TIMEOUT;
@@ -137,10 +151,12 @@ fn spawn_forwarder(
 ) {
     let _ = to.set_nodelay(true);
     let (tx, rx) = mpsc::channel::<(Instant, Vec<u8>)>();
+    let delivering_links = links.clone();
     std::thread::spawn(move || {
         for (delivery_time, bytes) in rx {
             // This is the simulated delay of the link.
             wait::let_time_pass(delivery_time.saturating_duration_since(Instant::now()));
+            delivering_links.await_release();
             if to.write_all(&bytes).is_err() {
                 break;
             }
