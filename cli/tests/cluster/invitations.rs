@@ -2,7 +2,7 @@
 #![cfg(unix)]
 
 use blockdb_test_support::server::ServerProcess;
-use blockdb_test_support::{clusters, ports};
+use blockdb_test_support::{clusters, ports, wait};
 
 use crate::shell::protected_server::ProtectedServer;
 use crate::shell::{Shell, golden};
@@ -98,7 +98,8 @@ fn a_node_without_a_master_key_is_refused_and_one_with_another_key_is_named() {
     assert!(!shell.run_ok("blockdb --db shop cluster status").contains("learner"));
 
     let mut command = shell.blockdb_command(&join);
-    command.env("BLOCKDB_MASTER_KEY", "own.key");
+    // Different keys are only a warning until this time is over.
+    command.env("BLOCKDB_MASTER_KEY", "own.key").env("BLOCKDB_ALERTS_OUTAGE_SECONDS_MAX", "1");
     let _second = ServerProcess::from_command(command);
     server.retry_until_ok(
         "blockdb --db shop cluster status | grep 'node 2 lacks .* the master key is'",
@@ -173,7 +174,7 @@ fn a_refused_invitation_changes_nothing() {
         ("--db shop cluster invite localhost", "--recovery"),
         (
             "--db shop cluster invite localhost --recovery other/recovery",
-            "belongs to another server",
+            "name the recovery folder of this server",
         ),
         ("--db shop cluster invite db2.example.com --recovery safe", "could not reach this server"),
         (
@@ -198,6 +199,8 @@ fn the_running_server_of_an_earlier_init_takes_a_node() {
         let _first = server.serve("shop");
         let (_second, port) = add_node(&server, "two");
         server.retry_until_ok(&server.client_command(port, "operator", "backup --now"));
+        // The first `init` has put no settings into the recovery folder, and the drill requires them.
+        server.retry_until_ok("blockdb --db shop renew-recovery safe");
         server.shell.run_ok("blockdb --db trial restore two/backup --recovery safe");
         server.retry_until_ok("blockdb --db two stats | grep next_at");
         server.retry_until_ok("blockdb --db two encrypt");
@@ -229,4 +232,73 @@ fn a_node_of_a_replaced_cluster_joins_the_new_one_only_without_its_data() {
     shell.run_ok("mv two abandoned");
     let _second = server.serve(&join);
     server.retry_until_ok("blockdb --db two backup --now");
+}
+
+#[test]
+fn commands_on_the_folder_of_a_node_use_its_host_name_and_name_the_limit_of_key_rotation() {
+    clusters::lock_exclusive_cluster_run();
+    let server = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &server.shell;
+    let port = ports::reserve_with_offsets(&[0, 1]);
+    shell.run_ok(&format!("blockdb --db shop cluster invite localhost:{port} --recovery safe"));
+    let _first = server.serve("shop");
+    let second = server.serve(&format!("two --join shop/localhost-{port}.invitation"));
+    for command in ["health", "stats", "backup --now"] {
+        server.retry_until_ok(&format!("blockdb --db two {command}"));
+    }
+    let assert_rotation_is_refused = || {
+        let output = shell.run("blockdb --db two key rotate");
+        let advice = ["of a cluster cannot be rotated", "restore --replace"];
+        assert!(advice.iter().all(|text| output.stderr.contains(text)), "{output:?}");
+    };
+    assert_rotation_is_refused();
+
+    second.kill();
+    assert_rotation_is_refused();
+    // The certificate also has the loopback address, so only an error shows which URL the command uses.
+    let output = shell.run("blockdb --db two health");
+    assert!(output.stderr.contains(&format!("https://localhost:{port}")), "{output:?}");
+}
+
+#[test]
+fn all_nodes_report_the_same_backup_and_a_new_destination_keeps_the_other_settings() {
+    clusters::lock_exclusive_cluster_run();
+    let server = ProtectedServer::run_init(Shell::new(), "--backup share");
+    let shell = &server.shell;
+    server.append_settings("shop", "[backup]\nschedule = \"15m\"\nkeep_monthly = 120\n");
+    let _first = server.serve("shop");
+    let (_second, port) = add_node(&server, "two");
+    let last_backup_on = |port: u16| {
+        server.retry_until_ok(&server.client_command(port, "operator", "stats | grep last_at"))
+    };
+    for (maker, other) in [(port, server.port), (server.port, port)] {
+        server.retry_until_ok(&server.client_command(maker, "operator", "backup --now"));
+        wait::until("both nodes report the same backup", || {
+            last_backup_on(other) == last_backup_on(maker)
+        });
+    }
+
+    server.append_settings("two", &format!("[backup]\nplace = {:?}\n", shell.path("other")));
+    let record = server
+        .retry_until_ok("blockdb --db shop --output json get _system protections | grep /other");
+    let record: serde_json::Value = serde_json::from_str(&record).expect(&record);
+    let settings = &record["document"]["protections"]["backups"]["settings"];
+    assert!(settings["schedule"] == "15m" && settings["keep_monthly"] == 120, "{record}");
+}
+
+#[test]
+fn an_invitation_carries_the_certificate_of_the_time_stamp_authority() {
+    clusters::lock_exclusive_cluster_run();
+    let server = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &server.shell;
+    shell.run_ok("blockdb certs tsa");
+    let (address, certificate) = (ports::reserve_address(), shell.path("tsa/ca.crt"));
+    server.append_settings(
+        "shop",
+        &format!("[timestamp]\nurl = \"http://{address}\"\ncertificate = {certificate:?}\n"),
+    );
+    let _first = server.serve("shop");
+    let (_second, _) = add_node(&server, "two");
+    shell.run_ok("cmp tsa/ca.crt two/*/timestamp.certificate");
+    shell.run_ok("grep 'two/.*/timestamp.certificate' two/blockdb.toml");
 }

@@ -3,6 +3,12 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod bucket;
+mod drills;
+mod life;
+mod operator_lives;
+mod site;
+
 use crate::shell::protected_server::ProtectedServer;
 use crate::shell::{Shell, golden};
 

@@ -1,0 +1,95 @@
+//! The bucket `b` in memory, with conditional writes. Its credentials cover only one prefix.
+#![allow(clippy::disallowed_methods, reason = "a test with real sockets")]
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// The content of the objects, by their keys.
+pub type Objects = BTreeMap<String, Vec<u8>>;
+
+pub struct Bucket {
+    pub endpoint: String,
+    objects: Arc<Mutex<Objects>>,
+}
+
+impl Bucket {
+    /// Starts a service that refuses all keys outside of `allowed_prefix`.
+    pub fn start(allowed_prefix: &'static str) -> Bucket {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let objects = Arc::<Mutex<Objects>>::default();
+        let shared = Arc::downgrade(&objects);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let Some(objects) = shared.upgrade() else { return };
+                std::thread::spawn(move || respond(stream, &objects, allowed_prefix));
+            }
+        });
+        Bucket { endpoint, objects }
+    }
+
+    pub fn objects(&self) -> MutexGuard<'_, Objects> {
+        self.objects.lock().unwrap()
+    }
+}
+
+impl Drop for Bucket {
+    fn drop(&mut self) {
+        // The listening thread ends at the first connection after the objects are gone.
+        self.objects = Arc::default();
+        let _ = TcpStream::connect(self.endpoint.trim_start_matches("http://"));
+    }
+}
+
+/// Responds to one request. Returns `None` if the client has gone.
+fn respond(mut stream: TcpStream, objects: &Mutex<Objects>, allowed_prefix: &str) -> Option<()> {
+    let mut reader = BufReader::new(&stream);
+    let lines = reader.by_ref().lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let header = |name: &str| head.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix(": "));
+    let mut body = vec![0; header("content-length").map_or(0, |length| length.parse().unwrap())];
+    reader.read_exact(&mut body).ok()?;
+    let (method, target) = head.first()?.rsplit_once(' ')?.0.split_once(' ')?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let prefix = query.split('&').find_map(|parameter| parameter.strip_prefix("prefix="));
+    let key = prefix.unwrap_or(path.strip_prefix("/b")?.trim_start_matches('/'));
+    let key = key.replace("%2F", "/");
+
+    let mut objects = objects.lock().unwrap();
+    let (status, content) = match method {
+        _ if !key.starts_with(allowed_prefix) => (403, Vec::new()),
+        "PUT" if header("if-none-match").is_some() && objects.contains_key(&key) => {
+            (412, Vec::new())
+        }
+        "PUT" => {
+            objects.insert(key, body);
+            (200, Vec::new())
+        }
+        "DELETE" => {
+            objects.remove(&key);
+            (204, Vec::new())
+        }
+        _ if query.contains("versions") => {
+            (200, b"<ListVersionsResult></ListVersionsResult>".into())
+        }
+        _ if !query.is_empty() => (200, listing(&objects, &key).into()),
+        _ => objects.get(&key).map_or((404, Vec::new()), |content| (200, content.clone())),
+    };
+    drop(objects);
+    let head = format!(
+        "HTTP/1.1 {status} X\r\netag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\
+         connection: close\r\ncontent-length: {}\r\n\r\n",
+        content.len()
+    );
+    stream.write_all(&[head.as_bytes(), &content].concat()).ok()
+}
+
+fn listing(objects: &Objects, prefix: &str) -> String {
+    let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+    let rows = objects.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, content)| {
+        format!("<Contents><Key>{key}</Key>{time}<Size>{}</Size></Contents>", content.len())
+    });
+    format!("<ListBucketResult>{}</ListBucketResult>", rows.collect::<Vec<_>>().concat())
+}

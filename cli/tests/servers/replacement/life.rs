@@ -1,0 +1,355 @@
+//! The steps of an operator, and a model of what a restore must give after each of them.
+
+use blockdb_test_support::ports;
+use blockdb_test_support::server::ServerProcess;
+
+use super::site::{Keys, Site, commit_time};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Step {
+    Write,
+    Erase,
+    BackUp,
+    RotateSigningKey,
+    RotateMasterKey,
+    ChangeAuthority,
+    EditSetting,
+    Renew,
+    /// The drill, and a replacement whose traces in the destination are undone.
+    Drill,
+    /// `restore --replace` in the folder of the server, which has lost only its database.
+    Replace(RestoredState),
+    /// `restore --replace` on another machine. The original then takes its destination back.
+    Abandon {
+        state: RestoredState,
+        has_run: bool,
+    },
+    /// `cluster recover`, after the server has become the only node of a cluster.
+    RecoverCluster,
+    LoseMachine,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum RestoredState {
+    Newest,
+    /// `--at` with a time before the last record of the backup.
+    Earlier,
+}
+
+/// The numbers of the changes that have given a server its CA and its `auth.audited_reads`. 0 stands for `init`.
+#[derive(Clone, Copy, Default)]
+struct Setup {
+    authority: u32,
+    setting: u32,
+}
+
+/// Whether the recovery folder has all that a server needs.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Freshness {
+    Fresh,
+    Stale,
+    /// A restore has undone some of the changes.
+    Unknown,
+}
+
+pub struct Life {
+    /// The process that listens on the port of the site. It must end before the folder of the site is removed.
+    server: Option<ServerProcess>,
+    site: Site,
+    is_node: bool,
+    /// Makes the names of records, CAs and collections unique.
+    last_number: u32,
+    keys: Keys,
+    /// The keys in the last backup that has reported success.
+    backed_up_keys: Keys,
+    setup: Setup,
+    /// The setup at the last backup or renewal. A drill cannot know of later changes.
+    recorded_setup: Setup,
+    freshness: Freshness,
+    /// The freshness for the server that has made the last backup.
+    recorded_freshness: Freshness,
+}
+
+impl Life {
+    pub fn begin(site: Site) -> Life {
+        site.run_ok(
+            "mkdir ca-0 && cp safe/ca.* ca-0 && cp safe/auditor/auditor.key first.key && \
+             blockdb --db shop token create clerk --role writer --role eraser > clerk.token",
+        );
+        let mut life = Life {
+            server: Some(site.serve("shop")),
+            site,
+            is_node: false,
+            last_number: 0,
+            keys: Keys::new(),
+            backed_up_keys: Keys::new(),
+            setup: Setup::default(),
+            recorded_setup: Setup::default(),
+            freshness: Freshness::Fresh,
+            recorded_freshness: Freshness::Fresh,
+        };
+        life.write();
+        life.back_up("shop");
+        life
+    }
+
+    /// Takes the step, and panics if the law is broken.
+    pub fn take(&mut self, step: Step) {
+        match step {
+            Step::Write => return drop(self.write()),
+            Step::Erase => return self.erase(),
+            Step::RotateSigningKey => return self.rotate_signing_key(),
+            Step::RotateMasterKey => return self.rotate_master_key(),
+            Step::ChangeAuthority => return self.change_authority(),
+            Step::EditSetting => return self.edit_setting(),
+            Step::BackUp => self.back_up("shop"),
+            Step::Renew => self.renew(),
+            Step::Drill => self.rehearse(),
+            Step::Replace(state) => self.replace_database(state),
+            Step::Abandon { state, has_run } => self.abandon_replacement(state, has_run),
+            Step::RecoverCluster => self.recover_cluster(),
+            Step::LoseMachine => self.lose_machine(),
+        }
+        self.check_trial();
+    }
+
+    fn next_number(&mut self) -> u32 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// The beginning of the command line of a client that trusts only the current CA.
+    fn client(&self, token: &str) -> String {
+        let (port, authority) = (self.site.protected.port, self.setup.authority);
+        format!(
+            "blockdb --db https://127.0.0.1:{port} --ca ca-{authority}/ca.crt --token-file {token}.token"
+        )
+    }
+
+    fn stop(&mut self) {
+        assert!(self.server.take().unwrap().terminate().success());
+    }
+
+    fn start(&mut self, folder: &str) {
+        self.server = Some(self.site.serve(folder));
+    }
+
+    /// Inserts a record, and returns its commit time.
+    fn write(&mut self) -> String {
+        let key = format!("order-{:04}", self.next_number());
+        let insert = format!("{} insert orders --key {key} '{{}}'", self.client("clerk"));
+        self.keys.insert(key);
+        commit_time(&self.site.run_ok(&insert))
+    }
+
+    /// Erases the oldest record, which a backup usually has, and inserts another one.
+    fn erase(&mut self) {
+        let (client, key) = (self.client("clerk"), self.keys.pop_first().unwrap());
+        self.site.run_ok(&format!("{client} erase orders {key} --reason request --yes"));
+        self.write();
+    }
+
+    fn back_up(&mut self, folder: &str) {
+        self.site.run_ok(&format!("blockdb --db {folder} backup --now"));
+        self.backed_up_keys = self.keys.clone();
+        self.recorded_setup = self.setup;
+        self.recorded_freshness = self.freshness;
+    }
+
+    fn renew(&mut self) {
+        let authority = format!("ca-{}", self.setup.authority);
+        match self.site.run(&format!("cmp safe/ca.crt {authority}/ca.crt")).status {
+            0 => self.site.renew(""),
+            _ => self.site.renew(&format!("--authority {authority}")),
+        }
+        self.recorded_setup = self.setup;
+        self.freshness = Freshness::Fresh;
+        self.recorded_freshness = Freshness::Fresh;
+    }
+
+    /// Checks that the command with this `output` has asked for a renewal.
+    fn record_change(&mut self, output: &str) {
+        assert!(output.contains("renew-recovery"), "{output}");
+        self.freshness = Freshness::Stale;
+    }
+
+    fn rotate_signing_key(&mut self) {
+        let rotate = "blockdb --db shop key rotate";
+        if self.is_node {
+            self.site.run_refused(rotate, "of a cluster cannot be rotated");
+            return;
+        }
+        self.stop();
+        self.record_change(&self.site.run_ok(rotate));
+        self.start("shop");
+    }
+
+    fn rotate_master_key(&mut self) {
+        let line = "blockdb key master >> shop/master.key && blockdb --db shop key rotate --master";
+        self.record_change(&self.site.run_ok(line));
+    }
+
+    fn change_authority(&mut self) {
+        self.stop();
+        self.setup.authority = self.next_number();
+        self.record_change(&self.site.change_authority(&format!("ca-{}", self.setup.authority)));
+        self.start("shop");
+    }
+
+    fn edit_setting(&mut self) {
+        self.setup.setting = self.next_number();
+        let settings = format!("[auth]\naudited_reads = [\"payroll-{}\"]\n", self.setup.setting);
+        self.site.protected.append_settings("shop", &settings);
+        self.freshness = Freshness::Stale;
+    }
+
+    /// Runs a drill, which must fail if and only if the recovery folder is stale. Returns whether it has passed.
+    fn run_drill(&self, line: &str) -> bool {
+        let output = self.site.run(line);
+        let has_passed = output.status == 0;
+        let impossible = if has_passed { Freshness::Stale } else { Freshness::Fresh };
+        assert_ne!(self.recorded_freshness, impossible, "{line}: {output:?}");
+        let is_explained = ["renew-recovery", "master key"].map(|it| output.stderr.contains(it));
+        assert!(has_passed || is_explained.contains(&true), "{line}: {output:?}");
+        assert!(!output.stderr.contains("not checked"), "{line}: {output:?}");
+        has_passed
+    }
+
+    /// Runs the drill. If it fails, one renewal must cure this.
+    fn pass_drill(&mut self) {
+        if !self.run_drill(&self.site.drill_command()) {
+            self.renew();
+            self.site.run_ok(&self.site.drill_command());
+        }
+    }
+
+    /// A trial from the first address has the last backup, also if the recovery folder is stale.
+    fn check_trial(&self) {
+        let with_key = "BLOCKDB_MASTER_KEY=shop/master.key";
+        let restore = self.site.restore_command("trial", "");
+        self.run_drill(&format!("rm -rf trial && {with_key} {restore}"));
+        let keys = self.site.exported_keys(&format!("{with_key} blockdb --db trial"));
+        assert_eq!(keys, self.backed_up_keys, "a trial has other records than the last backup");
+    }
+
+    /// Passes the drill for a restore of `state`. Returns the options of this restore, and the keys that it must give.
+    fn prepare_restore(&mut self, state: RestoredState) -> (String, Keys) {
+        let mut restore = ("--replace".to_owned(), self.backed_up_keys.clone());
+        if state == RestoredState::Earlier {
+            restore = (format!("--replace --at {}", self.write()), self.keys.clone());
+            self.write();
+            self.back_up("shop");
+        }
+        self.pass_drill();
+        restore
+    }
+
+    /// Restores into `folder`, and checks that the server there starts, has `keys` and the current setup, signs, and
+    /// makes backups.
+    fn start_replacement(&mut self, folder: &str, options: &str, keys: Keys) {
+        let steps = self.site.run_ok(&self.site.restore_command(folder, options));
+        assert!(!steps.contains("lacks the") && !steps.contains("has failed"), "{steps}");
+        self.start(folder);
+        self.is_node = false;
+        assert_eq!(self.site.exported_keys(&self.client("clerk")), keys);
+        self.keys = keys;
+        if self.setup.setting > 0 {
+            let settings = self.site.run_ok(&format!("blockdb serve {folder} --print-config"));
+            assert!(
+                settings.contains(&format!("\"payroll-{}\"", self.setup.setting)),
+                "{settings}"
+            );
+        }
+        self.write();
+        let auditor = self.client("safe/auditor/auditor");
+        self.site.run_ok(&format!("{auditor} verify --verifier-key first.key"));
+        self.back_up(folder);
+    }
+
+    /// Like [`Life::start_replacement`], with nothing but the recovery folder and the backup.
+    fn start_on_new_machine(&mut self, folder: &str, options: &str, keys: Keys) {
+        self.setup = self.recorded_setup;
+        self.freshness = Freshness::Fresh;
+        self.start_replacement(folder, options, keys);
+    }
+
+    /// Runs a replacement on another machine while the original is stopped, and then discards it.
+    fn run_second_machine(&mut self, options: &str, keys: Keys) {
+        let original = (self.keys.clone(), self.setup, self.freshness, self.is_node);
+        self.start_on_new_machine("other", options, keys);
+        self.stop();
+        self.site.run_ok("rm -r other");
+        (self.keys, self.setup, self.freshness, self.is_node) = original;
+    }
+
+    fn rehearse(&mut self) {
+        let (options, keys) = self.prepare_restore(RestoredState::Newest);
+        self.stop();
+        let objects = self.site.bucket.as_ref().map(|bucket| bucket.objects().clone());
+        self.site.run_ok("mkdir -p share && cp -a share share-before");
+        self.run_second_machine(&options, keys.clone());
+        self.site.run_ok("rm -r share && mv share-before share");
+        if let Some((bucket, objects)) = self.site.bucket.as_ref().zip(objects) {
+            *bucket.objects() = objects;
+        }
+        self.backed_up_keys = keys;
+        self.start("shop");
+    }
+
+    fn replace_database(&mut self, state: RestoredState) {
+        let (options, keys) = self.prepare_restore(state);
+        self.server.take().unwrap().kill();
+        self.site.run_ok("rm -r shop/data");
+        if self.freshness == Freshness::Stale {
+            self.freshness = Freshness::Unknown;
+        }
+        self.start_replacement("shop", &options, keys);
+    }
+
+    fn lose_machine(&mut self) {
+        let (options, keys) = self.prepare_restore(RestoredState::Newest);
+        self.server.take().unwrap().kill();
+        self.site.run_ok("rm -r shop");
+        self.start_on_new_machine("shop", &options, keys);
+    }
+
+    fn abandon_replacement(&mut self, state: RestoredState, has_run: bool) {
+        let (options, keys) = self.prepare_restore(state);
+        if has_run {
+            self.stop();
+            self.run_second_machine(&options, keys);
+            self.check_trial();
+            self.start("shop");
+        } else {
+            let restore = self.site.restore_command("other", &options);
+            self.site.run_ok(&format!("{restore} && rm -r other"));
+        }
+
+        self.write();
+        let refusal = self.site.run_refused("blockdb --db shop backup --now", "has taken over");
+        let advice = refusal.split_once("set backup.take_over = \"").expect(&refusal).1;
+        let value = advice.split_once('"').unwrap().0;
+        self.site.protected.append_settings("shop", &format!("[backup]\ntake_over = {value:?}\n"));
+        self.back_up("shop");
+    }
+
+    fn recover_cluster(&mut self) {
+        self.stop();
+        if !self.is_node {
+            // An invitation needs the current CA. The invited node never joins.
+            self.renew();
+            let port = ports::reserve_with_offsets(&[0, 1]);
+            let invite = format!("cluster invite 127.0.0.1:{port} --recovery safe");
+            self.site.run_ok(&format!("blockdb --db shop {invite} && rm shop/*.invitation"));
+            self.is_node = true;
+            self.start("shop");
+            self.write();
+            self.back_up("shop");
+            self.stop();
+        }
+        self.site.run_ok("blockdb --db shop cluster recover --yes");
+        self.start("shop");
+        self.erase();
+        self.back_up("shop");
+    }
+}

@@ -1,0 +1,130 @@
+//! What an operator has: the server `shop` from `init`, its recovery folder `safe`, and the destination of its backups.
+
+use std::collections::BTreeSet;
+
+use blockdb_test_support::server::ServerProcess;
+use blockdb_test_support::wait;
+
+use super::bucket::Bucket;
+use crate::shell::protected_server::ProtectedServer;
+use crate::shell::{CommandOutput, Shell, parse_json_lines};
+
+/// The keys of the records in the collection `orders`.
+pub type Keys = BTreeSet<String>;
+
+pub struct Site {
+    pub protected: ProtectedServer,
+    /// The first address of the backups.
+    pub address: String,
+    pub bucket: Option<Bucket>,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Site {
+    /// A site with backups in the folder `share`.
+    pub fn with_folder() -> Site {
+        Site::new(Shell::new(), "share", None)
+    }
+
+    /// A site with backups in a bucket. Its credentials cover only `prefix`, which is empty or ends with a slash.
+    pub fn with_bucket(prefix: &'static str) -> Site {
+        let address = format!("s3://b/{prefix}");
+        Site::new(Shell::new(), address.trim_end_matches('/'), Some(Bucket::start(prefix)))
+    }
+
+    fn new(shell: Shell, address: &str, bucket: Option<Bucket>) -> Site {
+        let variables = bucket.as_ref().map_or_else(Vec::new, |bucket| {
+            vec![
+                ("AWS_ENDPOINT_URL", bucket.endpoint.clone()),
+                ("AWS_ENDPOINT_URL_S3", bucket.endpoint.clone()),
+                ("AWS_ACCESS_KEY_ID", "key".to_owned()),
+                ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
+            ]
+        });
+        shell.run_ok(&format!(
+            "{}blockdb init shop --backup {address} && mv shop/recovery safe",
+            exports(&variables)
+        ));
+        let protected = ProtectedServer::from_existing(shell);
+        let site = Site { protected, address: address.to_owned(), bucket, variables };
+        site.run_ok("blockdb --db shop create orders");
+        // From now on, each replacement listens on the reserved port.
+        site.renew("");
+        site
+    }
+
+    pub fn run(&self, line: &str) -> CommandOutput {
+        self.protected.shell.run(&format!("{}{line}", exports(&self.variables)))
+    }
+
+    /// Runs a command line that must succeed. Returns both of its outputs.
+    pub fn run_ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert_eq!(output.status, 0, "{line}: {output:?}");
+        output.stdout + &output.stderr
+    }
+
+    /// Runs a command line that must fail and name `cause`. Returns its error.
+    pub fn run_refused(&self, line: &str, cause: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status != 0 && output.stderr.contains(cause), "{line}: {output:?}");
+        output.stderr
+    }
+
+    /// Starts the server in `folder`, and waits until it is ready.
+    pub fn serve(&self, folder: &str) -> ServerProcess {
+        let mut command = self.protected.shell.blockdb_command(&format!("serve {folder}"));
+        command.envs(self.variables.iter().cloned());
+        let server = ServerProcess::from_command(command);
+        wait::until_ok("the server is ready", || {
+            let output = self.run(&format!("blockdb --db {folder} health"));
+            if output.status == 0 { Ok(()) } else { Err(output) }
+        });
+        server
+    }
+
+    /// Runs `renew-recovery` with these further `options`.
+    pub fn renew(&self, options: &str) {
+        self.run_ok(&format!("blockdb --db shop renew-recovery safe {options}"));
+    }
+
+    /// The command line of the drill.
+    pub fn drill_command(&self) -> String {
+        format!("blockdb backup --verify {} --recovery safe", self.address)
+    }
+
+    /// The command line of a restore from the first address into `folder`.
+    pub fn restore_command(&self, folder: &str, options: &str) -> String {
+        format!("blockdb --db {folder} restore {} --recovery safe {options}", self.address)
+    }
+
+    /// Moves the stopped server to a new CA in `folder`, with the three steps of the manual. Returns the notes.
+    pub fn change_authority(&self, folder: &str) -> String {
+        self.run_ok(&format!(
+            "blockdb certs {folder} && cat {folder}/ca.crt >> shop/certs/ca.crt && \
+             blockdb certs shop --renew --authority {folder} && cp {folder}/ca.crt shop/certs/ca.crt"
+        ))
+    }
+
+    /// The keys that `blockdb` exports. `command` is the beginning of its command line.
+    pub fn exported_keys(&self, command: &str) -> Keys {
+        let lines = self.protected.shell.run_ok(&format!("{command} export orders"));
+        parse_json_lines(&lines).iter().map(|it| it["key"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// The keys that a trial restore from the first address has. The recovery folder must be fresh.
+    pub fn restored_keys(&self) -> Keys {
+        self.run_ok(&format!("rm -rf trial && {}", self.restore_command("trial", "")));
+        self.exported_keys("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial")
+    }
+}
+
+fn exports(variables: &[(&str, String)]) -> String {
+    let commands = variables.iter().map(|(name, value)| format!("export {name}={value}; "));
+    commands.collect::<Vec<_>>().concat()
+}
+
+/// The commit time in the output of `insert`.
+pub fn commit_time(output: &str) -> String {
+    output.split('\t').nth(3).expect(output).to_owned()
+}
