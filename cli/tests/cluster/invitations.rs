@@ -269,12 +269,18 @@ fn all_nodes_report_the_same_backup_and_a_new_destination_keeps_the_other_settin
     let _first = server.serve("shop");
     let (_second, port) = add_node(&server, "two");
     let last_backup_on = |port: u16| {
-        server.retry_until_ok(&server.client_command(port, "operator", "stats | grep last_at"))
+        // `stats` would ask the leader, whichever node gets the call.
+        let health = server.retry_until_ok(&format!(
+            "curl -s --noproxy '*' --cacert safe/ca.crt -H \"Authorization: Bearer $(cat safe/tokens/operator.token)\" \
+             https://127.0.0.1:{port}/health/ready"
+        ));
+        let health: serde_json::Value = serde_json::from_str(&health).expect(&health);
+        health["backup"]["last"].as_str().map(str::to_owned)
     };
     for (maker, other) in [(port, server.port), (server.port, port)] {
         server.retry_until_ok(&server.client_command(maker, "operator", "backup --now"));
         wait::until("both nodes report the same backup", || {
-            last_backup_on(other) == last_backup_on(maker)
+            last_backup_on(other).is_some_and(|time| Some(time) == last_backup_on(maker))
         });
     }
 
