@@ -13,7 +13,7 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::disk::Vfs;
 use crate::disk::encryption::EncryptedVfs;
-use crate::disk::if_exists::list_if_exists;
+use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::error::{Code, Error, Result};
 use crate::proof;
 use crate::shard::Shard;
@@ -22,6 +22,16 @@ use crate::shard::Shard;
 pub const SUCCESSOR_LINK_FILE: &str = "continued";
 /// The file in a destination that names the copy of the database which may write there.
 pub const OWNER_FILE: &str = "owner";
+const OWNER_FILE_BYTES_MAX: usize = 1 << 20;
+
+/// The fields of that file which a backup by hand needs. Servers write it.
+#[derive(serde::Deserialize)]
+struct Owner {
+    database: String,
+    generation: u64,
+    /// The generations of the earlier owners.
+    earlier: Vec<u64>,
+}
 
 impl Database {
     /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
@@ -108,17 +118,36 @@ impl BackupManager<'_> {
         }
     }
 
-    /// Refuses a folder whose backups continue elsewhere. A restore follows the link, and would not find a new backup.
-    pub(super) fn check_has_no_successor(&self, dir: &Path) -> Result<()> {
-        let entries = list_if_exists(&*self.shard.env.host.vfs, dir)?;
-        if entries.iter().all(|entry| entry.name != SUCCESSOR_LINK_FILE) {
+    /// Refuses a folder that this copy of the database has lost to another one.
+    pub(super) fn check_not_taken_over(&self, dir: &Path) -> Result<()> {
+        let vfs = &*self.shard.env.host.vfs;
+        // These files are never encrypted.
+        let vfs = vfs.encryption().map_or(vfs, |encryption| &**encryption.inner());
+        let entries = list_if_exists(vfs, dir)?;
+        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+        let read_owner = || read_if_exists(vfs, &dir.join(OWNER_FILE), OWNER_FILE_BYTES_MAX);
+        let generation = database_generation(self.shard);
+        // A server reports a damaged record, and ignores that of another database.
+        let owner = has(OWNER_FILE).then(read_owner).transpose()?.flatten();
+        let owner = owner.and_then(|it| serde_json::from_slice::<Owner>(&it).ok());
+        let has_other_owner = owner.is_some_and(|owner| {
+            owner.database == self.shard.env.system_collection_id.to_string()
+                && owner.generation != generation
+                && (owner.generation > generation || owner.earlier.contains(&generation))
+        });
+        let dir = dir.display();
+        let detail = if has(SUCCESSOR_LINK_FILE) {
+            format!(
+                "a restored copy has replaced the database of the backup in {dir}, so a restore would not find a new backup there; \
+                 use the folder that {dir}/{SUCCESSOR_LINK_FILE} names, or a new one"
+            )
+        } else if has_other_owner {
+            format!(
+                "a restored copy of this database has taken over the backups in {dir}; use a new folder"
+            )
+        } else {
             return Ok(());
-        }
-        let detail = format!(
-            "a restored copy has replaced the database of the backup in {0}, so a restore would not find a new backup there; \
-             use the folder that {0}/{SUCCESSOR_LINK_FILE} names, or a new one",
-            dir.display()
-        );
+        };
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 

@@ -179,7 +179,7 @@ impl BackupManager<'_> {
     ) -> Result<BackupReport> {
         self.group_handle.check_writable()?;
         self.check_destination(dir)?;
-        self.check_has_no_successor(dir)?;
+        self.check_not_taken_over(dir)?;
         // Damage that cannot be repaired must not keep new records out of the backup.
         let repair_result = self.repair_marked_damage(dir);
         let add_result = self.add_state(dir, retention, skipped_groups);

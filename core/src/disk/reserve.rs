@@ -7,12 +7,12 @@
 //! | part of the file that is left | what stops |
 //! |---|---|
 //! | less than all | new records, columns, maps and the building of indexes |
-//! | 11/16 | writes to large files, except the log |
-//! | 10/16 | writes to small files, such as restart points |
+//! | 10/16 | writes to large files, except the log |
 //! | 9/16 | new log entries |
 //! | 8/16 | entries from the leader |
+//! | 7/16 | writes to small files, with which a logged purge is completed |
 //!
-//! The last half is for Raft's votes, and for the copy of the newest log segment that recovery makes. So a Raft log
+//! The rest is for Raft's votes, and for the copy of the newest log segment that recovery makes. So a Raft log
 //! does not meet a full disk, which would end its node.
 
 mod vfs;
@@ -51,13 +51,13 @@ pub struct ReserveSizes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReserveUse {
     /// A write to a large file outside the log.
-    LargeFile = 11,
-    /// A write to a small file. A purge needs only those.
-    SmallFile = 10,
+    LargeFile = 10,
     /// An entry that this node commits or proposes.
     NewEntry = 9,
     /// An entry from the leader. It may use more, so that a leader stops before its followers.
     ReplicatedEntry = 8,
+    /// A write to a small file, such as a restart point.
+    SmallFile = 7,
     /// A write to the log. Its entries were checked before.
     LogFile = 0,
 }

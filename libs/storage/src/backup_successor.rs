@@ -19,6 +19,10 @@ const LINKS_MAX: usize = 1000;
 struct Link {
     /// The address of the next backup.
     place: String,
+    /// The same address from the folder of this link, as `restore-7` or `../restore-7`. It stays valid if both backups
+    /// are copied or moved together. Version 0.2 neither writes nor reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    relative: Option<String>,
     /// When its database has replaced the earlier one, in microseconds since 1970.
     time_us: i64,
     /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
@@ -115,8 +119,13 @@ pub fn write_link(
     restored_time: Option<String>,
     options: &ObjectStoreOptions,
 ) -> Result<()> {
-    let link =
-        Link { place: next_address.to_owned(), time_us: time.micros(), restored: restored_time };
+    let relative = relative_address(earlier, next_address);
+    let link = Link {
+        place: next_address.to_owned(),
+        relative,
+        time_us: time.micros(),
+        restored: restored_time,
+    };
     let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
     let earlier_storage = ObjectStorage::open(earlier, options)?;
     block_on(|| earlier_storage.put(SUCCESSOR_LINK_FILE, text.into()))
@@ -129,6 +138,26 @@ pub fn has_backup(address: &str, options: &ObjectStoreOptions) -> Result<bool> {
     }
     let storage = ObjectStorage::open(address, options)?;
     block_on(|| backup::has_backup(&storage))
+}
+
+/// The address `to` as seen from `from`, if it is a subfolder or a neighbour.
+fn relative_address(from: &str, to: &str) -> Option<String> {
+    let from = from.trim_end_matches('/');
+    let (parent, name) = to.rsplit_once('/')?;
+    match from.rsplit_once('/') {
+        _ if parent == from => Some(name.to_owned()),
+        Some((own_parent, _)) if own_parent == parent => Some(format!("../{name}")),
+        _ => None,
+    }
+}
+
+/// The reverse of [`relative_address`].
+fn resolve_address(from: &str, relative: &str) -> String {
+    let from = from.trim_end_matches('/');
+    match (relative.strip_prefix("../"), from.rsplit_once('/')) {
+        (Some(name), Some((parent, _))) => format!("{parent}/{name}"),
+        _ => format!("{from}/{relative}"),
+    }
 }
 
 fn as_folder(address: &str) -> Option<PathBuf> {
@@ -151,10 +180,13 @@ fn read_links(
         let Some(bytes) = read_file(address, SUCCESSOR_LINK_FILE, options)? else {
             return Ok(links);
         };
-        let link = serde_json::from_slice(&bytes).map_err(|error| {
+        let mut link: Link = serde_json::from_slice(&bytes).map_err(|error| {
             let detail = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
             Error::corrupt(&Path::new(address).join(SUCCESSOR_LINK_FILE), 0, detail)
         })?;
+        if let Some(relative) = &link.relative {
+            link.place = resolve_address(address, relative);
+        }
         links.push(link);
     }
     Err(Error::corrupt(
@@ -162,4 +194,20 @@ fn read_links(
         0,
         "the backups continue each other in a cycle",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_follows_a_backup_that_was_moved_with_its_successors() {
+        for (from, moved_from) in
+            [("s3://b/shop", "/mnt/copy"), ("s3://b/shop/restore-5", "/mnt/copy/restore-5")]
+        {
+            let relative = relative_address(from, "s3://b/shop/restore-7").unwrap();
+            assert_eq!(resolve_address(moved_from, &relative), "/mnt/copy/restore-7");
+        }
+        assert_eq!(relative_address("s3://b/shop-restore-5", "s3://b/shop/restore-7"), None);
+    }
 }

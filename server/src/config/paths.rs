@@ -20,16 +20,24 @@ pub struct NamedFile<'a> {
     pub setting: &'static str,
     /// Its value, which may be empty.
     pub path: &'a mut String,
-    /// Whether the file has credentials.
+    /// Whether the file must stay out of invitations.
     pub is_secret: bool,
 }
 
 impl Config {
-    /// The settings that name such files. The keys and certificates of the server itself are not among them.
-    pub fn named_files(&mut self) -> [NamedFile<'_>; 8] {
+    /// Whether the server of `init` uses a certificate of its operator, instead of the one in its folder.
+    pub fn has_foreign_certificate(&self) -> bool {
+        let certificate = Path::new(&self.tls.certificate);
+        let is_foreign = |root: &Path| certificate != root.join("certs/server.crt");
+        !self.tls.certificate.is_empty() && server_folder_from_config(self).is_some_and(is_foreign)
+    }
+
+    /// The settings that name such files. The keys and certificates that `init` has made are not among them.
+    pub fn named_files(&mut self) -> Vec<NamedFile<'_>> {
+        let has_foreign_certificate = self.has_foreign_certificate();
         let public = |setting, path| NamedFile { setting, path, is_secret: false };
         let secret = |setting, path| NamedFile { setting, path, is_secret: true };
-        [
+        let mut files = vec![
             public("auth.jwt_key", &mut self.auth.jwt_key),
             public("timestamp.certificate", &mut self.timestamp.certificate),
             public("backup.authority", &mut self.backup.authority),
@@ -38,7 +46,13 @@ impl Config {
             secret("backup.credentials", &mut self.backup.credentials),
             secret("publish.credentials", &mut self.publish.credentials),
             secret("archive.credentials", &mut self.archive.credentials),
-        ]
+        ];
+        if has_foreign_certificate {
+            // The certificate belongs to one machine, and its file may have the key too.
+            files.push(secret("tls.certificate", &mut self.tls.certificate));
+            files.push(secret("tls.key", &mut self.tls.key));
+        }
+        files
     }
 }
 
@@ -51,9 +65,15 @@ pub fn is_on_same_device(destination: &str, dir: &Path) -> bool {
 
 /// The folder for which `init` has written `config`, as its paths spell it.
 pub fn server_folder_from_config(config: &Config) -> Option<&Path> {
-    let certificate = Path::new(&config.tls.certificate);
-    let is_from_init = certificate.is_absolute() && certificate.ends_with("certs/server.crt");
-    certificate.parent()?.parent().filter(|_| is_from_init)
+    // An operator can replace the certificate for clients by one of a public authority.
+    let certificates = [
+        (&config.tls.certificate, "certs/server.crt"),
+        (&config.tls.node_certificate, "certs/node.crt"),
+    ];
+    certificates.into_iter().find_map(|(path, name)| {
+        let path = Path::new(path);
+        path.parent()?.parent().filter(|_| path.is_absolute() && path.ends_with(name))
+    })
 }
 
 /// The absolute path of the server's folder around the database in `dir`, if there is one. A folder can have several

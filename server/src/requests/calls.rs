@@ -222,7 +222,11 @@ impl App {
             )));
         }
         let (permits, slot) = self.reserve_queue_slots(1)?;
-        let back_up = move |app: &App| app.db.backup(&folder);
+        let back_up = move |app: &App| {
+            let report = app.db.backup(&folder)?;
+            app.backups.describe_server_in(&app.unchecked_engine, Path::new(&folder))?;
+            Ok(report)
+        };
         self.join_call(self.spawn_call(permits, slot, None, false, back_up)).await
     }
 

@@ -9,9 +9,11 @@ use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_storage::ObjectStoreOptions;
 
 use super::recovery::now;
-use super::{RecoveryFolder, SETTINGS_FILE, files};
+use super::{RecoveryFolder, SETTINGS_FILE, default_secure_config, files};
 use crate::config::read_file;
-use crate::jobs::backups::recovery_needs::{RecoveryNeeds, fingerprint, setting_fingerprints};
+use crate::jobs::backups::recovery_needs::{
+    RecoveryNeeds, file_fingerprint, fingerprint, setting_fingerprints,
+};
 use crate::transport::tls::authority::with_localhost_names;
 use crate::transport::tls::subject_alt_names;
 
@@ -35,6 +37,8 @@ const BACKUP_DELAY_US_MAX: i64 = 3600 * 1_000_000;
 pub struct DrillFindings {
     /// What the recovery folder lacks for a working replacement.
     pub missing: Vec<String>,
+    /// The address to which the server has moved its backups since this one.
+    pub moved_to: Option<String>,
     /// What could not be checked, and differences with which a replacement works.
     pub warnings: Vec<String>,
 }
@@ -71,9 +75,10 @@ impl RecoveryFolder {
                 Timestamp::from_micros(due_us)
             ));
         }
+        findings.moved_to.clone_from(&needs.moved_to);
         self.compare_keys(&needs, &mut findings)?;
         // After a renewal, the rest of the folder can be newer than the backup.
-        if self.renewed_us()?.is_some_and(|renewed_us| renewed_us >= needs.time_us) {
+        if self.was_renewed_after(&needs)? {
             self.check_own_files(&mut findings)?;
         } else {
             self.compare_certificates(&needs, &mut findings)?;
@@ -107,8 +112,9 @@ impl RecoveryFolder {
         if needs.authorities.is_empty() {
             return Ok(());
         }
-        let has_authority = ["ca.crt", "ca.key"].iter().all(|name| self.path(name).exists());
-        if !has_authority || !self.is_trusted_by("the backup", &needs.authorities)? {
+        if self.check_can_issue().is_err()
+            || !self.is_trusted_by("the backup", &needs.authorities)?
+        {
             let advice = "the current certificate authority (add --authority with its folder)";
             findings.missing.push(advice.to_owned());
         }
@@ -123,17 +129,20 @@ impl RecoveryFolder {
     }
 
     fn compare_settings(&self, needs: &RecoveryNeeds, findings: &mut DrillFindings) -> Result<()> {
-        let Some(settings) = self.settings()? else {
-            findings.missing.push("the settings".to_owned());
-            return Ok(());
-        };
+        // Without a copy of the settings, a replacement gets those of `init`.
+        let settings = self.settings()?.map_or_else(|| default_secure_config(Path::new("")), Ok)?;
         let own = setting_fingerprints(&settings);
         let names: BTreeSet<&String> = own.keys().chain(needs.settings.keys()).collect();
         let changed = names.into_iter().filter(|name| own.get(*name) != needs.settings.get(*name));
-        let (essential, other): (Vec<&str>, Vec<&str>) = changed
+        let (essential, mut other): (Vec<&str>, Vec<&str>) = changed
             .map(String::as_str)
             .partition(|name| ESSENTIAL_SETTINGS.iter().any(|start| name.starts_with(start)));
         findings.missing.extend(essential.iter().map(|name| format!("the current {name}")));
+        for (name, needed) in &needs.tokens {
+            if fingerprint_of(&self.path("tokens").join(name))?.as_ref() != Some(needed) {
+                other.push(name);
+            }
+        }
         if !other.is_empty() && !needs.is_node {
             findings.warnings.push(format!(
                 "a replacement would get earlier values of {}; `blockdb renew-recovery` copies the current ones",
@@ -145,7 +154,12 @@ impl RecoveryFolder {
 
     fn compare_files(&self, needs: &RecoveryNeeds, findings: &mut DrillFindings) -> Result<()> {
         for (setting, needed) in &needs.files {
-            let own = fingerprint_of(&self.named_file(setting))?;
+            // Each node has its own certificate.
+            if needs.is_node && setting.starts_with("tls.") {
+                continue;
+            }
+            let own = read_if_present(&self.named_file(setting))?;
+            let own = own.map(|content| file_fingerprint(setting, &content));
             if own.is_none() || (needed.is_some() && own != *needed) {
                 findings.missing.push(format!("the current file of {setting}"));
             }
@@ -156,8 +170,12 @@ impl RecoveryFolder {
     /// Checks that this folder has its authority, its settings and the files that these name.
     fn check_own_files(&self, findings: &mut DrillFindings) -> Result<()> {
         let mut settings = self.settings()?.unwrap_or_default();
-        let names = ["ca.crt", "ca.key", SETTINGS_FILE].into_iter();
-        findings.missing.extend(names.filter(|name| !self.path(name).exists()).map(str::to_owned));
+        if let Err(error) = self.check_can_issue() {
+            findings.missing.push(format!("a usable certificate authority ({})", error.detail()));
+        }
+        if !self.path(SETTINGS_FILE).exists() {
+            findings.missing.push("the settings".to_owned());
+        }
         let named = settings.named_files().into_iter().filter(|file| !file.path.is_empty());
         let missing = named.filter(|file| !self.named_file(file.setting).exists());
         findings.missing.extend(missing.map(|file| format!("the file of {}", file.setting)));
@@ -175,6 +193,16 @@ impl RecoveryFolder {
 }
 
 impl DrillFindings {
+    /// Fails with `precondition_failed` if the server has made later backups at another address.
+    pub fn check_is_newest(&self) -> Result<()> {
+        let Some(address) = &self.moved_to else { return Ok(()) };
+        let detail = format!(
+            "this is not the newest backup, because the server has made later ones in {address}; use that address. To restore this \
+             one all the same, give its time with `restore --at`"
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
     /// Fails with `precondition_failed` unless `recovery` is enough for a working replacement.
     pub fn check(&self, recovery: &Path) -> Result<()> {
         if self.missing.is_empty() {
@@ -192,13 +220,13 @@ impl DrillFindings {
 
 /// Must be called after a command has backed up `db` into `dir` itself, so that drills can check this backup too.
 pub fn record_recovery_needs(db: &Db, dir: &Path) -> Result<()> {
-    let database = db.database();
-    let backup_us = database.backups().backup_times(dir)?.last().map_or(0, |time| time.micros());
-    let Some(needs) = RecoveryNeeds::of_server(database, backup_us)? else { return Ok(()) };
-    needs.write(&files::path_to_setting(files::absolute(dir)?)?, &ObjectStoreOptions::default())
+    RecoveryNeeds::record_in_folder(db.database(), &files::absolute(dir)?)
 }
 
 fn fingerprint_of(path: &Path) -> Result<Option<String>> {
-    let read = || read_file("--recovery", &path.to_string_lossy()).map(|bytes| fingerprint(&bytes));
-    path.exists().then(read).transpose()
+    Ok(read_if_present(path)?.map(|content| fingerprint(&content)))
+}
+
+fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
+    path.exists().then(|| read_file("--recovery", &path.to_string_lossy())).transpose()
 }

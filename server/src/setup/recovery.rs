@@ -54,6 +54,11 @@ impl RecoveryFolder {
         self.root.join(NAMED_FILES_FOLDER).join(setting)
     }
 
+    /// Fails unless its authority can issue a certificate.
+    pub(super) fn check_can_issue(&self) -> Result<()> {
+        self.issue_certificate(CertificateSubject::Node).map(drop)
+    }
+
     /// Whether its authority is among the certificates in `pem`, which are from `source`.
     pub(super) fn is_trusted_by(&self, source: &str, pem: &str) -> Result<bool> {
         self.authority()?.is_trusted_by(source, pem)

@@ -10,10 +10,10 @@ use super::recovery::now;
 use super::{KEYS_FOLDER, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, settings_text};
 use crate::config::paths::server_folder_from_config;
 use crate::config::{Config, read_file};
-use crate::jobs::backups::recovery_needs::fingerprint;
+use crate::jobs::backups::recovery_needs::{RecoveryNeeds, fingerprint};
 use crate::jobs::protections::with_recorded_settings;
 
-/// The file with the time of the last renewal, in microseconds since 1970.
+/// The file with the time of the last renewal, in microseconds since 1970, and the generation of its database.
 const RENEWED_FILE: &str = "renewed";
 /// The folder for keys whose names other keys have taken.
 const EARLIER_KEYS_FOLDER: &str = "earlier";
@@ -36,6 +36,13 @@ impl RecoveryFolder {
             files::absolute(server_folder_from_config(&own_settings).unwrap_or(folder.root()))?;
         let mut config = with_recorded_settings(&own_settings, db.database(), &root)?;
         config.backup.take_over.clear();
+        // A replacement has the address of the first server, and not that of the node which renews the folder.
+        let is_node = db.database().restart_point_member_state().is_some();
+        let first_settings = self.settings()?.filter(|_| is_node);
+        if let Some(first) = &first_settings {
+            config.server.listen.clone_from(&first.server.listen);
+            config.cluster.region.clone_from(&first.cluster.region);
+        }
         let keys = folder.root().join(KEYS_FOLDER);
         self.check_belongs_to(&keys, master_key)?;
         let authority = authority.map_or_else(|| Ok(self.clone()), RecoveryFolder::open)?;
@@ -55,7 +62,7 @@ impl RecoveryFolder {
             let trusted = Path::new(&config.tls.authority);
             files::copy(TRUSTED_AUTHORITIES, trusted, &self.named_file(TRUSTED_AUTHORITIES))?;
         }
-        if !config.tls.certificate.is_empty() {
+        if !config.tls.certificate.is_empty() && first_settings.is_none() {
             let certificate = Path::new(&config.tls.certificate);
             files::copy("tls.certificate", certificate, &self.path("server.crt"))?;
         }
@@ -65,8 +72,13 @@ impl RecoveryFolder {
                 files::copy(name, &from.join(&entry.name), &self.path(name).join(&entry.name))?;
             }
         }
+        if !config.tls.authority.is_empty() && self.path("auditor/ca.crt").exists() {
+            let trusted = self.named_file(TRUSTED_AUTHORITIES);
+            files::copy(TRUSTED_AUTHORITIES, &trusted, &self.path("auditor/ca.crt"))?;
+        }
         self.store_settings(&config)?;
-        files::write(&files::absolute(&self.path(RENEWED_FILE))?, &format!("{began_us}\n"))
+        let text = format!("{began_us} {}\n", db.database().restore_generation());
+        files::write(&files::absolute(&self.path(RENEWED_FILE))?, &text)
     }
 
     /// Writes the settings `config`, and copies the files that they name.
@@ -77,10 +89,15 @@ impl RecoveryFolder {
         files::write(&files::absolute(&self.path(SETTINGS_FILE))?, &settings_text(config))
     }
 
-    /// When the last complete renewal began.
-    pub(super) fn renewed_us(&self) -> Result<Option<i64>> {
+    /// Whether the server that `needs` describes has renewed this folder since then.
+    pub(super) fn was_renewed_after(&self, needs: &RecoveryNeeds) -> Result<bool> {
         let text = self.path(RENEWED_FILE).exists().then(|| self.read(RENEWED_FILE)).transpose()?;
-        Ok(text.and_then(|text| text.trim().parse().ok()))
+        let Some((time_us, generation)) = text.as_deref().and_then(|it| it.trim().split_once(' '))
+        else {
+            return Ok(false);
+        };
+        Ok(generation.parse() == Ok(needs.generation)
+            && time_us.parse().is_ok_and(|time_us: i64| time_us >= needs.time_us))
     }
 
     /// Refuses the folder of another server: one that shares no signing key in `keys` and no master key with this one.

@@ -18,6 +18,7 @@ use crate::config::paths::server_folder_from_config;
 use crate::config::protection::Protection;
 use crate::jobs::backups::destination::BackupDestination;
 use crate::jobs::backups::ownership::{self, Entitlement};
+use crate::jobs::backups::state_file::DestinationState;
 use crate::jobs::protections::{read_required_protections, rebase_paths};
 use crate::transport::tls::authority::CertificateSubject;
 
@@ -98,13 +99,15 @@ impl ServerReplacement {
         let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
-        let adopt_result = self.adopt_protections(&db, full_backup);
-        adopt_result.and(db.close())?;
-        if !self.config.encryption.master_key.is_empty() {
-            files::add_master_keys(Path::new(&self.config.encryption.master_key), master_key)?;
-        }
-        self.add_certificates_and_tokens()?;
-        self.add_named_files()?;
+        let mut complete = || {
+            self.adopt_protections(&db)?;
+            self.add_master_key(master_key)?;
+            self.add_certificates_and_tokens()?;
+            self.add_named_files()?;
+            // This comes after all that can fail, because it stops the backups of the original.
+            self.take_over_backups(&db, full_backup)
+        };
+        complete().and(db.close())?;
 
         // The settings come last, so that no server starts from an incomplete folder.
         match self.has_settings {
@@ -115,7 +118,7 @@ impl ServerReplacement {
     }
 
     /// Gives the settings all protections of the original.
-    fn adopt_protections(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
+    fn adopt_protections(&mut self, db: &Db) -> Result<()> {
         let required = read_required_protections(db.database())?;
         for protection in Protection::ALL {
             let Some((section, requirement)) = protection.section().zip(required.get(protection))
@@ -138,9 +141,6 @@ impl ServerReplacement {
                 .fill_defaults_from(&self.config, &requirement.settings_for(self.root.to_str()))?;
         }
 
-        if !self.config.backup.place.is_empty() {
-            self.take_over_backups(db, full_backup);
-        }
         if let Some(id) = db.database().keys().reload_missing_key()? {
             self.manual_steps.push(format!(
                 "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
@@ -171,10 +171,13 @@ impl ServerReplacement {
 
     /// Makes the restored database the owner of its destination. That may be lost too, and must not keep the server from
     /// starting.
-    fn take_over_backups(&mut self, db: &Db, full_backup: Option<&Path>) {
+    fn take_over_backups(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
+        let place = self.config.backup.place.clone();
+        if place.is_empty() {
+            return Ok(());
+        }
         let acquire = || {
-            let place = Path::new(&self.config.backup.place);
-            let options = self.sources()?.store_options_of(&self.config, place);
+            let options = self.sources()?.store_options_of(&self.config, Path::new(&place));
             let first = BackupDestination::with_options(&self.config.backup, options)?;
             let entitlement = Entitlement::Replacement {
                 full_backup: full_backup.map(Path::to_owned),
@@ -182,18 +185,46 @@ impl ServerReplacement {
             };
             ownership::acquire(&first, db.database(), &entitlement)
         };
-        match acquire() {
-            Ok(owned) => self.manual_steps.push(
-                owned.notice.unwrap_or_else(|| format!("New backups go to {}.", owned.destination)),
-            ),
-            Err(error) => {
-                self.config.backup.take_over = ownership::restore_name(db.database());
-                self.manual_steps.push(format!(
-                    "The server takes over {} when it can write there, and raises an alert until then. Now this has failed: {error}",
-                    self.config.backup.place
-                ));
+        let step = match acquire() {
+            // Backups into the empty folder of a missing mount would report success, and no restore would find them.
+            Ok(owned) if owned.is_unused && !Path::new(&place).starts_with(&self.root) => {
+                let place = owned.destination.to_string();
+                let step = format!(
+                    "No backups are made yet, because {place} lacks those of the original. Mount it, or set backup.place."
+                );
+                DestinationState { place, had_backups: true, ..Default::default() }
+                    .store(db.database())?;
+                step
             }
+            Ok(owned) => {
+                let unchanged = || format!("New backups go to {}.", owned.destination);
+                self.manual_steps.push(owned.notice.clone().unwrap_or_else(unchanged));
+                return Ok(());
+            }
+            Err(error) => format!(
+                "The server takes over {place} when it can write there, and raises an alert until then. Now this has failed: {error}"
+            ),
+        };
+        self.config.backup.take_over = ownership::restore_name(db.database());
+        self.manual_steps.push(step);
+        Ok(())
+    }
+
+    /// Installs the key that has opened the backup, unless a program supplies it.
+    fn add_master_key(&mut self, master_key: &MasterKey) -> Result<()> {
+        let encryption = &self.config.encryption;
+        if !encryption.master_key.is_empty() {
+            return files::add_master_keys(Path::new(&encryption.master_key), master_key);
         }
+        if !encryption.master_key_command.is_empty() {
+            self.manual_steps.push(format!(
+                "The server gets its master key from `{}`. Install this program. Or replace encryption.master_key_command by \
+                 encryption.master_key, with a copy of {}.",
+                encryption.master_key_command,
+                self.recovery.path("master.key").display()
+            ));
+        }
+        Ok(())
     }
 
     /// Puts back the files that the settings name. Those from outside of the server's folder get a path within it.
@@ -229,7 +260,7 @@ impl ServerReplacement {
             let trusted = trusted.unwrap_or_else(|| recovery.path("ca.crt"));
             files::copy("--recovery", &trusted, Path::new(&tls.authority))?;
         }
-        if is_missing(&tls.certificate) {
+        if is_missing(&tls.certificate) && !config.has_foreign_certificate() {
             let hosts = recovery.host_names()?;
             recovery.write_certificate(
                 CertificateSubject::Server(&hosts),

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use blockdb::{Code, MasterKey, Result};
 use blockdb_storage::ObjectStoreOptions;
+use blockdb_storage::backup_successor::locate_backup;
 
-use super::RecoveryFolder;
+use super::{DrillFindings, RecoveryFolder};
 use crate::config::Config;
 
 /// The sources of one command.
@@ -45,6 +46,13 @@ impl RestoreSources {
             }
         }
         first_refusal.expect("the recovery folder is always tried")
+    }
+
+    /// Compares the recovery folder with the backup that a restore from `first_address` reads by default.
+    pub fn compare_with_newest_backup(&self, first_address: &Path) -> Result<DrillFindings> {
+        let options = self.store_options(first_address);
+        let address = locate_backup(first_address, None, &options)?.address;
+        self.recovery.compare_with_backup(&address.to_string_lossy(), &options, None)
     }
 
     /// How to reach the bucket of the backup at `address`.

@@ -117,7 +117,7 @@ impl BackupCommand {
             newest_state.transpose()?,
         )?;
         super::restore::print_drill_warnings(&findings, cli);
-        Ok(findings.check(recovery_path)?)
+        Ok(findings.check_is_newest().and(findings.check(recovery_path))?)
     }
 
     #[cfg(not(feature = "server"))]

@@ -45,7 +45,7 @@ fn plan(tuning: &Tuning, volume_bytes: Option<u64>) -> (Tuning, ReserveSizes) {
     let rewrite_bytes = 2 * tuning.ledger_segment_bytes;
     let large_rewrite_bytes = volume_bytes.map_or(0, |bytes| bytes / 32).min(16 * rewrite_bytes);
     let sizes = ReserveSizes {
-        // Half of the file must hold the copy of a log segment.
+        // The last part of the file must hold the copy of a log segment.
         file_bytes: (log_segment_bytes.max(rewrite_bytes) / 2 * 5).min(volume_part(8)),
         free_bytes_min: rewrite_bytes.max(large_rewrite_bytes).min(volume_part(4)),
         log_growth_bytes: log_segment_bytes.min(ZERO_FILL_BYTES_MAX),
@@ -73,7 +73,7 @@ mod tests {
             let volume_bytes = volume_mb.map(|megabytes: u64| megabytes << 20);
             let (tuning, sizes) = plan(&Tuning::for_memory(memory_mb << 20), volume_bytes);
             assert_eq!((sizes.file_bytes >> 20, sizes.free_bytes_min >> 20), (file_mb, free_mb));
-            assert!(tuning.log_segment_bytes < sizes.file_bytes / 2, "{volume_mb:?}");
+            assert!(tuning.log_segment_bytes < sizes.file_bytes / 16 * 7, "{volume_mb:?}");
         }
     }
 }

@@ -203,3 +203,24 @@ pub async fn wait_for_failure(server: &ServerContext) -> Error {
         sleep(FAILURE_POLL_INTERVAL).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_span_of_failures_ends_with_the_last_round_that_found_one() {
+        let start = Instant::now();
+        let span_seconds = |counts: [u64; 6]| {
+            let round = |(number, failed_requests): (u64, u64)| {
+                let totals = ServerTotals { failed_requests, ..ServerTotals::default() };
+                (start + Duration::from_secs(5 * number), totals)
+            };
+            failure_span(&(0..).zip(counts).map(round).collect()).as_secs()
+        };
+        assert_eq!(span_seconds([7, 7, 7, 7, 7, 7]), 0);
+        assert_eq!(span_seconds([0, 0, 90, 90, 90, 90]), 0);
+        assert_eq!(span_seconds([0, 50, 90, 90, 90, 90]), 5);
+        assert_eq!(span_seconds([0, 1, 2, 3, 4, 5]), 20);
+    }
+}

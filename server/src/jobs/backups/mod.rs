@@ -11,13 +11,14 @@
 //! takes over if it does not. Between backups, `scrubbing.rs` verifies them. `ownership.rs` decides whether this
 //! database may use the destination.
 
+mod completion;
 pub(crate) mod destination;
 pub(crate) mod ownership;
 mod plan;
 pub(crate) mod recovery_needs;
 mod schedule;
 mod scrubbing;
-mod state_file;
+pub(crate) mod state_file;
 mod status;
 
 use std::path::Path;
@@ -38,6 +39,7 @@ use crate::config::BackupSettings;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, is_on_same_device};
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
+use completion::complete_backup;
 use ownership::{Entitlement, OwnedDestination};
 use plan::{BackupPlan, LocalCopyCache};
 use recovery_needs::RecoveryNeeds;
@@ -168,6 +170,11 @@ impl BackupScheduler {
         self.plan.load_full().ok_or_else(not_configured_error)
     }
 
+    /// Must be called after a backup into the folder `dir` outside of the schedule, so that drills can check it too.
+    pub fn describe_server_in(&self, database: &Database, dir: &Path) -> Result<()> {
+        RecoveryNeeds::record_in_folder(database, dir)
+    }
+
     /// Ends a backup that is being made.
     pub fn stop(&self) {
         self.is_stopping.send_replace(true);
@@ -213,7 +220,7 @@ impl BackupScheduler {
                 Err(_) => {}
             }
         }
-        let OwnedDestination { destination, notice } = acquired?;
+        let OwnedDestination { destination, notice, .. } = acquired?;
         notice.iter().for_each(|notice| tracing::warn!("{notice}"));
         let address = destination.to_string();
         if address == plan.destination.to_string() {
@@ -406,25 +413,6 @@ impl BackupSchedule for BackupScheduler {
             place: destination,
             warning,
         })
-    }
-}
-
-/// Makes sure that a restore finds the backup of `time_us`, and records what its drill has to check.
-fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
-    ownership::confirm(&plan.first_destination, &plan.destination, database)?;
-    match RecoveryNeeds::of_server(database, time_us) {
-        Ok(None) => Ok(()),
-        Ok(Some(needs)) => {
-            let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
-            let (address, options) =
-                (plan.destination.to_string(), plan.destination.store_options());
-            RecoveryNeeds { next_backup_us, ..needs }.write(&address, &options)
-        }
-        // An invalid file of settings has its own alert, and the drill says that it could not check everything.
-        Err(error) => {
-            tracing::warn!(%error, "the backup does not describe what a replacement needs");
-            Ok(())
-        }
     }
 }
 

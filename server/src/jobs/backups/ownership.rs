@@ -54,6 +54,8 @@ pub enum Entitlement {
 pub struct OwnedDestination {
     /// Where the next backup belongs.
     pub destination: BackupDestination,
+    /// Whether it has no trace of any backup or owner.
+    pub is_unused: bool,
     /// What the operator has to know, if this call has begun a new backup.
     pub notice: Option<String>,
 }
@@ -71,10 +73,21 @@ pub fn acquire(
     entitlement: &Entitlement,
 ) -> Result<OwnedDestination> {
     let last = LastDestination::read(first, database)?;
-    let Some(owner) = last.owner.as_ref().filter(|it| !it.is(database)) else {
-        return Ok(OwnedDestination { destination: last.destination, notice: None });
-    };
     let own_generation = database.restore_generation();
+    let kept = |is_unused| OwnedDestination {
+        destination: last.destination.clone(),
+        is_unused,
+        notice: None,
+    };
+    let Some(owner) = &last.owner else { return Ok(kept(true)) };
+    if owner.is(database) {
+        // An earlier owner of version 0.2 does not read the record, and may have added a backup since.
+        let has_foreign_backup = last.backup_generation.is_some_and(|it| it != own_generation);
+        return match has_foreign_backup && last.destination.is_ahead_of(database)? {
+            true => begin_successor(first, &last.destination, database, owner, None),
+            false => Ok(kept(false)),
+        };
+    }
     let is_recovered = owner.is_recovered_as(database);
     let (may_continue, restored_time) = match entitlement {
         Entitlement::Replacement { full_backup, restored_time } => {
@@ -102,22 +115,32 @@ pub fn acquire(
     };
     if keeps_destination {
         new_owner.write(&last.destination)?;
-        return Ok(OwnedDestination { destination: last.destination, notice: None });
+        return Ok(kept(false));
     }
+    begin_successor(first, &last.destination, database, &new_owner, restored_time)
+}
 
-    let next = first.with_address(&successor_address(first, &last.destination, own_generation))?;
+/// Tests a new destination, gives it to `new_owner`, and then links `last` to it.
+fn begin_successor(
+    first: &BackupDestination,
+    last: &BackupDestination,
+    database: &Database,
+    new_owner: &Owner,
+    restored_time: Option<String>,
+) -> Result<OwnedDestination> {
+    let next = first.with_address(&successor_address(first, last, new_owner.generation))?;
     let storage = open(&next)?;
     block_on(|| backup::probe(&storage))?;
     new_owner.write(&next)?;
     let now = Timestamp::from_micros(database.wall_us());
-    let (old, new) = (last.destination.to_string(), next.to_string());
+    let (old, new) = (last.to_string(), next.to_string());
     backup_successor::write_link(&old, &new, now, restored_time, &next.store_options())?;
     let notice = format!(
         "New backups go to {new}, because {old} may have records that this database lacks. A restore from {first} finds them. \
          Erasures do not reach the old backup. When you no longer need it, delete only these folders directly in {old}: {}.",
-        last.destination.data_folders().join(", ")
+        last.data_folders().join(", ")
     );
-    Ok(OwnedDestination { destination: next, notice: Some(notice) })
+    Ok(OwnedDestination { destination: next, is_unused: false, notice: Some(notice) })
 }
 
 /// Must be called after a backup to `used`. Fails if another copy has taken the destination meanwhile, because a restore
@@ -140,6 +163,15 @@ pub fn confirm(
             Owner { earlier, ..Owner::of(database) }.write(used)
         }
     }
+}
+
+/// Returns the destination at the end of the links from `first`, if `database` owns it. This blocks.
+pub fn owned_by(
+    first: &BackupDestination,
+    database: &Database,
+) -> Result<Option<BackupDestination>> {
+    let last = LastDestination::read(first, database)?;
+    Ok(last.owner.is_some_and(|owner| owner.is(database)).then_some(last.destination))
 }
 
 /// The destination at the end of the links.

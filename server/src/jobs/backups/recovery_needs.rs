@@ -31,6 +31,10 @@ pub struct RecoveryNeeds {
     pub backup_us: i64,
     /// When the next scheduled backup is due.
     pub next_backup_us: Option<i64>,
+    /// The next value of `backup.place`, if the server has made later backups there.
+    pub moved_to: Option<String>,
+    /// The generation of the database.
+    pub generation: u64,
     /// Whether the server is a node of a cluster. The nodes differ in their names and in some settings.
     pub is_node: bool,
     /// The id of the master key.
@@ -43,13 +47,33 @@ pub struct RecoveryNeeds {
     pub certificate: String,
     /// See [`setting_fingerprints`].
     pub settings: BTreeMap<String, String>,
-    /// The files that settings name, with the fingerprint of each public one.
+    /// The fingerprints of the files in the folder `tokens`.
+    pub tokens: BTreeMap<String, String>,
+    /// The files that settings name. Each has its [`file_fingerprint`], unless this node lacks it.
     pub files: BTreeMap<String, Option<String>>,
 }
 
 impl RecoveryNeeds {
+    /// Describes the server of `database` in its backup in the folder `dir`, if it has a server.
+    pub fn record_in_folder(database: &Database, dir: &Path) -> Result<()> {
+        let Some(mut needs) = RecoveryNeeds::of_server_if_readable(database, 0) else {
+            return Ok(());
+        };
+        needs.backup_us = database.backups().backup_times(dir)?.last().map_or(0, |it| it.micros());
+        needs.write(&dir.to_string_lossy(), &ObjectStoreOptions::default())
+    }
+
+    /// Like [`RecoveryNeeds::of_server`], but only logs an error. An invalid file of settings has its own alert, and the
+    /// drill says that it could not check everything.
+    pub fn of_server_if_readable(database: &Database, backup_us: i64) -> Option<RecoveryNeeds> {
+        RecoveryNeeds::of_server(database, backup_us).unwrap_or_else(|error| {
+            tracing::warn!(%error, "the backup does not describe what a replacement needs");
+            None
+        })
+    }
+
     /// Describes the server of `database`. Returns `None` if its folder is not from `init` or from an invitation.
-    pub fn of_server(database: &Database, backup_us: i64) -> Result<Option<RecoveryNeeds>> {
+    fn of_server(database: &Database, backup_us: i64) -> Result<Option<RecoveryNeeds>> {
         let Some(root) = server_folder_of(database.dir(), &Config::default()) else {
             return Ok(None);
         };
@@ -69,18 +93,22 @@ impl RecoveryNeeds {
             time_us,
             backup_us,
             next_backup_us: None,
+            moved_to: None,
+            generation: database.restore_generation(),
             is_node: database.restart_point_member_state().is_some(),
             master_key: database.master_key_id()?,
             signing_keys: newest_signing_keys(&database.dir().join("global_metadata/keys"))?,
             authorities: text("tls.authority", &config.tls.authority)?,
             certificate: text("tls.certificate", &config.tls.certificate)?,
             settings: setting_fingerprints(&config),
+            tokens: fingerprints_in(&root.join("tokens"), |_| true)?,
             files: BTreeMap::new(),
         };
         for file in config.named_files().into_iter().filter(|file| !file.path.is_empty()) {
             // A node can lack a file that another node's settings name. That has its own alert.
-            let content = read_file(file.setting, file.path).ok().filter(|_| !file.is_secret);
-            needs.files.insert(file.setting.to_owned(), content.map(|it| fingerprint(&it)));
+            let content = read_file(file.setting, file.path).ok();
+            let fingerprint = content.map(|it| file_fingerprint(file.setting, &it));
+            needs.files.insert(file.setting.to_owned(), fingerprint);
         }
         Ok(Some(needs))
     }
@@ -107,6 +135,17 @@ impl RecoveryNeeds {
 /// The SHA-256 hash of `bytes`, in hexadecimal digits.
 pub fn fingerprint(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
+}
+
+/// The fingerprint of the file of `setting`. Of credentials it covers only the id of the access key, because somebody could
+/// guess a weak secret from it.
+pub fn file_fingerprint(setting: &str, content: &[u8]) -> String {
+    if !setting.ends_with(".credentials") {
+        return fingerprint(content);
+    }
+    let text = blockdb::hosting::text::decode_text(content).unwrap_or_default();
+    let is_id = |line: &&str| line.to_ascii_uppercase().contains("ACCESS_KEY_ID");
+    fingerprint(text.lines().filter(is_id).map(str::trim).collect::<String>().as_bytes())
 }
 
 /// The fingerprint of each setting that differs from its default, by its name. It leaves out the protections, because
@@ -149,14 +188,23 @@ fn public_pem(bytes: &[u8]) -> String {
 /// The fingerprints of the key files with the highest number in `folder`.
 fn newest_signing_keys(folder: &Path) -> Result<BTreeMap<String, String>> {
     let number_of = |name: &str| name.strip_suffix(".key")?.rsplit_once('-')?.1.parse::<u32>().ok();
-    let names: Vec<String> =
-        list_if_exists(&RealVfs, folder)?.into_iter().map(|entry| entry.name).collect();
-    let newest = names.iter().filter_map(|name| number_of(name)).max();
-    let newest_names = names.iter().filter(|name| newest.is_some() && number_of(name) == newest);
-    newest_names
-        .map(|name| {
-            let key = read_file("a signing key", &folder.join(name).to_string_lossy())?;
-            Ok((name.clone(), fingerprint(&key)))
+    let entries = list_if_exists(&RealVfs, folder)?;
+    let newest = entries.iter().filter_map(|entry| number_of(&entry.name)).max();
+    fingerprints_in(folder, |name| newest.is_some() && number_of(name) == newest)
+}
+
+/// The fingerprints of the files in `folder` whose names `is_wanted` accepts.
+fn fingerprints_in(
+    folder: &Path,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<BTreeMap<String, String>> {
+    let entries = list_if_exists(&RealVfs, folder)?.into_iter();
+    let wanted = entries.filter(|entry| !entry.is_dir && is_wanted(&entry.name));
+    wanted
+        .map(|entry| {
+            let content =
+                read_file("a key or a token", &folder.join(&entry.name).to_string_lossy())?;
+            Ok((entry.name, fingerprint(&content)))
         })
         .collect()
 }

@@ -42,26 +42,30 @@ impl DestinationState {
         database.dir().join("global_metadata").join("backups")
     }
 
-    /// Reads the state for the destination `place`. A damaged file is logged and counts as missing, because it must
-    /// not stop backups.
+    /// Reads the state for the destination `place`.
     pub fn load(database: &Database, place: &str) -> Result<DestinationState> {
+        let initial =
+            || DestinationState { place: place.to_owned(), ..DestinationState::default() };
+        let stored = DestinationState::load_any(database)?;
+        Ok(stored.filter(|state| state.place == place).unwrap_or_else(initial))
+    }
+
+    /// Reads the state, for whichever destination. A damaged file is logged and counts as missing, because it must not
+    /// stop backups.
+    pub fn load_any(database: &Database) -> Result<Option<DestinationState>> {
         let path = DestinationState::path(database);
         let parse = |bytes: Vec<u8>| {
             serde_json::from_slice(&bytes)
                 .map_err(|error| Error::corrupt(&path, 0, error.to_string()))
         };
         let bytes = read_if_exists(&*database.host().vfs, &path, FILE_BYTES_MAX);
-        let stored: Option<DestinationState> = match bytes.and_then(|it| it.map(parse).transpose())
-        {
+        match bytes.and_then(|it| it.map(parse).transpose()) {
             Err(error) if error.code() == Code::Corrupt => {
                 tracing::warn!(%error, "the server does not remember its earlier backups");
-                None
+                Ok(None)
             }
-            stored => stored?,
-        };
-        let initial =
-            || DestinationState { place: place.to_owned(), ..DestinationState::default() };
-        Ok(stored.filter(|state| state.place == place).unwrap_or_else(initial))
+            stored => stored,
+        }
     }
 
     /// Replaces the file.

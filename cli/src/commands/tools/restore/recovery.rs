@@ -42,7 +42,10 @@ impl RestoreCommand {
         let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
         let findings = recovery.compare_with_backup(&source, &store_options, None)?;
         print_drill_warnings(&findings, cli);
-        Ok(findings.check(recovery_path).map_err(|error| error.note("the trial is complete"))?)
+        let newest_result = if self.at.is_none() { findings.check_is_newest() } else { Ok(()) };
+        Ok(newest_result
+            .and(findings.check(recovery_path))
+            .map_err(|error| error.note("the trial is complete"))?)
     }
 
     pub(super) fn restore_as_replacement(
@@ -61,6 +64,12 @@ impl RestoreCommand {
         let mut replacement = ServerReplacement::begin(root, recovery.clone())?;
         let sources = replacement.sources()?;
         let store_options = sources.store_options(&self.dir);
+        // The restore itself reports a backup that cannot be read.
+        if self.at.is_none()
+            && let Ok(findings) = sources.compare_with_newest_backup(&self.dir)
+        {
+            findings.check_is_newest()?;
+        }
         let options = cli.server_options(replacement.settings())?;
         let dir = replacement.create_database_folder()?;
         let (master_key, result) = sources.with_master_key(|key| {

@@ -1,0 +1,53 @@
+//! The steps after the data of a scheduled backup is stored, and before the backup reports success.
+
+use std::sync::Arc;
+
+use blockdb::Result;
+use blockdb::hosting::Database;
+use blockdb_storage::ObjectStoreOptions;
+
+use super::destination::BackupDestination;
+use super::ownership;
+use super::plan::BackupPlan;
+use super::recovery_needs::RecoveryNeeds;
+use super::state_file::DestinationState;
+use crate::config::BackupSettings;
+
+/// Makes sure that a restore finds the backup of `time_us`, and records what its drill has to check. This blocks.
+pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
+    ownership::confirm(&plan.first_destination, &plan.destination, database)?;
+    let options = plan.destination.store_options();
+    if let Some(needs) = RecoveryNeeds::of_server_if_readable(database, time_us) {
+        let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
+        RecoveryNeeds { next_backup_us, ..needs }.write(&plan.destination.to_string(), &options)?;
+    }
+    // The earlier destination may be gone for good.
+    if let Err(error) = mark_earlier_destination(plan, database, options) {
+        tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
+    }
+    Ok(())
+}
+
+/// After a change of `backup.place`, notes the new address in the earlier destination. A link would be more convenient,
+/// but a copy of the folder with a new place would then redirect the restores of its original. The original's next
+/// backup removes this note.
+fn mark_earlier_destination(
+    plan: &BackupPlan,
+    database: &Database,
+    options: ObjectStoreOptions,
+) -> Result<()> {
+    let place = plan.first_destination.to_string();
+    let Some(earlier) = DestinationState::load_any(database)?.filter(|it| it.place != place) else {
+        return Ok(());
+    };
+    let settings = BackupSettings { place: earlier.place, ..BackupSettings::default() };
+    let earlier = BackupDestination::with_options(&settings, options.clone())?;
+    let Some(earlier) = ownership::owned_by(&earlier, database)? else { return Ok(()) };
+    let address = earlier.to_string();
+    match RecoveryNeeds::read(&address, &options)? {
+        Some(needs) if address != plan.destination.to_string() => {
+            RecoveryNeeds { moved_to: Some(place), ..needs }.write(&address, &options)
+        }
+        _ => Ok(()),
+    }
+}
