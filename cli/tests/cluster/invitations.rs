@@ -199,8 +199,6 @@ fn the_running_server_of_an_earlier_init_takes_a_node() {
         let _first = server.serve("shop");
         let (_second, port) = add_node(&server, "two");
         server.retry_until_ok(&server.client_command(port, "operator", "backup --now"));
-        // The first `init` has put no settings into the recovery folder, and the drill requires them.
-        server.retry_until_ok("blockdb --db shop renew-recovery safe");
         server.shell.run_ok("blockdb --db trial restore two/backup --recovery safe");
         server.retry_until_ok("blockdb --db two stats | grep next_at");
         server.retry_until_ok("blockdb --db two encrypt");

@@ -3,6 +3,7 @@
 mod answers;
 mod archive;
 mod columns;
+mod destinations;
 mod postgres_followers;
 mod protections;
 
