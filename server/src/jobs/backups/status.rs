@@ -13,7 +13,7 @@ use crate::config::BackupSettings;
 /// The pauses after failures.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
 /// How much longer each node of a cluster waits than the node with the rank before it.
-const NODE_STAGGER_US: i64 = 120 * 1_000_000;
+pub(super) const NODE_STAGGER_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
 const FUTURE_SKEW_US_MAX: i64 = 600 * 1_000_000;
 

@@ -14,6 +14,7 @@ use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
+use super::status::NODE_STAGGER_US;
 use super::*;
 
 mod damage;
