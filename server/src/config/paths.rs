@@ -67,8 +67,8 @@ pub fn is_on_same_device(destination: &str, dir: &Path) -> bool {
 pub fn server_folder_from_config(config: &Config) -> Option<&Path> {
     // An operator can replace the certificate for clients by one of a public authority.
     let certificates = [
-        (&config.tls.certificate, "certs/server.crt"),
         (&config.tls.node_certificate, "certs/node.crt"),
+        (&config.tls.certificate, "certs/server.crt"),
     ];
     certificates.into_iter().find_map(|(path, name)| {
         let path = Path::new(path);

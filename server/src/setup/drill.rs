@@ -197,8 +197,8 @@ impl DrillFindings {
     pub fn check_is_newest(&self) -> Result<()> {
         let Some(address) = &self.moved_to else { return Ok(()) };
         let detail = format!(
-            "this is not the newest backup, because the server has made later ones in {address}; use that address. To restore this \
-             one all the same, give its time with `restore --at`"
+            "this is not the newest backup, because a server of this database has made later ones in {address}; use that address, \
+             unless that server was a copy for tests. To restore this one all the same, give its time with `restore --at`"
         );
         Err(Error::new(Code::PreconditionFailed, detail))
     }

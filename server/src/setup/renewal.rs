@@ -15,6 +15,8 @@ use crate::jobs::protections::with_recorded_settings;
 
 /// The file with the time of the last renewal, in microseconds since 1970, and the generation of its database.
 const RENEWED_FILE: &str = "renewed";
+/// The id that a server gets when it invites its first node.
+const FIRST_NODE_ID: u64 = 1;
 /// The folder for keys whose names other keys have taken.
 const EARLIER_KEYS_FOLDER: &str = "earlier";
 /// The copy of the file with all authorities that the server trusts.
@@ -37,8 +39,9 @@ impl RecoveryFolder {
         let mut config = with_recorded_settings(&own_settings, db.database(), &root)?;
         config.backup.take_over.clear();
         // A replacement has the address of the first server, and not that of the node which renews the folder.
-        let is_node = db.database().restart_point_member_state().is_some();
-        let first_settings = self.settings()?.filter(|_| is_node);
+        let member = db.database().restart_point_member_state();
+        let is_later_node = member.is_some_and(|it| it.identity.node_id != FIRST_NODE_ID);
+        let first_settings = self.settings()?.filter(|_| is_later_node);
         if let Some(first) = &first_settings {
             config.server.listen.clone_from(&first.server.listen);
             config.cluster.region.clone_from(&first.cluster.region);

@@ -134,10 +134,18 @@ impl CertsCommand {
         if let Some(server) = ServerFolder::detect(&self.folder)
             && !self.folder.join(CA_FILES[0]).exists()
         {
-            let mut path = PathBuf::from(server.settings()?.tls.certificate);
-            if path.is_absolute() && path.ends_with("server.crt") {
-                path.pop();
-                return Ok(path);
+            // A folder of this command has a node's certificate. The one for clients may be the operator's own.
+            let tls = server.settings()?.tls;
+            for (path, name) in
+                [(tls.certificate, "server.crt"), (tls.node_certificate, "node.crt")]
+            {
+                let path = Path::new(&path);
+                let is_own = path.is_absolute() && path.ends_with(name);
+                let is_own =
+                    is_own && (name == "node.crt" || path.with_file_name("node.crt").exists());
+                if let Some(folder) = path.parent().filter(|_| is_own) {
+                    return Ok(folder.to_owned());
+                }
             }
         }
         Ok(self.folder.clone())

@@ -173,3 +173,55 @@ fn the_advice_to_delete_an_old_backup_keeps_the_current_one() {
         serve_and_back_up(&site);
     }
 }
+
+/// Sets `backup.place` of the server in `folder` to the path `place` of the shell.
+fn set_place(site: &Site, folder: &str, place: &str) {
+    let path = site.protected.shell.path(place);
+    site.run_ok(&format!(
+        "grep -v '^place = ' {folder}/blockdb.toml > edited && cp edited {folder}/blockdb.toml"
+    ));
+    site.protected.append_settings(folder, &format!("[backup]\nplace = {path:?}\n"));
+}
+
+#[test]
+fn only_a_real_move_of_the_backups_fails_the_drill_of_the_earlier_place() {
+    let site = Site::with_folder();
+    insert(&site, "first");
+    serve_and_back_up(&site);
+
+    site.run_ok("cp -a shop staging");
+    set_place(&site, "staging", "staging-share");
+    let staging = site.serve("staging");
+    site.run_ok("blockdb --db staging backup --now");
+    assert!(staging.terminate().success());
+    site.run_ok(&site.drill_command());
+
+    site.run_ok("ln -s share alias");
+    set_place(&site, "shop", "alias");
+    serve_and_back_up(&site);
+    site.run_ok(&site.drill_command());
+
+    set_place(&site, "shop", "new-share");
+    serve_and_back_up(&site);
+    site.run_refused(&site.drill_command(), "new-share");
+}
+
+#[test]
+fn a_renewal_of_certificates_keeps_those_of_the_operator() {
+    let site = Site::with_folder();
+    site.run_ok(
+        "mkdir -p ssl/certs && cp shop/certs/server.* ssl/certs && cp -r shop/certs before",
+    );
+    site.run_ok(
+        "sed 's,shop/certs/server,ssl/certs/server,' shop/blockdb.toml > edited && cp edited shop/blockdb.toml",
+    );
+    site.run_ok("blockdb certs shop --renew --authority safe");
+    site.run_ok(
+        "cmp before/server.key ssl/certs/server.key && ! cmp before/node.crt shop/certs/node.crt",
+    );
+
+    site.renew("");
+    site.run_ok(BACK_UP_BY_HAND);
+    site.run_ok(&format!("rm -r shop ssl && {}", site.restore_command("new", "--replace")));
+    site.run_ok("test ! -e shop && cmp before/server.crt new/*/tls.certificate");
+}

@@ -8,7 +8,10 @@ use crate::ledger::StoredLeaf;
 /// little.
 const READ_AHEAD_BYTES: u64 = 512 << 10;
 
-#[allow(clippy::large_enum_variant, reason = "most slots hold a leaf, and a box would cost an allocation for each")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "most slots hold a leaf, and a box would cost an allocation for each"
+)]
 enum Slot {
     Read(StoredLeaf),
     Unread(u64),

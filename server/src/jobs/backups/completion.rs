@@ -17,13 +17,13 @@ use crate::config::BackupSettings;
 pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
     ownership::confirm(&plan.first_destination, &plan.destination, database)?;
     let options = plan.destination.store_options();
+    // This comes first, because the earlier place may be another spelling of this one. It may also be gone for good.
+    if let Err(error) = mark_earlier_destination(plan, database, &options) {
+        tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
+    }
     if let Some(needs) = RecoveryNeeds::of_server_if_readable(database, time_us) {
         let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
         RecoveryNeeds { next_backup_us, ..needs }.write(&plan.destination.to_string(), &options)?;
-    }
-    // The earlier destination may be gone for good.
-    if let Err(error) = mark_earlier_destination(plan, database, options) {
-        tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
     }
     Ok(())
 }
@@ -34,20 +34,28 @@ pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64
 fn mark_earlier_destination(
     plan: &BackupPlan,
     database: &Database,
-    options: ObjectStoreOptions,
+    options: &ObjectStoreOptions,
 ) -> Result<()> {
     let place = plan.first_destination.to_string();
     let Some(earlier) = DestinationState::load_any(database)?.filter(|it| it.place != place) else {
         return Ok(());
     };
+    let is_node = database.restart_point_member_state().is_some();
+    // A database in another folder may be a copy whose original still uses the earlier place.
+    if !is_node && !earlier.is_in_recorded_folder(database)? {
+        return Ok(());
+    }
+    let own_backup_us = earlier.made_us;
     let settings = BackupSettings { place: earlier.place, ..BackupSettings::default() };
     let earlier = BackupDestination::with_options(&settings, options.clone())?;
     let Some(earlier) = ownership::owned_by(&earlier, database)? else { return Ok(()) };
     let address = earlier.to_string();
-    match RecoveryNeeds::read(&address, &options)? {
-        Some(needs) if address != plan.destination.to_string() => {
-            RecoveryNeeds { moved_to: Some(place), ..needs }.write(&address, &options)
-        }
-        _ => Ok(()),
+    let Some(needs) = RecoveryNeeds::read(&address, options)? else { return Ok(()) };
+    let is_from_other_server = !is_node
+        && needs.next_backup_us.is_some()
+        && own_backup_us.is_some_and(|own_us| needs.backup_us > own_us);
+    if is_from_other_server || address == plan.destination.to_string() {
+        return Ok(());
     }
+    RecoveryNeeds { moved_to: Some(place), ..needs }.write(&address, options)
 }

@@ -74,6 +74,13 @@ impl DestinationState {
         replace_file(&*database.host().vfs, &DestinationState::path(database), &bytes)
     }
 
+    /// Whether `database` is in the folder that has made the backups, or no folder is recorded.
+    pub fn is_in_recorded_folder(&self, database: &Database) -> Result<bool> {
+        let own_dir = database.host().vfs.resolve_symlinks(database.dir());
+        let own_dir = own_dir.map_err(|error| Error::storage("inspect", database.dir(), error))?;
+        Ok(self.folder.is_empty() || Path::new(&self.folder) == own_dir)
+    }
+
     /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
     /// copy.
     pub fn record_folder_or_detect_copy(mut self, database: &Database) -> Result<DestinationState> {
