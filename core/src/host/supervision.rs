@@ -38,6 +38,10 @@ pub trait Supervisor {
     }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
     fn release_cpu_permit(&self);
+    /// Called before the thread waits for a key lock. The holder of that lock may need memory to finish.
+    fn begin_lock_wait(&self) {
+        self.release_cpu_permit();
+    }
     /// Waits for a permit to use `bytes` more of memory. It is returned when all clones are dropped.
     fn acquire_memory(&self, _bytes: u64) -> Result<MemoryPermit> {
         Ok(MemoryPermit::Unlimited)
@@ -183,6 +187,13 @@ pub fn check_caller_connected() -> Result<()> {
 pub fn release_cpu_permit() {
     if let Some(supervisor) = supervisor() {
         supervisor.release_cpu_permit();
+    }
+}
+
+/// Like [`release_cpu_permit`], before a wait for a key lock.
+pub(crate) fn begin_lock_wait() {
+    if let Some(supervisor) = supervisor() {
+        supervisor.begin_lock_wait();
     }
 }
 

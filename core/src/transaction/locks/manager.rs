@@ -293,7 +293,7 @@ impl LockManagerInner {
     /// cancelled it.
     fn sleep(&self, wait: &LockWait) -> Option<WaitOutcome> {
         const CANCEL_POLL_INTERVAL_US: u64 = 100_000;
-        supervision::release_cpu_permit();
+        supervision::begin_lock_wait();
         let poll_interval_us =
             if suspension::can_be_cancelled() { CANCEL_POLL_INTERVAL_US } else { u64::MAX };
         loop {

@@ -59,6 +59,10 @@ pub struct CallSupervisor {
     result_memory: RefCell<Option<Box<dyn Any>>>,
     /// The size of the documents for which this memory is enough.
     counted_document_bytes: Cell<u64>,
+    /// Whether the call has read a large document since the last check.
+    has_recent_document: Cell<bool>,
+    /// The documents that the call kept when it began to wait for a lock.
+    kept_documents: RefCell<Vec<MemoryGrant>>,
     /// Tells the further threads of the call that it waits for memory. Most calls have none.
     is_waiting_for_memory: OnceCell<Arc<AtomicBool>>,
 }
@@ -118,6 +122,8 @@ impl CallSupervisor {
             document_memory: RefCell::default(),
             result_memory: RefCell::default(),
             counted_document_bytes: Cell::default(),
+            has_recent_document: Cell::default(),
+            kept_documents: RefCell::default(),
             is_waiting_for_memory: OnceCell::new(),
         }
     }
@@ -160,6 +166,12 @@ impl CallSupervisor {
         grant.ok_or_else(|| no_room_error("this call"))
     }
 
+    /// Returns the memory for documents. The result is the size of the largest one.
+    fn release_document_memory(&self) -> u64 {
+        self.document_memory.take();
+        self.counted_document_bytes.take()
+    }
+
     /// Waits for `grant`, unless the call has to end.
     fn wait_for_memory<T>(&self, grant: impl Future<Output = Result<T>>) -> Result<T> {
         // An operation that has the memory may be waiting for a CPU permit.
@@ -193,6 +205,10 @@ impl CallSupervisor {
 impl Supervisor for CallSupervisor {
     fn check_cancelled(&self) -> Result<()> {
         self.check_caller_connected()?;
+        // One large document must not occupy memory for the rest of a long stream.
+        if !self.has_recent_document.take() && !self.began_as_short_call {
+            self.release_document_memory();
+        }
         if Instant::now() < self.slice_end.get() {
             return Ok(());
         }
@@ -233,6 +249,15 @@ impl Supervisor for CallSupervisor {
         self.slice_end.set(Instant::now());
     }
 
+    fn begin_lock_wait(&self) {
+        self.release_cpu_permit();
+        // The holder of the lock may need the room, or the overdraft. Only one copy of the document is left by now.
+        let bytes = self.release_document_memory();
+        if bytes > 0 {
+            self.kept_documents.borrow_mut().push(self.permits.memory().count_waiting(bytes));
+        }
+    }
+
     fn acquire_memory(&self, bytes: u64) -> Result<MemoryPermit> {
         let (work, account) = (self.work_memory(), self.permits.memory());
         let grant = match work.try_reserve(account, bytes) {
@@ -255,12 +280,13 @@ impl Supervisor for CallSupervisor {
     }
 
     fn count_document(&self, bytes: u64) -> Result<()> {
+        self.has_recent_document.set(true);
         if bytes <= self.counted_document_bytes.get() {
             return Ok(());
         }
         let (work, account) = (self.work_memory(), self.permits.memory());
         let copies_bytes = DOCUMENT_COPIES * bytes;
-        self.document_memory.take();
+        self.release_document_memory();
         // A stream depends on its client, so it must not hold the overdraft.
         let is_stream = !self.began_as_short_call;
         let grant = match is_stream {
@@ -323,5 +349,44 @@ impl Supervisor for CallSupervisor {
             is_call_waiting: self.is_waiting_for_memory.get_or_init(Arc::default).clone(),
             runtime: Handle::try_current().ok(),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Limits;
+    use crate::requests::admission::PermitPools;
+
+    const DOCUMENT_BYTES: u64 = 11 << 20;
+
+    #[test]
+    fn calls_that_wait_for_a_lock_leave_the_memory_for_documents_to_its_holder() {
+        let permits = PermitPools::new(&Limits::default(), 0).for_tenant_name(Some("acme"));
+        let waiters = [(); 2].map(|()| {
+            let mut call = CallSupervisor::new(permits.clone(), None, false);
+            call.began_as_short_call = true;
+            call.count_document(DOCUMENT_BYTES).unwrap();
+            call
+        });
+        let holder_grant = || permits.memory().try_reserve(MemoryUse::Work, 3 * DOCUMENT_BYTES);
+        assert!(holder_grant().is_none());
+        waiters.iter().for_each(Supervisor::begin_lock_wait);
+        assert!(!holder_grant().unwrap().is_overdraft());
+    }
+
+    #[test]
+    fn a_stream_returns_the_memory_for_a_large_document_that_it_has_passed() {
+        let permits = PermitPools::new(&Limits::default(), 0).for_tenant_name(Some("acme"));
+        let stream = CallSupervisor::new(permits.clone(), None, false);
+        stream.slice_end.set(Instant::now() + Duration::from_secs(24 * 3600));
+        stream.count_document(DOCUMENT_BYTES).unwrap();
+        let has_room = || {
+            permits.memory().try_reserve(MemoryUse::StreamedDocument, 3 * DOCUMENT_BYTES).is_some()
+        };
+        stream.check_cancelled().unwrap();
+        assert!(!has_room());
+        stream.check_cancelled().unwrap();
+        assert!(has_room());
     }
 }

@@ -17,6 +17,8 @@ pub const LONG_CALL_BYTES: u64 = 1 << 20;
 pub const STREAMS_MAX: u64 = 256;
 /// This much of each body needs no room next to streams and work. So small calls run on a busy server.
 const SMALL_BODY_BYTES: u64 = 32 << 10;
+/// A streamed document that needs no more memory than this can pass the slow readers of larger ones.
+const MODERATE_DOCUMENT_BYTES: u64 = 4 << 20;
 /// A lower setting limits only the bodies. A program may need several streams at the same time.
 const BUDGET_BYTES_MIN: u64 = 64 << 20;
 
@@ -35,7 +37,7 @@ pub enum MemoryUse {
     Waiting,
     /// Large responses on their way to a client.
     Output,
-    /// The large documents of a stream. They count as output, and leave half of it to responses.
+    /// The large documents of a stream. They count as output, and the largest ones stop at half of its ceiling.
     StreamedDocument,
     /// Parsed requests, sorts, groups, batches and proofs.
     Work,
@@ -154,8 +156,11 @@ impl Ceilings {
                     || (others.output < self.one_use && others.total() < self.high_total)
             }
             MemoryUse::StreamedDocument => {
-                others.output == 0
-                    || (usage.output <= self.one_use / 2 && others.total() < self.high_total)
+                let has_room = match own.output {
+                    ..=MODERATE_DOCUMENT_BYTES => usage.output <= self.one_use,
+                    _ => others.output < self.one_use / 2,
+                };
+                others.output == 0 || (has_room && others.total() < self.high_total)
             }
             MemoryUse::Waiting => others.waiting == 0 || usage.waiting <= self.high_total / 3,
             MemoryUse::Work => usage.work <= self.one_use && is_below_low,

@@ -89,10 +89,14 @@ impl BudgetState {
         // A tenant can open one stream, however small its share is, and also if others have taken all downloads.
         let is_first_stream =
             new.streams == STREAM_BYTES && tenant_usage.is_some_and(|it| it.streams == new.streams);
+        let is_first_document = purpose == MemoryUse::StreamedDocument
+            && tenant_usage.is_some_and(|it| it.output == new.output);
         let has_room = match is_first_stream {
             // The only stream must not wait for the memory that its own request holds.
             _ if new.streams == STREAM_BYTES && usage.streams == STREAM_BYTES => true,
             true => self.ceilings.allow(MemoryUse::Import, usage, new),
+            // Slow readers of other tenants must not hold up its only large document.
+            false if is_first_document => self.ceilings.allow(MemoryUse::Output, usage, new),
             false => {
                 self.ceilings.allow(purpose, usage, new)
                     && tenant_usage.is_none_or(|it| self.tenant_ceilings.allow(purpose, it, new))
@@ -221,7 +225,15 @@ impl MemoryAccount {
 
     /// Counts output that cannot be refused any more. Other uses then get less.
     pub fn count_output(&self, bytes: u64) -> MemoryGrant {
-        let usage = Usage::of(MemoryUse::Output, bytes);
+        self.count(Usage::of(MemoryUse::Output, bytes))
+    }
+
+    /// Counts what a call keeps while it waits for a lock. Fewer calls can then wait for memory.
+    pub fn count_waiting(&self, bytes: u64) -> MemoryGrant {
+        self.count(Usage::of(MemoryUse::Waiting, bytes))
+    }
+
+    fn count(&self, usage: Usage) -> MemoryGrant {
         self.budget.lock().change(self.tenant.as_ref(), Usage::default(), usage);
         MemoryGrant { account: self.clone(), usage }
     }

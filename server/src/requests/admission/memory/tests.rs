@@ -97,6 +97,17 @@ fn unread_responses_stop_the_overdraft_of_their_tenant_only() {
 }
 
 #[test]
+fn a_slow_reader_of_the_largest_documents_holds_up_no_other_stream() {
+    let budget = default_budget();
+    let [slow, other] = ["slow", "other"].map(|name| budget.account(Some(name.into())));
+    let stalled = take_all(&slow, MemoryUse::StreamedDocument, 48 * MIB);
+    assert_eq!(stalled.len(), 1);
+    assert!(slow.try_reserve(MemoryUse::StreamedDocument, MIB).is_some());
+    let _unread = slow.count_output(16 * MIB);
+    assert!(other.try_reserve(MemoryUse::StreamedDocument, 48 * MIB).is_some());
+}
+
+#[test]
 fn an_oversized_document_is_decoded_alone_and_holds_up_no_smaller_one() {
     let turns = DecodingTurns::default();
     let _oversized = turns.try_take(1 << 40).unwrap();
