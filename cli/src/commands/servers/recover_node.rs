@@ -209,7 +209,7 @@ fn still_has_majority_error(
     let dir_name = dir.display();
     let removed_note = format!("node {node} does not belong to it any more");
     let replace_advice = format!(
-        "delete the folder {dir_name}. To use the machine again, let it join with `blockdb --db {dir_name} serve --join ADDRESS`"
+        "delete the folder {dir_name}. To use the machine again, let it join with `cluster invite` or `blockdb --db {dir_name} serve --join ADDRESS`"
     );
     let advice = match is_same_cluster(identity, &status.cluster) {
         true if status.nodes.iter().any(|it| it.node == node) => {

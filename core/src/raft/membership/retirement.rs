@@ -66,7 +66,7 @@ impl RetirementReason {
     pub fn to_error(self, node: NodeId, dir: &Path) -> Error {
         let dir = dir.display();
         let rejoin_advice = format!(
-            "delete the folder {dir}. To use the machine again, let it join with `blockdb --db {dir} serve --join ADDRESS`"
+            "delete the folder {dir}. To use the machine again, let it join with `cluster invite` or `blockdb --db {dir} serve --join ADDRESS`"
         );
         match self {
             RetirementReason::Removed => Error::new(
