@@ -236,17 +236,19 @@ fn a_server_that_has_used_up_its_reserve_runs_no_call_unrecorded_and_still_start
     let token = server.create_token("operator");
     server.load(50);
     let audit_log = AuditLog::new(server.db.database());
-    let detail = "x".repeat(1000);
-    let event = AuditEvent {
-        detail: Some(&detail),
-        ..AuditEvent::new(None, "login", AuditOutcome::Refused)
-    };
-    let refusal = (0..5000).find_map(|_| {
-        server.machine.disk.fill_with_file(OTHER_FILE);
-        server.run_background();
-        audit_log.record(&event).err()
-    });
-    assert_eq!(refusal.unwrap().code(), Code::StorageFull);
+    // The small events take the space that a large one leaves.
+    for detail in ["x".repeat(1000), String::new()] {
+        let event = AuditEvent {
+            detail: Some(&detail),
+            ..AuditEvent::new(None, "login", AuditOutcome::Refused)
+        };
+        let refusal = (0..5000).find_map(|_| {
+            server.machine.disk.fill_with_file(OTHER_FILE);
+            server.run_background();
+            audit_log.record(&event).err()
+        });
+        assert_eq!(refusal.unwrap().code(), Code::StorageFull);
+    }
     let drop_result = server.login(&token).unwrap().drop_collection("bulk", true);
     assert_eq!(drop_result.unwrap_err().code(), Code::StorageFull);
     server.check_records();
