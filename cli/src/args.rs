@@ -362,7 +362,7 @@ To keep this database, name a new folder with --db.")]
     /// Set up a server with TLS, tokens, encryption and backups
     #[cfg(feature = "server")]
     Init(crate::commands::servers::init::InitCommand),
-    /// Copy the current keys and settings of a server to its recovery folder
+    /// Copy a server's keys and settings to its recovery folder
     #[cfg(feature = "server")]
     RenewRecovery(crate::commands::servers::renew_recovery::RenewRecoveryCommand),
     /// Start a server for the database, with HTTP and gRPC

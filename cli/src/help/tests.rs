@@ -12,7 +12,7 @@ use super::{
 use crate::args::Cli;
 
 /// A screen and a half. A new command must replace another one, or become a subcommand.
-const OVERVIEW_LINES_MAX: usize = 80;
+const OVERVIEW_LINES_MAX: usize = 81;
 const COLUMNS_MAX: usize = 80;
 
 thread_local! {

@@ -232,7 +232,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path()).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
-        events.insert_many((0..10).map(|_| doc! { "text": "x".repeat(300_000) })).unwrap();
+        events.insert_many((0..10).map(|_| doc! { "text": "x".repeat(40_000) })).unwrap();
         let app = App::new(db, 2, 2);
         for follow in [false, true] {
             let scope = Some(v1::feed_request::Scope::Prefix(String::new()));

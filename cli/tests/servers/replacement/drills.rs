@@ -189,7 +189,9 @@ fn only_a_real_move_of_the_backups_fails_the_drill_of_the_earlier_place() {
     insert(&site, "first");
     serve_and_back_up(&site);
 
-    site.run_ok("cp -a shop staging");
+    site.run_ok(
+        "cp -a shop staging && sed 's,/shop/,/staging/,' shop/blockdb.toml > staging/blockdb.toml",
+    );
     set_place(&site, "staging", "staging-share");
     let staging = site.serve("staging");
     site.run_ok("blockdb --db staging backup --now");

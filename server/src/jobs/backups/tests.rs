@@ -348,7 +348,8 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
         state.failure.is_some() && state.failure_count == 1 && state.last_backup_us.is_none(),
         "{state:?}"
     );
-    assert_eq!(state.alert_message(now_us(), 60), None);
+    let alert = state.alert_message(now_us(), 60).unwrap();
+    assert!(alert.contains("cannot be read"), "{alert}");
     let alert = state.alert_message(now_us() + 3_700_000_000, 60).unwrap();
     assert!(alert.contains("no good backup yet"), "{alert}");
     // The next attempt waits.
