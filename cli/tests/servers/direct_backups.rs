@@ -294,7 +294,7 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     let stored_objects = runtime.block_on(object_store.list("")).unwrap();
     let folders: BTreeSet<&str> =
         stored_objects.iter().map(|it| it.name.split('/').next().unwrap()).collect();
-    assert_eq!(Vec::from_iter(folders), ["backups", "parts"]);
+    assert_eq!(Vec::from_iter(folders), ["backups", "owner", "parts"]);
     assert!(!stored_objects.iter().any(|it| orphaned_path.ends_with(&it.name)), "{orphaned_path}");
     // The cluster may still record the end of the move.
     wait::until_ok("a backup has nothing to send", || {
