@@ -158,7 +158,17 @@ impl MixedVersionCluster {
         }
         // The collection returns to its group, so that it passes all of them.
         for group in [1, 2, 0] {
-            self.run_old_binary(&format!("cluster move events --to {group}"));
+            let command = format!(
+                "'{}' --db {} cluster move events --to {group}",
+                self.old_binary,
+                self.urls()
+            );
+            // A move first completes the previous one, and does not wait for an election in that one's source.
+            let output = wait::until_ok("the groups of the move have leaders", || {
+                let output = self.shell.run(&command);
+                if output.stderr.contains("does not respond") { Err(output) } else { Ok(output) }
+            });
+            assert_eq!(output.status, 0, "{output:?}");
         }
     }
 
