@@ -240,6 +240,7 @@ impl App {
                     None,
                 )?;
             }
+            Handle::current().block_on(app.backups.await_inherited_plan(&app.unchecked_engine));
             let destination = app.backups.destination()?;
             let run = || Handle::current().block_on(app.backups.back_up_now(&app.unchecked_engine));
             match &app.caller {

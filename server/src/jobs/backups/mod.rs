@@ -163,6 +163,19 @@ impl BackupScheduler {
         Ok(self.lock_state().destination().to_owned())
     }
 
+    /// Waits a moment if this is a node without a destination. One that has just joined inherits it within a few seconds.
+    pub async fn await_inherited_plan(&self, database: &Database) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(100);
+        const POLLS_MAX: u32 = 30;
+        let is_node = database.restart_point_member_state().is_some();
+        for _ in 0..POLLS_MAX {
+            if !is_node || self.plan.load().is_some() {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     fn plan(&self) -> Result<Arc<BackupPlan>> {
         let not_configured_error = || {
             Error::new(Code::Unsupported, "the server has no setting `backup.place`; name a folder")
