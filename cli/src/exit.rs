@@ -303,6 +303,10 @@ fn advice_for_error(error: &Error, cli: &Cli) -> Option<String> {
             "this is the folder of a node; connect to a running one with --db http://NODE"
                 .to_owned()
         }
+        Code::StorageFull if error.reason() == Some(Reason::TenantFull) => {
+            "erase records of the tenant, or let an administrator raise its limit with `tenant set`"
+                .to_owned()
+        }
         Code::StorageFull => "free some disk space; acknowledged writes are safe".to_owned(),
         Code::StorageFailed => {
             "check the disk and its permissions, then run the command again".to_owned()

@@ -110,6 +110,14 @@ groups:
         expr: blockdb_alert{alert="node_lost"} == 1
         labels: { severity: critical }
         annotations: { summary: "a node does not respond to the leader {{ $labels.instance }}; see blockdb cluster status" }
+      - alert: BlockDBTenant
+        expr: max by (job) (blockdb_alert{alert="tenant"}) == 1
+        labels: { severity: warning }
+        annotations: { summary: "a tenant is nearly full, or has tokens of a removed tenant; run blockdb tenant list" }
+      - alert: BlockDBSkippedRecords
+        expr: increase(blockdb_skipped_records_total[1h]) > 0
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} has not stored some lines of a shipper; its log names the collection" }
       - alert: BlockDBCluster
         expr: max by (job) (blockdb_cluster_problems) > 0
         for: 1m

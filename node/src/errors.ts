@@ -55,6 +55,7 @@ export type Reason =
   | 'other_group'
   | 'archive_unavailable'
   | 'maps_building'
+  | 'tenant_full'
   | 'folder_shared'
   | 'folder_not_shared'
   | 'not_compared'

@@ -10,7 +10,7 @@ use blockdb::api::catalogue::{OperationTarget, required_permissions};
 use blockdb::api::operation::{OperationControl, OperationRegistration};
 use blockdb::api::pagination::{self, Revisions};
 use blockdb::hosting::Database;
-use blockdb::hosting::access::{self, AccessRequest, AccessRequirement, Permission, TenantQuota};
+use blockdb::hosting::access::{self, AccessRequest, AccessRequirement, Permission};
 use blockdb::hosting::node::groups::{GroupRouter, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
@@ -55,6 +55,8 @@ pub struct App {
 pub struct ServerState {
     /// The engine without any checks. Operations of a caller get it from [`App::authorized_engine`].
     pub unchecked_engine: Arc<Database>,
+    /// The database without any checks, from which that of a caller is made.
+    unchecked_db: Db,
     /// Authentication.
     pub authenticator: Arc<Authenticator>,
     /// Wakes feeds.
@@ -72,6 +74,8 @@ pub struct ServerState {
     pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
     pub panic_count: Arc<AtomicU64>,
+    /// Number of records that shippers have sent, and that were not stored although the status was a success.
+    pub(crate) skipped_record_count: Arc<AtomicU64>,
     /// The requests of each token and collection.
     pub(crate) traffic: Arc<TrafficCounters>,
     /// The writes that clients have cancelled.
@@ -116,6 +120,7 @@ impl App {
         let replication_bytes = if cluster_contact.is_some() { REPLICATION_BYTES } else { 0 };
         let state = ServerState {
             unchecked_engine: db.database().clone(),
+            unchecked_db: db.clone(),
             authenticator,
             commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
@@ -125,6 +130,7 @@ impl App {
             #[cfg(feature = "console")]
             verifications: Arc::default(),
             panic_count: Arc::default(),
+            skipped_record_count: Arc::default(),
             traffic: Arc::default(),
             cancelled_writes: Arc::default(),
             permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(
@@ -177,6 +183,7 @@ impl App {
     fn state_for(&self, db: &Db, cluster_contact: Option<LeaderContact>) -> ServerState {
         ServerState {
             unchecked_engine: db.database().clone(),
+            unchecked_db: db.clone(),
             authenticator: self.authenticator.clone(),
             commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
@@ -186,6 +193,7 @@ impl App {
             #[cfg(feature = "console")]
             verifications: self.verifications.clone(),
             panic_count: self.panic_count.clone(),
+            skipped_record_count: self.skipped_record_count.clone(),
             traffic: self.traffic.clone(),
             cancelled_writes: self.cancelled_writes.clone(),
             permit_pools: self.permit_pools.clone(),
@@ -230,6 +238,28 @@ impl App {
         })
     }
 
+    /// The app for the many reads that make a file of `collection`. If these reads are audited, the audit log gets one
+    /// event for all of them.
+    #[cfg(feature = "console")]
+    pub(crate) async fn begin_download(
+        &self,
+        operation: &'static str,
+        collection: &str,
+    ) -> Result<App> {
+        let guard = self.caller.as_ref().map(|caller| caller.access_guard.clone());
+        let Some(guard) = guard.filter(|guard| guard.are_reads_audited(collection)) else {
+            return Ok(self.clone());
+        };
+        let name = collection.to_owned();
+        let access_guard =
+            Arc::new(self.call(move |_| guard.begin_download(operation, &name)).await?);
+        Ok(App {
+            db: self.unchecked_db.with_access_guard(&access_guard),
+            caller: Some(Caller { access_guard }),
+            ..self.clone()
+        })
+    }
+
     /// Counts the current request for `collection`.
     pub(crate) fn attribute_request_to(&self, collection: &str) {
         self.client
@@ -270,7 +300,7 @@ impl App {
         }
     }
 
-    /// [`App::authorized_engine`] for a write. Fails also if the caller's tenant has reached its limits.
+    /// [`App::authorized_engine`] for a write. Fails also if the collection's tenant has reached its limits.
     pub fn engine_for_write(
         &self,
         operation: &str,
@@ -278,9 +308,9 @@ impl App {
         collection: &str,
     ) -> Result<&Arc<Database>> {
         self.check_permission(operation, requirement, collection, None)?;
-        self.tenant().map_or(Ok(TenantQuota::UNLIMITED), |tenant| {
-            tenant.remaining_quota(&self.unchecked_engine)
-        })?;
+        if let Some(caller) = &self.caller {
+            caller.access_guard.check_tenant_not_full(&self.unchecked_engine, collection)?;
+        }
         Ok(&self.unchecked_engine)
     }
 

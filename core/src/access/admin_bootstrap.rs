@@ -3,8 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::management::{AccessManager, NewToken};
-use super::registry::TOKEN_KEY_PREFIX;
+use super::manager::AccessManager;
+use super::records::TOKEN_KEY_PREFIX;
+use super::registry::AccessRegistry;
+use super::requests::NewToken;
 use crate::database::Database;
 use crate::disk::if_exists::if_exists;
 use crate::error::{IoResultExt, Result};
@@ -19,8 +21,9 @@ pub(crate) fn token_path(dir: &Path) -> PathBuf {
 
 /// Creates the first administrator if no valid token can manage tokens. Returns the path of the file with its token.
 pub fn ensure_administrator(database: &Database) -> Result<Option<PathBuf>> {
+    let registry = AccessRegistry::new(database);
     // `None` means that no user is the author of this change.
-    let manager = AccessManager::begin(database, &None)?;
+    let manager = AccessManager::begin(database, &registry, &None)?;
     if manager.access_table()?.has_administrator(manager.now_us()) {
         return Ok(None);
     }
@@ -34,7 +37,8 @@ pub fn ensure_administrator(database: &Database) -> Result<Option<PathBuf>> {
 /// Creates a further administrator, and returns its token.
 #[cfg(feature = "cluster")]
 pub(crate) fn create_administrator(database: &Database) -> Result<String> {
-    let manager = AccessManager::begin(database, &None)?;
+    let registry = AccessRegistry::new(database);
+    let manager = AccessManager::begin(database, &registry, &None)?;
     let (token_text, token_record) = manager.prepare_token(&next_administrator(&manager)?)?;
     manager.store_record(TOKEN_KEY_PREFIX, &token_record.name, &token_record)?;
     Ok(token_text)
@@ -43,7 +47,7 @@ pub(crate) fn create_administrator(database: &Database) -> Result<String> {
 /// An administrator with a name that no token has had.
 fn next_administrator(manager: &AccessManager<'_>) -> Result<NewToken> {
     let table = manager.access_table()?;
-    let names = table.tokens_by_name();
+    let names = &table.tokens_by_name;
     let numbered = (2..).map(|number| format!("{ADMINISTRATOR_NAME}-{number}"));
     let mut candidates = std::iter::once(ADMINISTRATOR_NAME.to_owned()).chain(numbered);
     let name = candidates.find(|name| !names.contains_key(name.as_str())).unwrap_or_default();

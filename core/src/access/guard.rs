@@ -7,6 +7,7 @@ use super::pattern::CollectionPattern;
 use super::permission::{AccessRequirement, Permission};
 use super::principal::Principal;
 use super::registry::AccessRegistry;
+use crate::collection::name::is_reserved_name;
 use crate::error::{Code, Error, Result};
 use crate::limits::COLLECTION_NAME_BYTES_MAX;
 
@@ -61,8 +62,31 @@ impl AccessGuard {
         self.registry.refresh_principal(&self.principal)
     }
 
-    /// Records a read of all collections whose names begin with `prefix`, if reads of any of them are audited.
-    pub fn audit_prefix_read(&self, operation: &str, prefix: &str) -> Result<()> {
+    /// Records a download of the collection `name` as one event, if its reads are audited. Returns the guard for the
+    /// many reads that make the file, which records none of them.
+    pub fn begin_download(&self, operation: &str, name: &str) -> Result<AccessGuard> {
+        let principal = self.current_principal()?;
+        let may_read = [Permission::Read, Permission::Follow, Permission::Prove]
+            .into_iter()
+            .any(|permission| principal.has_permission(permission, name));
+        if !may_read || !self.are_reads_audited(name) {
+            return Ok(self.clone());
+        }
+        self.audit_log.record(&self.build_event(operation, Some(name), AuditOutcome::Begun))?;
+        Ok(AccessGuard { audited_read_patterns: Arc::default(), ..self.clone() })
+    }
+
+    /// Whether each read of the collection `name` is recorded.
+    pub fn are_reads_audited(&self, name: &str) -> bool {
+        self.audited_read_patterns.iter().any(|pattern| pattern.matches_name(name))
+    }
+
+    /// Admits a read of all collections whose names begin with `prefix`, and records it if reads of any of them are
+    /// audited. The database's own collections need the permission `audit`.
+    pub fn check_prefix_read(&self, operation: &str, prefix: &str) -> Result<()> {
+        if is_reserved_name(prefix) {
+            return self.check(operation, AccessRequirement::Single(Permission::Audit), None);
+        }
         let prefix_pattern = CollectionPattern::parse(&format!("{prefix}*"))?;
         match self
             .audited_read_patterns
@@ -105,9 +129,6 @@ impl AccessGuard {
         }
         self.audit_log.check_not_throttled(&self.principal.name)?;
         if self.current_principal()?.meets_requirement(requirement, collection) {
-            let is_audited = |name: &str| {
-                self.audited_read_patterns.iter().any(|pattern| pattern.matches_name(name))
-            };
             // `Permission::Follow` allows reading the change feed.
             let is_read = matches!(
                 requirement,
@@ -115,7 +136,7 @@ impl AccessGuard {
                     Permission::Read | Permission::Follow | Permission::Prove
                 )
             );
-            if is_read && collection.is_some_and(is_audited) {
+            if is_read && collection.is_some_and(|name| self.are_reads_audited(name)) {
                 let event = self.build_event(operation, collection, AuditOutcome::Begun);
                 // A collection that was dropped, or is not known here yet, can have personal keys.
                 let may_log_key = |name| self.audit_log.has_personal_keys(name) == Some(false);

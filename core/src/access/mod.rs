@@ -14,6 +14,7 @@ mod audit;
 mod audit_deduplication;
 mod guard;
 mod management;
+mod manager;
 mod pagination;
 mod pattern;
 mod permission;
@@ -21,9 +22,14 @@ mod permitted_collections;
 mod principal;
 // The stored record of the safeguards that the database requires of its servers, such as tokens.
 pub(crate) mod protections;
+mod quota;
+mod records;
 mod registry;
+mod requests;
 mod role;
+mod table;
 mod tenant;
+mod tenant_warnings;
 mod token;
 
 #[cfg(test)]
@@ -33,17 +39,19 @@ mod tests;
 pub use admin_bootstrap::ensure_administrator;
 pub use audit::{AUDIT_COLLECTION_NAME, AuditEvent, AuditLog, AuditOutcome};
 pub use guard::{AccessGuard, AuditTarget};
-/// The earlier name, which programs that call `Db::manage_access` use.
-pub use management::AccessRequest as Act;
-pub use management::{
-    AccessRequest, AccessResult, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
-    execute_request,
-};
+pub use management::execute_request;
 pub use pattern::CollectionPattern;
 pub use permission::{AccessRequirement, Permission, Permissions};
 pub use permitted_collections::permitted_patterns;
 pub use principal::{AccessRight, Principal};
-pub use registry::{AccessRegistry, AccessTable};
+pub use quota::{BulkQuota, PlannedWrites};
+pub use registry::AccessRegistry;
+/// The earlier name, which programs that call `Db::manage_access` use.
+pub use requests::AccessRequest as Act;
+pub use requests::{
+    AccessRequest, AccessResult, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
+};
 pub use role::{BUILT_IN_ROLES, Grant};
-pub use tenant::{Tenant, TenantQuota, TenantUsage, tenant_usage_in_group};
+pub use table::AccessTable;
+pub use tenant::{Tenant, TenantUsage, tenant_usage_in_group};
 pub use token::{TokenId, has_token_format};

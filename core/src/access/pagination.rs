@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::management::{AccessRequest, AccessResult, RoleInfo};
+use super::requests::{AccessRequest, AccessResult, RoleInfo};
 use crate::error::{Code, Error, Result};
 
 impl AccessResult {

@@ -3,7 +3,8 @@
 use super::guard::AccessGuard;
 use super::pattern::CollectionPattern;
 use super::permission::{AccessRequirement, Permission};
-use super::registry::AccessTable;
+use super::records::TENANT_KEY_PREFIX;
+use super::table::AccessTable;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
@@ -28,8 +29,9 @@ pub fn permitted_patterns(
     let mut scope_error = None;
     if let Some(name) = tenant {
         let state = database.shard.snapshot();
-        let table = AccessTable::read(&state.collections[&state.system_collection_id])?;
-        let tenant_pattern = table.tenants.get(name).map(|tenant| tenant.pattern.clone());
+        let system_collection = &state.collections[&state.system_collection_id];
+        let table = AccessTable::read(system_collection, &[TENANT_KEY_PREFIX])?;
+        let tenant_pattern = table.tenant(name).map(|tenant| tenant.pattern.clone());
         patterns = intersect(&patterns, tenant_pattern.as_slice());
         scope_error = patterns.is_empty().then(|| match tenant_pattern {
             Some(pattern) => Error::invalid(format!(

@@ -1,6 +1,8 @@
 //! Rights, tokens, tenants and the audit log of an embedded database, as a server uses them.
 
 mod audit_events;
+mod tenant_lives;
+mod tenants;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -320,10 +322,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
     assert_eq!(orders.count().unwrap(), 9);
 
     fixture.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
-    assert_eq!(
-        error_code(fixture.login(&token).collection("acme.events").count()),
-        Code::PermissionDenied
-    );
+    assert_eq!(error_code(fixture.registry.authenticate(&token)), Code::Unauthenticated);
 }
 
 #[test]

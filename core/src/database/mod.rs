@@ -16,7 +16,6 @@
 
 pub mod admin;
 pub mod archive;
-mod audit_usage;
 pub mod background;
 mod cdc_coverage;
 mod collection_declaration;
@@ -40,6 +39,7 @@ pub(crate) mod restored;
 pub(crate) mod rule_change_confirmation;
 pub mod schema_and_indexes;
 pub mod stats;
+mod stored_sizes;
 pub(crate) mod verification_fault;
 
 use std::path::Path;
@@ -58,7 +58,6 @@ use crate::shard::log_generation::begin_log_generation;
 use crate::shard::{Shard, derived_files};
 use crate::transaction::LockManager;
 
-use audit_usage::AuditUsage;
 pub use background::BackgroundWorkers;
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub(crate) use groups::GROUPS_FOLDER;
@@ -68,6 +67,7 @@ use groups::{LocalGroups, ParentGroup};
 pub use options::Options;
 pub use proofs::keyring::{KeyPair, KeySource, Keyring};
 pub use recovery_report::RecoveryReport;
+use stored_sizes::StoredSizes;
 
 /// Time limit for each step of closing whose rest the next open can do. Some systems kill a server after
 /// ten seconds. With few collections, all steps together take some milliseconds.
@@ -120,8 +120,8 @@ pub struct Database {
     pub leader_client: leader_forwarding::SharedLeaderClient,
     /// The scheduled and the running backups.
     pub(crate) backup_activity: Arc<BackupActivity>,
-    /// The size of the audit events of each tenant.
-    pub(crate) audit_usage: Arc<AuditUsage>,
+    /// The sizes of collections without their erased records.
+    pub(crate) stored_sizes: Arc<StoredSizes>,
     /// The other groups, if this is group 0. A group is a shard with its own log; group 0 is the database itself.
     pub(crate) groups: Arc<LocalGroups>,
     /// Group 0, if this is another group.
@@ -168,7 +168,7 @@ impl Database {
             )),
             leader_client: Default::default(),
             backup_activity: Arc::default(),
-            audit_usage: Arc::default(),
+            stored_sizes: Arc::default(),
             groups: LocalGroups::new(options),
             group_zero: options.parent_group.clone(),
         });
@@ -217,7 +217,7 @@ impl Database {
             pending_open_options: self.pending_open_options.clone(),
             leader_client: self.leader_client.clone(),
             backup_activity: self.backup_activity.clone(),
-            audit_usage: self.audit_usage.clone(),
+            stored_sizes: self.stored_sizes.clone(),
             groups: self.groups.clone(),
             group_zero: self.group_zero.clone(),
         })

@@ -22,9 +22,9 @@ use crate::shard::placement::transfer::TransferLeaf;
 pub struct TenantUsage {
     /// Number of collections.
     pub collections: u64,
-    /// Number of records, counting all revisions.
+    /// Number of records, counting all revisions. Erased and expired ones do not count.
     pub records: u64,
-    /// Size of all documents, and of the audit events that its users have caused, in bytes.
+    /// Size of their documents in bytes.
     pub bytes: u64,
 }
 

@@ -41,7 +41,7 @@ pub mod access {
         AUDIT_COLLECTION_NAME, AccessGuard, AccessRegistry, AccessRequest, AccessRequirement,
         AccessResult, AccessTable, AuditEvent, AuditLog, AuditOutcome, AuditTarget, BUILT_IN_ROLES,
         CollectionPattern, Grant, NewTenant, NewToken, Permission, Principal, RoleInfo, Tenant,
-        TenantInfo, TenantQuota, TenantUsage, TokenInfo, ensure_administrator, has_token_format,
+        TenantInfo, TenantUsage, TokenInfo, ensure_administrator, has_token_format,
     };
 }
 

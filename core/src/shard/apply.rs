@@ -198,11 +198,11 @@ impl Shard {
         let mut has_erased = false;
         for slot in &part.record_slots {
             changes_erasures |= slot.kind == LeafKind::Erasure;
-            progress.body_bytes += slot.body_len() as u64;
             if slot.kind == LeafKind::Record {
                 has_erased |= slot.is_erased();
                 let is_new = slot.revision(payload) == 1;
                 progress.record_count += 1;
+                progress.body_bytes += slot.body_len() as u64;
                 progress.key_count += u64::from(is_new);
                 // It can follow an erased revision.
                 changes_erasures |= !is_new;

@@ -153,6 +153,11 @@ impl Period {
         })
     }
 
+    /// The period in which `7d` and `today` refer to `present`, and not to the clock.
+    pub fn with_present(self, present: Timestamp) -> Period {
+        Period { now_us: present.micros().into(), ..self }
+    }
+
     /// The field with the times. `None` means the commit time.
     pub fn field(&self) -> Option<&str> {
         self.field.as_deref()

@@ -165,6 +165,7 @@ define_reasons! {
     OtherGroup "other_group" NotLeader "Another group of the cluster may have the collection.";
     ArchiveUnavailable "archive_unavailable" Unavailable "The archive does not respond; other nodes would fail too.";
     MapsBuilding "maps_building" Unavailable "The maps for a completeness proof are being built; the next call continues.";
+    TenantFull "tenant_full" StorageFull "The collection belongs to a tenant that has reached its limit of records or bytes. The disk is not full.";
     FolderShared "folder_shared" Locked "The process that has the folder open shares it, or is not known yet.";
     FolderNotShared "folder_not_shared" Locked "The process that has the folder open does not share it.";
     NotCompared "not_compared" Unverified "`verify` could not compare the log with the caller's checkpoint, receipt or completeness proof.";

@@ -154,6 +154,8 @@ settings! {
         live jwt_audience: String = String::new();
         /// The claim that contains roles, such as `writer` or `writer@acme.*`.
         live jwt_roles_claim: String = "roles".to_owned();
+        /// The claim that names the tenant of a token. If this is set, a token without the claim is refused.
+        live jwt_tenant_claim: String = String::new();
     }
     /// A node of a cluster. See `docs/operate/cluster.md`.
     cluster: ClusterSettings {

@@ -36,8 +36,6 @@ mod spool;
 mod stream;
 mod validation;
 
-pub(crate) use routes::warning_header::WARNINGS_HEADER;
-
 use std::sync::Arc;
 
 use axum::Router;

@@ -191,16 +191,17 @@ async fn ingest_request(
         let read = || format.decode(&body, bytes_max, reserve);
         let outcome = authorize_and_store(app, &name, read);
         outcome
-            .inspect(|outcome| log_losses(&name, outcome))
+            .inspect(|outcome| report_losses(app, &name, outcome))
             .inspect_err(|error| log_refusal(&name, error))
     })
     .await
 }
 
-/// Logs the records that were not stored as they were sent. Most exporters show their users only the status.
-fn log_losses(collection: &str, outcome: &IngestOutcome) {
+/// Logs and counts the records that were not stored as they were sent. Most exporters show their users only the status.
+fn report_losses(app: &App, collection: &str, outcome: &IngestOutcome) {
     let IngestOutcome { rejected, kept_as_text: kept, duplicates: repeated, .. } = *outcome;
     if rejected > 0 {
+        app.skipped_record_count.fetch_add(rejected, std::sync::atomic::Ordering::Relaxed);
         let reason = outcome.error_codes.join(", ");
         let message =
             "records of OpenTelemetry were rejected; kept ones are in the field `refused`";

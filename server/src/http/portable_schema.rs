@@ -25,6 +25,7 @@ fn rewrite(schema: &mut Value) {
         let has_null = values.contains(&Value::Null);
         schema["type"] = if has_null { json!(["string", "null"]) } else { json!("string") };
     }
+    allow_any_field_in_free_object(schema);
     set_64_bit_number_format(schema);
     mark_nullable_fields_omitempty(schema);
 }
@@ -57,6 +58,16 @@ fn union_to_nullable(keywords: &mut Map<String, Value>) {
     keywords.remove("anyOf");
     merged.append(keywords);
     *keywords = merged;
+}
+
+/// openapi-typescript accepts no field in an object that has neither `properties` nor `additionalProperties`.
+fn allow_any_field_in_free_object(schema: &mut Value) {
+    let is_described = ["properties", "additionalProperties", "anyOf", "oneOf"]
+        .iter()
+        .any(|keyword| schema.get(keyword).is_some());
+    if allows_type(schema, "object") && !is_described {
+        schema["additionalProperties"] = json!(true);
+    }
 }
 
 /// Without a format, Java and C# read an integer with 32 bits, and Go reads a float with 32 bits.

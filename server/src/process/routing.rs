@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::header::{ETAG, LOCATION};
 use axum::http::{Method, Request, Response};
 use blockdb::{Code, Error};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
-use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
+use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
 use crate::context::{ServerContext, ServerPhase};
 use crate::node::cluster::{self, ClusterAdminService, ClusterNode};
@@ -218,5 +217,5 @@ fn cors_layer(origins: &[String]) -> CorsLayer {
         .allow_origin(AllowOrigin::list(origins.iter().filter_map(|origin| origin.parse().ok())))
         .allow_headers(AllowHeaders::mirror_request())
         .allow_methods(AllowMethods::mirror_request())
-        .expose_headers([ETAG, LOCATION, crate::http::WARNINGS_HEADER])
+        .expose_headers(ExposeHeaders::any())
 }

@@ -223,7 +223,7 @@ impl App {
         Ok(redacted_results.collect())
     }
 
-    /// Fails if the caller may not insert into `collection`, or if its tenant has reached its limits.
+    /// Fails if the caller may not insert into `collection`, or if the collection's tenant has reached its limits.
     async fn check_insert(&self, collection: &str) -> Result<()> {
         let check = |app: &App, name: &str| {
             app.engine_for_write("insert", AccessRequirement::Single(Permission::Write), name)

@@ -19,7 +19,7 @@ use tonic_types::StatusExt;
 
 use crate::requests::access::Authenticator;
 use crate::requests::middleware::{Protocol, RequestClass};
-use crate::requests::problem::PROBLEM_JSON;
+use crate::requests::problem::{PROBLEM_JSON, mark_full_tenant};
 
 /// The header that names the collection for the records.
 pub const COLLECTION_HEADER: &str = "blockdb-collection";
@@ -79,9 +79,9 @@ impl OtlpExport {
                 if let Some(status) =
                     Status::from_header_map(response.headers()).filter(is_server_error)
                 {
-                    let converted =
-                        grpc_status(&adapt_exporter_error(error_from_grpc_status(&status)))
-                            .into_http::<Body>();
+                    let error = error_from_grpc_status(&status);
+                    mark_full_tenant(&error, response.headers_mut());
+                    let converted = grpc_status(&adapt_exporter_error(error)).into_http::<Body>();
                     response.headers_mut().extend(converted.into_parts().0.headers);
                 }
                 response
@@ -114,7 +114,7 @@ pub fn collection_of(signal: Signal, headers: &HeaderMap, tenant: Option<&Tenant
     match headers.get(COLLECTION_HEADER) {
         Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
         None => {
-            let prefix = tenant.and_then(|tenant| tenant.pattern.prefix()).unwrap_or_default();
+            let prefix = tenant.map(Tenant::prefix).unwrap_or_default();
             format!("{prefix}{}", signal.default_collection())
         }
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use blockdb::api::request::is_request_id_reused;
 use blockdb::{BulkStop, Code, Error, Reason};
@@ -40,6 +40,11 @@ impl From<Error> for HttpProblem {
 }
 
 impl HttpProblem {
+    /// Adds advice to the detail.
+    pub fn with_note(self, advice: &str) -> Self {
+        HttpProblem { error: self.error.note(advice), ..self }
+    }
+
     /// An error of HTTP itself.
     pub fn new(status: StatusCode, error: Error) -> Self {
         HttpProblem { status, error }
@@ -117,6 +122,17 @@ pub fn problem_title(code: Code) -> String {
 #[derive(Clone, Debug)]
 pub struct NotLeaderError(pub Arc<Error>);
 
+/// The header of a write that was refused because its tenant is full. The status is that of a fault of the server, so
+/// the metrics of this node, and of a node that has forwarded the request, need the header.
+pub const TENANT_FULL_HEADER: HeaderName = HeaderName::from_static("blockdb-tenant-full");
+
+/// Adds [`TENANT_FULL_HEADER`] to the headers of the response with `error`, if it applies.
+pub fn mark_full_tenant(error: &Error, headers: &mut HeaderMap) {
+    if error.reason() == Some(Reason::TenantFull) {
+        headers.insert(TENANT_FULL_HEADER, HeaderValue::from_static("true"));
+    }
+}
+
 impl IntoResponse for HttpProblem {
     fn into_response(self) -> Response {
         let content_type = HeaderValue::from_static(PROBLEM_JSON);
@@ -126,6 +142,7 @@ impl IntoResponse for HttpProblem {
             // `Error::again` clones an error.
             response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
         }
+        mark_full_tenant(&self.error, response.headers_mut());
         if self.error.retryable() {
             // After a conflict with another transaction, the client can try again at once.
             let seconds = if self.status == StatusCode::CONFLICT { "0" } else { "1" };

@@ -3,6 +3,7 @@
 
 mod administration;
 mod audit;
+mod audit_service;
 mod auth_fixture;
 mod callers;
 mod console;
@@ -18,3 +19,4 @@ mod subjects;
 mod tenants;
 mod token_files;
 mod tokens;
+mod web_tokens;

@@ -1,12 +1,10 @@
-//! Tests of authentication: tokens of the database, web tokens of a provider, and requests without a token.
+//! Tests of authentication: tokens of the database, and requests without a token.
 
 use std::io::Read;
 
 use blockdb::internals::access::{AccessRequest, AccessResult, NewToken};
-use blockdb::{Code, ConnectOptions, Db, Error, Result, doc};
-use ring::rand::SystemRandom;
-use ring::signature::{Ed25519KeyPair, KeyPair};
-use serde_json::{Value, json};
+use blockdb::{Code, ConnectOptions, Db, Result, doc};
+use serde_json::Value;
 
 use crate::serving::TestServer;
 
@@ -123,76 +121,4 @@ fn the_first_start_writes_the_token_of_an_administrator() {
         app.manage_access(&AccessRequest::Tokens {}).unwrap_err().code(),
         Code::PermissionDenied
     );
-}
-
-/// Encodes an Ed25519 public key as PEM: the fixed SubjectPublicKeyInfo prefix (RFC 8410), then the key.
-fn pem(key: &[u8]) -> String {
-    use base64::Engine;
-    let mut der = vec![0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
-    der.extend_from_slice(key);
-    let text = base64::engine::general_purpose::STANDARD.encode(der);
-    format!("-----BEGIN PUBLIC KEY-----\n{text}\n-----END PUBLIC KEY-----\n")
-}
-
-#[test]
-fn web_tokens_of_the_configured_provider_are_accepted_and_no_others() {
-    use base64::Engine;
-    let encode = |text: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(text);
-    let generate_key_pair = || {
-        let pkcs8 = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
-        Ed25519KeyPair::from_pkcs8(pkcs8.as_ref()).unwrap()
-    };
-    let provider_key_pair = generate_key_pair();
-    let untrusted_key_pair = generate_key_pair();
-    let dir = tempfile::tempdir().unwrap();
-    let key_path = dir.path().join("provider.pem");
-    #[allow(clippy::disallowed_methods, reason = "the file of an operator")]
-    std::fs::write(&key_path, pem(provider_key_pair.public_key().as_ref())).unwrap();
-    let server = TestServer::with_auth(|config| {
-        config.auth.jwt_key = key_path.to_str().unwrap().to_owned();
-        config.auth.jwt_algorithm = "EdDSA".to_owned();
-        config.auth.jwt_issuer = "https://id.example".to_owned();
-        config.auth.jwt_audience = "blockdb".to_owned();
-    });
-    let sign = |key_pair: &Ed25519KeyPair, algorithm: &str, claims: &Value| {
-        let jwt_header = encode(json!({ "alg": algorithm, "typ": "JWT" }).to_string().as_bytes());
-        let message = format!("{jwt_header}.{}", encode(claims.to_string().as_bytes()));
-        let signature = encode(key_pair.sign(message.as_bytes()).as_ref());
-        format!("{message}.{signature}")
-    };
-    let claims = json!({
-        "sub": "ada", "iss": "https://id.example", "aud": "blockdb", "exp": 4_000_000_000_u64,
-        "roles": ["writer@events", "somebody-elses-role"],
-    });
-    let db = server.connect_with_token(&sign(&provider_key_pair, "EdDSA", &claims)).unwrap();
-    let record = db.collection("events").insert(doc! {}).unwrap();
-    assert_eq!(record.actor.as_deref(), Some("jwt:ada"));
-    let error = db.create_collection("other", Default::default()).unwrap_err();
-    assert_eq!(error.code(), Code::PermissionDenied);
-
-    let claims_with = |name: &str, value: Value| {
-        let mut changed = claims.clone();
-        changed[name] = value;
-        changed
-    };
-    for (case, token) in [
-        ("a stranger's signature", sign(&untrusted_key_pair, "EdDSA", &claims)),
-        ("another algorithm", sign(&provider_key_pair, "HS256", &claims)),
-        ("no algorithm", sign(&provider_key_pair, "none", &claims)),
-        ("expired", sign(&provider_key_pair, "EdDSA", &claims_with("exp", json!(1_000_000_000)))),
-        (
-            "an expiry that is a text",
-            sign(&provider_key_pair, "EdDSA", &claims_with("exp", json!("4000000000"))),
-        ),
-        ("no expiry", sign(&provider_key_pair, "EdDSA", &claims_with("exp", Value::Null))),
-        (
-            "another issuer",
-            sign(&provider_key_pair, "EdDSA", &claims_with("iss", json!("https://evil.example"))),
-        ),
-        ("another audience", sign(&provider_key_pair, "EdDSA", &claims_with("aud", json!("shop")))),
-        ("no subject", sign(&provider_key_pair, "EdDSA", &claims_with("sub", json!("")))),
-    ] {
-        let result: Result<Db, Error> = server.connect_with_token(&token);
-        assert_eq!(error_code(result), Code::Unauthenticated, "{case}");
-    }
 }

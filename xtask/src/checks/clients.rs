@@ -1,6 +1,6 @@
 //! `clients`: uses a running server with clients that others made (`tests/clients`). Their versions are
 //! pinned, and they are installed once below the build folder. Node 20.18 or later is required for its
-//! EventSource. Some tests also need nginx, Maven or Go. "The command" is the program `blockdb`.
+//! EventSource. Some tests also need nginx, syslog-ng, Maven or Go. "The command" is the program `blockdb`.
 
 use std::path::PathBuf;
 
@@ -18,6 +18,12 @@ pub fn ensure_python_venv() -> anyhow::Result<PathBuf> {
     packages::python_venv("clients", &source_folder().join("requirements.txt"))
 }
 
+/// Installs the generator for TypeScript, and returns the folder of its packages.
+fn install_typescript_generator() -> anyhow::Result<PathBuf> {
+    let source = source_folder().join("typescript");
+    Ok(packages::install_npm_packages("clients-typescript", &source)?.join("node_modules"))
+}
+
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
     let python = ensure_python_venv()?;
@@ -27,5 +33,6 @@ pub fn run() -> anyhow::Result<()> {
         .arg(&server.url)
         .arg(format!("--command={}", path_arg(&artifacts::cli_path())))
         .arg(path_arg(&source_folder()))
+        .env("BLOCKDB_NODE_MODULES", path_arg(&install_typescript_generator()?))
         .run()
 }

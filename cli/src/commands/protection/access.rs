@@ -101,7 +101,7 @@ backup, operate and grant. A grant without @ applies to all collections.")]
     /// List the roles and their permissions
     #[command(after_help = "Example:\n  blockdb role list")]
     List,
-    /// Remove a role; tokens with this role lose its permissions
+    /// Remove a role, also from the tokens that have it
     #[command(after_help = "Example:\n  blockdb role remove clerk")]
     Remove {
         /// Name of the role
@@ -132,10 +132,10 @@ enum TenantOp {
         /// Prefix of its collection names; by default NAME followed by a dot
         #[arg(long)]
         prefix: Option<String>,
-        /// Maximum number of records, counting all revisions
+        /// Maximum number of stored records, counting all revisions
         #[arg(long, value_name = "N")]
         records: Option<u64>,
-        /// Maximum total size of documents in bytes
+        /// Maximum total size of stored documents in bytes
         #[arg(long, value_name = "N")]
         bytes: Option<u64>,
         /// Maximum number of requests per second
@@ -148,7 +148,7 @@ enum TenantOp {
     /// List the tenants with their usage and limits
     #[command(after_help = "Example:\n  blockdb tenant list")]
     List,
-    /// Remove a tenant; its tokens lose their permissions, and its collections remain
+    /// Remove a tenant and revoke its tokens; its collections remain
     #[command(after_help = "Example:\n  blockdb tenant remove acme")]
     Remove {
         /// Name of the tenant
@@ -288,7 +288,11 @@ impl TenantCommand {
         let AccessResult::Tenants(tenants) = cli.manage_access(&request)? else {
             return Err(unexpected_response_error().into());
         };
-        Ok(output.write_list(&tenants, &TENANT_HEADINGS, tenant_row)?)
+        output.write_list(&tenants, &TENANT_HEADINGS, tenant_row)?;
+        for warning in tenants.iter().flat_map(|tenant| &tenant.warnings) {
+            print_note(cli.output, warning);
+        }
+        Ok(())
     }
 }
 

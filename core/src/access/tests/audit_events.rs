@@ -219,7 +219,7 @@ fn events_name_the_folder_of_a_backup_and_the_index() {
 }
 
 #[test]
-fn events_count_for_the_tenant_of_their_user() {
+fn events_do_not_fill_the_tenant_of_their_user() {
     let fixture = Fixture::new();
     let bytes_max = Some(10_000);
     let tenant = NewTenant { name: "acme".to_owned(), bytes_max, ..Default::default() };
@@ -241,8 +241,8 @@ fn events_count_for_the_tenant_of_their_user() {
         );
     }
     let after = tenant.usage(fixture.db.database());
-    assert_eq!((before.bytes, after.collections), (0, 0));
-    assert!(after.bytes > 40 * 50, "{after:?}");
+    assert_eq!((before.bytes, after.bytes), (0, 0));
+    assert_eq!(fixture.events_with("tenant", "acme").len(), 40);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn a_thread_that_must_not_wait_leaves_refusals_and_counts_to_another_one() {
     fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let table = fixture.registry.table().unwrap();
     let tenant = table.tenants().next().unwrap();
-    let quota = || tenant.remaining_quota(fixture.db.database());
+    let quota = || tenant.cached_usage(fixture.db.database());
     assert!(non_blocking::try_non_blocking(quota).is_none());
     quota().unwrap();
     assert!(non_blocking::try_non_blocking(quota).is_some());

@@ -1,6 +1,7 @@
 //! Tokens, roles and tenants of a server with authentication.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,9 @@ use super::{
     Operation, OperationContext, OperationRegistration, OperationResponse, OperationScope,
     OperationSpec, database_operation_spec,
 };
-use crate::access::{self, AccessRequest, AuditEvent, AuditLog, AuditOutcome, Permission};
+use crate::access::{
+    self, AccessRegistry, AccessRequest, AuditEvent, AuditLog, AuditOutcome, Permission,
+};
 use crate::error::Result;
 
 /// The operations of this file.
@@ -86,7 +89,12 @@ impl Operation for ManageAccess {
 
     fn run(&self, context: &OperationContext<'_>) -> Result<access::AccessResult> {
         let (operation, object) = self.act.audit_operation_and_object();
-        let execute = || access::execute_request(context.database, &self.act, context.actor);
+        let registry = match context.guard {
+            Some(guard) => guard.registry.clone(),
+            None => Arc::new(AccessRegistry::new(context.database)),
+        };
+        let execute =
+            || access::execute_request(context.database, &registry, &self.act, context.actor);
         if context.guard.is_none() && context.actor.is_none() && self.act.is_change() {
             // The caller has the files of the database, so no user was checked, and nothing has been recorded yet.
             let event =

@@ -145,7 +145,7 @@ impl Operation for CreateCollection {
         Some(&self.name)
     }
 
-    // This checks the quotas of the caller's tenant, and the further permissions that the arguments need.
+    // This checks the limits of the collection's tenant, and the further permissions that the arguments need.
     fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
         if self.update {
             guard.check(
@@ -171,13 +171,9 @@ impl Operation for CreateCollection {
                     ERASE_PERMISSION_REASON,
                 )?;
             }
+            guard.check_room_for_collection(database, name)?;
         }
-        match &guard.principal.tenant {
-            Some(tenant) if database.shard.snapshot().by_name(&self.name).is_err() => {
-                tenant.check_collection_quota(database)
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     fn run(&self, context: &OperationContext<'_>) -> Result<DeclaredCollection> {

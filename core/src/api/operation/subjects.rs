@@ -141,7 +141,7 @@ impl ExportSubject {
         if let Some(guard) = guard {
             for pattern in &patterns {
                 let text = pattern.to_string();
-                guard.audit_prefix_read(Self::FACTS.name, pattern.prefix().unwrap_or(&text))?;
+                guard.check_prefix_read(Self::FACTS.name, pattern.prefix().unwrap_or(&text))?;
             }
         }
         Ok(ExportSubject { tenant: None, on: pattern_strings(patterns), ..self.clone() })

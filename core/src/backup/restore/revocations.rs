@@ -21,6 +21,7 @@ pub const TOKEN_RECORD_PREFIX: &str = "token/";
 #[derive(Debug, Deserialize)]
 struct TokenRights {
     name: String,
+    id: String,
     roles: Vec<String>,
     /// The collections on which the roles apply.
     on: Vec<String>,
@@ -70,8 +71,16 @@ impl LaterRevocations {
                 restored_records.insert(key, document);
                 continue;
             }
-            if key.starts_with(TOKEN_RECORD_PREFIX) && restored_records.contains_key(&key) {
+            if key.starts_with(TOKEN_RECORD_PREFIX)
+                && let Some(restored) = restored_records.get(&key)
+            {
                 let token: TokenRights = document.deserialize()?;
+                if token.revoked_at.is_none()
+                    && token.id == restored.deserialize::<TokenRights>()?.id
+                {
+                    // The token has lost a role that was removed. The restored state has this role.
+                    continue;
+                }
                 revoked_tokens.extend(token.revoked_at.is_some().then_some(token));
             }
             later_records.insert(key, document);

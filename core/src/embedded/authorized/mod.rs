@@ -7,7 +7,7 @@ mod session;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::access::{AccessGuard, AuditTarget, Permission, TenantQuota};
+use crate::access::{AccessGuard, AuditTarget, BulkQuota, Permission, PlannedWrites};
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::catalogue::{self, OperationTarget};
 use crate::api::db::Db;
@@ -67,12 +67,11 @@ impl Db {
 }
 
 impl AuthorizedEngine {
-    /// Returns the remaining quota of the caller's tenant. Refuses the write if the tenant has reached a limit.
-    fn remaining_quota(&self) -> Result<TenantQuota> {
-        match &self.guard.principal.tenant {
-            Some(tenant) => tenant.remaining_quota(&self.database),
-            None => Ok(TenantQuota::UNLIMITED),
-        }
+    /// Fails if a record with `document` would take the tenant of the collection `name` beyond a limit.
+    fn check_quota(&self, name: &str, document: &Document) -> Result<()> {
+        let mut writes = PlannedWrites::default();
+        writes.add(&self.guard, name, document.len_bytes())?;
+        writes.check(&self.database)
     }
 }
 
@@ -141,8 +140,7 @@ impl Engine for AuthorizedEngine {
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
         self.guard.check("run", required_permission!(Database, "run"), None)?;
-        let mut record_count = 0;
-        let mut bytes = 0;
+        let mut writes = PlannedWrites::default();
         for (operation, name, document) in list.operations() {
             let permission = match operation {
                 "get" => required_permission!(Transaction, "get"),
@@ -151,13 +149,10 @@ impl Engine for AuthorizedEngine {
             };
             self.guard.check(operation, permission, Some(name))?;
             if let Some(document) = document {
-                record_count += 1;
-                bytes += document.len_bytes() as u64;
+                writes.add(&self.guard, name, document.len_bytes())?;
             }
         }
-        if record_count > 0 {
-            self.remaining_quota()?.check(record_count, bytes)?;
-        }
+        writes.check(&self.database)?;
         self.engine.run(list, options, request).map_err(|error| {
             let names = list.operations().map(|(_, name, _)| name);
             names.fold(error, |error, name| self.guard.redact_error(name, error))
@@ -185,7 +180,7 @@ impl Engine for AuthorizedEngine {
         let principal = self.guard.current_principal()?;
         // `Permission::Follow` is the right to read the feed of changes.
         let narrowed_prefix = principal.narrowest_permitted_prefix(Permission::Follow, prefix);
-        self.guard.audit_prefix_read("changes", &narrowed_prefix)?;
+        self.guard.check_prefix_read("changes", &narrowed_prefix)?;
         let events = self.engine.changes_of(&narrowed_prefix, cursor)?;
         Ok(Box::new(events.filter(move |event| match event {
             Ok(event) => principal.has_permission(Permission::Follow, &event.record.collection),
@@ -197,7 +192,7 @@ impl Engine for AuthorizedEngine {
         self.guard.check("watch", required_permission!(Database, "watch"), None)?;
         let narrowed_prefix =
             self.guard.current_principal()?.narrowest_permitted_prefix(Permission::Follow, prefix);
-        self.guard.audit_prefix_read("watch", &narrowed_prefix)?;
+        self.guard.check_prefix_read("watch", &narrowed_prefix)?;
         let feed = self.engine.watch_of(&narrowed_prefix, cursor)?;
         Ok(Box::new(AuthorizedFeed {
             feed,
@@ -220,7 +215,7 @@ impl Engine for AuthorizedEngine {
     // `Keyed` is a document with an optional key.
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         check!(self, "insert", name);
-        self.remaining_quota()?.check(1, item.document.len_bytes() as u64)?;
+        self.check_quota(name, &item.document)?;
         self.engine
             .insert(name, item, request)
             .map_err(|error| self.guard.redact_error(name, error))
@@ -235,7 +230,7 @@ impl Engine for AuthorizedEngine {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         check!(self, "put", name);
-        self.remaining_quota()?.check(1, document.len_bytes() as u64)?;
+        self.check_quota(name, &document)?;
         self.engine
             .put(name, key, document, expected_revision, request)
             .map_err(|error| self.guard.redact_error(name, error))
@@ -251,29 +246,23 @@ impl Engine for AuthorizedEngine {
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
         // End the input when the quota is used up, or when the caller loses the permission.
-        let quota = self.remaining_quota()?;
+        let mut quota = BulkQuota::begin(&self.guard, &self.database, name)?;
         let batch_size = options.batch.max(1) as u64;
         let mut record_count = 0;
-        let mut bytes = 0;
+        let mut admit = |item: &Keyed| {
+            // An import can last for hours. Meanwhile its token can be revoked, and others can fill the tenant.
+            if record_count % batch_size == 0 {
+                check!(self, "insert_many", name);
+                self.guard.check_tenant_not_full(&self.database, name)?;
+            }
+            record_count += 1;
+            quota.as_mut().map_or(Ok(()), |quota| quota.add(item.document.len_bytes()))
+        };
         let mut stop_error = None;
         let mut allowed_items = std::iter::from_fn(|| {
             // `Pause` means that no item is available at the moment, so the earlier ones are committed.
             let BulkInput::Item(item) = items.next()? else { return Some(BulkInput::Pause) };
-            let length = item.document.len_bytes() as u64;
-            if record_count >= quota.records || bytes + length > quota.bytes {
-                stop_error =
-                    Some(Error::new(Code::StorageFull, "the tenant has reached its limit"));
-                return None;
-            }
-            // An import can last for hours, so the token is checked again for each batch. It may have been
-            // revoked.
-            if record_count % batch_size == 0 {
-                let permission = required_permission!(Collection, "insert_many");
-                let check_result = self.guard.check("insert_many", permission, Some(name));
-                stop_error = check_result.and_then(|()| self.remaining_quota()).err();
-            }
-            record_count += 1;
-            bytes += length;
+            stop_error = admit(&item).err();
             stop_error.is_none().then_some(BulkInput::Item(item))
         });
         // A caller who may not read must not learn whether a stored document equals its guess.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::required_permission;
-use crate::access::{AUDIT_COLLECTION_NAME, AccessGuard};
+use crate::access::{AUDIT_COLLECTION_NAME, AccessGuard, PlannedWrites};
 use crate::api::catalogue::{self, OperationTarget};
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
@@ -29,7 +29,7 @@ pub struct AuthorizedSession {
     session: Box<dyn TransactionSession>,
     /// Checks each call against the rights of the caller.
     guard: Arc<AccessGuard>,
-    /// Used to look up the remaining quota of the caller's tenant.
+    /// Used to look up the usage of tenants.
     database: Arc<Database>,
     /// Whether the transaction only reads. It then takes no locks, so it may read the audit log.
     is_read_only: bool,
@@ -40,10 +40,8 @@ pub struct AuthorizedSession {
 /// The writes of a transaction so far.
 #[derive(Debug, Default)]
 struct StagedWrites {
-    /// The number of writes, which counts against the quota of the tenant.
-    record_count: u64,
-    /// The total size of their documents.
-    bytes: u64,
+    /// The writes that count against the limits of tenants.
+    planned: PlannedWrites,
     /// The collections that were written. The error of a commit must not reveal their data to a
     /// caller that may not read it.
     collections: BTreeSet<String>,
@@ -56,7 +54,7 @@ macro_rules! check_permission {
 }
 
 impl AuthorizedSession {
-    /// Runs `commit` if the caller still has the same rights, and the writes fit into the quota of its tenant.
+    /// Runs `commit` if the caller still has the same rights, and the writes fit into the limits of their tenants.
     fn commit_if_allowed<T>(&self, commit: impl FnOnce() -> Result<T>) -> Result<T> {
         let principal = self.guard.current_principal().inspect_err(|_| self.session.rollback())?;
         if principal.rights != self.guard.principal.rights {
@@ -66,11 +64,8 @@ impl AuthorizedSession {
             return Err(Error::new(Code::PermissionDenied, detail));
         }
         let staged = self.staged.lock();
-        if staged.record_count > 0 {
-            // Other calls of the tenant may have written since.
-            let check_result = self.check_quota(staged.record_count, staged.bytes);
-            check_result.inspect_err(|_| self.session.rollback())?;
-        }
+        // Other calls may have filled a tenant since.
+        staged.planned.check(&self.database).inspect_err(|_| self.session.rollback())?;
         let collection_names = &staged.collections;
         commit().map_err(|error| {
             collection_names.iter().fold(error, |error, name| self.guard.redact_error(name, error))
@@ -98,32 +93,20 @@ impl AuthorizedSession {
         }
     }
 
-    /// Refuses writes beyond the limits of the caller's tenant.
-    fn check_quota(&self, records: u64, bytes: u64) -> Result<()> {
-        match &self.guard.principal.tenant {
-            Some(tenant) => tenant.remaining_quota(&self.database)?.check(records, bytes),
-            None => Ok(()),
-        }
-    }
-
     /// Runs `write`, which writes a document of `bytes` to the collection `name`, unless the transaction would exceed the
-    /// limits of the caller's tenant.
+    /// limits of its tenant.
     fn stage_write<T>(
         &self,
         name: &str,
         bytes: usize,
         write: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        let bytes = bytes as u64;
-        let (staged_records, staged_bytes) = {
-            let staged = self.staged.lock();
-            (staged.record_count, staged.bytes)
-        };
-        self.check_quota(staged_records + 1, staged_bytes + bytes)?;
+        let mut planned = self.staged.lock().planned.clone();
+        planned.add(&self.guard, name, bytes)?;
+        planned.check(&self.database)?;
         let output = write().map_err(|error| self.guard.redact_error(name, error))?;
         let mut staged = self.staged.lock();
-        staged.record_count += 1;
-        staged.bytes += bytes;
+        staged.planned.add(&self.guard, name, bytes)?;
         if !staged.collections.contains(name) {
             staged.collections.insert(name.to_owned());
         }

@@ -111,9 +111,16 @@ impl<'a> AdminOp<'a> {
 
     /// Logs a new revision of a record of the system collection.
     pub fn commit_system_record(&self, key: &str, body: &Document) -> Result<()> {
+        self.commit_system_records(&[(key.to_owned(), body.clone())])
+    }
+
+    /// Logs new revisions of records of the system collection in one entry. Their keys must differ.
+    pub fn commit_system_records(&self, records: &[(String, Document)]) -> Result<()> {
         let mut batch = BatchBuilder::new(self.permit, None).with_actor(self.actor.clone());
         batch.begin_collection_part(self.shard.env.system_collection_id);
-        self.add_system_record(&mut batch, key, body)?;
+        for (key, body) in records {
+            self.add_system_record(&mut batch, key, body)?;
+        }
         self.shard.commit(CommitWork::Write(batch.finish())).map(drop)
     }
 

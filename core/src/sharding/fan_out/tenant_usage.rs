@@ -23,7 +23,7 @@ impl GroupCall for GetTenantUsageCall {
         Ok(self
             .tenants
             .iter()
-            .map(|(name, prefix)| tenant_usage_in_group(context.database(), name, prefix))
+            .map(|(_, prefix)| tenant_usage_in_group(context.database(), prefix))
             .collect())
     }
 }
@@ -48,9 +48,8 @@ impl GroupRouter {
     /// returns the error.
     pub fn refresh_tenant_usage(self: &Arc<Self>, registry: &AccessRegistry) -> Result<()> {
         let table = registry.table()?;
-        let tenants = table.tenants().map(|tenant| {
-            (tenant.name.clone(), tenant.pattern.prefix().unwrap_or_default().to_owned())
-        });
+        let tenants =
+            table.tenants().map(|tenant| (tenant.name.clone(), tenant.prefix().to_owned()));
         let call = GetTenantUsageCall { tenants: tenants.collect() };
         if call.tenants.is_empty() {
             return Ok(());

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use blockdb::hosting::access::TenantUsage;
@@ -34,8 +35,12 @@ pub struct EngineCollector {
 impl Collector for EngineCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut writer = MetricWriter(encoder);
-        let panics = self.app.panic_count.load(std::sync::atomic::Ordering::Relaxed);
+        let panics = self.app.panic_count.load(Ordering::Relaxed);
         writer.write_counter("panics", "Requests that ended in a panic", panics)?;
+        let skipped = self.app.skipped_record_count.load(Ordering::Relaxed);
+        let help =
+            "Records of imports over HTTP and of OTLP that were refused in a successful request";
+        writer.write_counter("skipped_records", help, skipped)?;
         // A closed database has no statistics.
         let Ok(mut total) = self.app.unchecked_engine.stats() else { return Ok(()) };
         let databases = groups::all_databases(&self.app.db, &self.replicas);
@@ -116,13 +121,10 @@ impl EngineCollector {
         }
         type Getter = fn(&TenantUsage, &TenantMetrics) -> u64;
         let metrics: [(&str, &str, MetricType, Getter); 5] = [
-            ("records", "Records of a tenant", MetricType::Gauge, |usage, _| usage.records),
-            (
-                "document_bytes",
-                "Bytes of its documents and audit events",
-                MetricType::Gauge,
-                |usage, _| usage.bytes,
-            ),
+            ("records", "Stored records of a tenant", MetricType::Gauge, |usage, _| usage.records),
+            ("document_bytes", "Bytes of its stored documents", MetricType::Gauge, |usage, _| {
+                usage.bytes
+            }),
             ("feeds", "Its open feeds", MetricType::Gauge, |_, counts| counts.open_feeds.into()),
             ("requests", "Its requests", MetricType::Counter, |_, counts| counts.requests),
             ("refused", "Requests refused by its limits", MetricType::Counter, |_, counts| {
@@ -135,7 +137,19 @@ impl EngineCollector {
             });
             writer.write_family(&format!("tenant_{name}"), help, kind, values)?;
         }
-        Ok(())
+        let refused_writes = tenants.iter().map(|(tenant, ..)| {
+            (
+                [("tenant", tenant.name.as_str())],
+                tenant.refused_writes.load(Ordering::Relaxed) as f64,
+            )
+        });
+        let help = "Writes to its collections that were refused because it is full";
+        writer.write_family("tenant_refused_writes", help, MetricType::Counter, refused_writes)?;
+        let ratios = tenants.iter().filter_map(|(tenant, usage, _)| {
+            Some(([("tenant", tenant.name.as_str())], tenant.quota_used_ratio(*usage)?))
+        });
+        let help = "Used share of its limit of records or of bytes, whichever is higher";
+        writer.write_family("tenant_quota_used_ratio", help, MetricType::Gauge, ratios)
     }
 }
 

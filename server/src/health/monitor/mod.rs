@@ -14,6 +14,7 @@ mod faults;
 pub(crate) mod pending_erasures;
 mod report;
 mod scrubbing;
+mod tenants;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -87,7 +88,9 @@ impl HealthMonitor {
                 .extend(pending_erasures::overdue_removals_message(&server.databases(), &config));
             cluster.peer_state().set_health_problems(problems);
         }
-        let inputs = self.collect_alert_inputs(server, &report);
+        let tenant_warning = tenants::alert_message(server).await;
+        let mut inputs = self.collect_alert_inputs(server, &report);
+        inputs.tenant_warning = tenant_warning;
         report.alerts = evaluate_alerts(&inputs, &config.alerts);
         self.update_metrics_and_log_alerts(server, &report);
         if config.insecure

@@ -136,7 +136,7 @@ pub fn routes() -> Vec<Route> {
             Method::DELETE,
             "/v1/access/tenants/{name}",
             "removeTenant",
-            "Removes a tenant. Its collections stay.",
+            "Removes a tenant, and revokes its tokens. Its collections stay.",
             remove_tenant,
         )
         .with_json_response(200, "All tenants.", tenants_schema()),
@@ -173,6 +173,7 @@ pub fn openapi_schemas() -> Value {
             "bytes_max": nullable_count_schema(),
             "requests_per_second": nullable_count_schema(),
             "feeds_max": nullable_count_schema(),
+            "warnings?": array_of(text_schema()),
         })),
     })
 }

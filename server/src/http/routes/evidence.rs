@@ -9,9 +9,9 @@ use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::period::period_time_range;
-use blockdb::{Code, Document, Error, LogBound, Result, Timestamp};
+use blockdb::{Code, Document, Error, LogBound, Object, Result, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient, to_source_time_filter};
-use blockdb_transfer::period::Period;
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
@@ -19,15 +19,14 @@ use serde_json::value::RawValue;
 
 use super::field_list::{shown_field_names, sort_field_names};
 use super::file_download;
+use super::period::{RequestedPeriod, body_schema_with_period};
 use super::queries::{FindRequestBody, parse_filter};
-use super::warning_header::AsOfWarnings;
+use super::warning_header::HeaderWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, parse_json_body};
 use crate::http::response::{with_header, with_media_type};
 use crate::http::route::{HttpResult, Route, collection_route};
-use crate::http::schema::{
-    self, bool_schema, or_null, schema_ref_or_null, sort_schema, strict_object_schema,
-};
+use crate::http::schema::{self, bool_schema, or_null, schema_ref_or_null, sort_schema};
 
 /// The header with the number of records in the file.
 const RECORDS_HEADER: HeaderName = HeaderName::from_static("blockdb-records");
@@ -58,26 +57,20 @@ pub fn routes() -> Vec<Route> {
             "Returns the matching records as an HTML file that checks itself.",
             make_evidence
         )
-        .json_body(strict_object_schema(json!({
+        .json_body(body_schema_with_period(json!({
             "filter?": schema_ref_or_null("Filter"),
             "sort?": or_null(sort_schema()),
             "limit?": schema::nullable_count_schema(),
             "as_of?": or_null(schema::time_schema()),
             "as_of_seq?": schema::nullable_count_schema(),
             "all_revisions?": bool_schema(),
-            "since?": or_null(schema::text_schema()),
-            "until?": or_null(schema::text_schema()),
-            "time_zone?": or_null(schema::text_schema()),
             "verifier_key?": or_null(schema::text_schema()),
         })))
         .responds_as(200, "The evidence file, as an attachment.", "text/html", schema::binary_schema())
         .with_error_codes(ERROR_CODES),
 collection_route!(Method::POST, "/period", "provePeriod", "Returns every revision and erasure of a period as a file, with the proof that none is missing.", prove_period)
-        .json_body(strict_object_schema(json!({
+        .json_body(body_schema_with_period(json!({
             "filter?": schema_ref_or_null("Filter"),
-            "since?": or_null(schema::text_schema()),
-            "until?": or_null(schema::text_schema()),
-            "time_zone?": or_null(schema::text_schema()),
             "verifier_key?": or_null(schema::text_schema()),
         })))
 .responds_as(200, "The period file, as an attachment.", PERIOD_MEDIA_TYPE, schema::binary_schema())
@@ -113,8 +106,7 @@ fn parse_selection(body: &str) -> Result<Selection> {
 
 /// The body of both routes.
 struct EvidenceRequest {
-    /// The fields `since`, `until` and `time_zone`.
-    period: Period,
+    period: RequestedPeriod,
     /// The field `verifier_key`, with the text of the reader's file.
     keys: Option<VerifierKeys>,
     /// All other fields, as JSON.
@@ -128,11 +120,13 @@ impl EvidenceRequest {
             let text = fields.remove(name).map_or(Ok(None), |it| serde_json::from_str(it.get()));
             text.map_err(|_| Error::invalid(format!("`{name}` must be a text")))
         };
-        let period = Period::parse(
-            take_field("since")?.as_deref(),
-            take_field("until")?.as_deref(),
-            take_field("time_zone")?.as_deref(),
-        )?;
+        let period = RequestedPeriod {
+            since: take_field("since")?,
+            until: take_field("until")?,
+            time: take_field("time")?,
+            time_zone: take_field("time_zone")?,
+            present: None,
+        };
         let keys = take_field("verifier_key")?
             .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())));
         let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
@@ -140,30 +134,50 @@ impl EvidenceRequest {
     }
 }
 
+/// The filter for all records of a period. Unless the request chooses the time, a captured PostgreSQL table is filtered by
+/// the commit times of its source.
+async fn whole_period_filter(
+    call: &HttpCall,
+    period: RequestedPeriod,
+    filter: Object,
+) -> Result<(Object, HeaderWarnings)> {
+    let name = call.path_param("collection");
+    call.run(move |app: &App| {
+        let collection = app.db.collection(&name);
+        let (filter, warnings) = period.restrict(&collection, filter)?;
+        let range = Document::from_value(&filter)?;
+        if period.time.is_some() || period_time_range(&range).is_none() {
+            return Ok((filter, warnings));
+        }
+        let source_range = to_source_time_filter(&collection, range.clone())?;
+        let warnings = if source_range == range { warnings } else { HeaderWarnings::default() };
+        Ok((source_range.to_object(), warnings))
+    })
+    .await
+}
+
 async fn make_evidence(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
     let name = call.path_param("collection");
-    let (mut selection, keys, is_period) = call
+    let (mut selection, period, keys) = call
         .run_json_conversion(body.len(), move || {
             let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
-            let mut selection = parse_selection(&query)?;
-            let is_time_range_only = selection.filter.is_empty() && !period.is_unbounded();
-            selection.filter = period.add_to_filter(selection.filter)?;
-            Ok::<_, Error>((selection, keys, is_time_range_only))
+            Ok::<_, Error>((parse_selection(&query)?, period, keys))
         })
         .await?;
+    call.app = call.app.begin_download("evidence", &name).await?;
+    let period_warnings;
+    (selection.filter, period_warnings) = if selection.filter.is_empty() && !period.is_unbounded() {
+        whole_period_filter(&call, period, Object::new()).await?
+    } else {
+        period.add_to_filter(&call, selection.filter).await?
+    };
     // `moment` reads a time or a sequence number. Without both it returns the present.
     let as_of = LogBound::moment(selection.as_of.as_deref(), selection.as_of_seq)?;
-    let warnings = AsOfWarnings::fetch(&call, as_of).await?;
+    let warnings = HeaderWarnings::for_as_of(&call, as_of).await?.and(period_warnings);
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
     let evidence = call
         .run(move |app: &App| {
-            if is_period {
-                let range = Document::from_value(&selection.filter)?;
-                // A captured PostgreSQL table is filtered by the times of its source instead of the commit times.
-                selection.filter =
-                    to_source_time_filter(&app.db.collection(&name), range)?.to_object();
-            }
             collect_for_recipient(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
                 .map_err(with_http_status)
         })
@@ -198,18 +212,21 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
     let parsed = call.run_json_conversion(body.len(), move || {
         let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
         let fields: PeriodRequestFields<'_> = parse_json_body(&query)?;
-        let range = period.add_to_filter(parse_filter(fields.filter)?)?;
-        Ok::<_, Error>((Document::from_value(&range)?, keys))
+        Ok::<_, Error>((parse_filter(fields.filter)?, period, keys))
     });
-    let (range, keys) = parsed.await?;
-    if period_time_range(&range).is_none() {
+    let (filter, period, keys) = parsed.await?;
+    call.app = call.app.begin_download("period", &name).await?;
+    let is_by_field = !period.is_unbounded()
+        && period.time.as_deref().is_some_and(|field| field != COMMIT_TIME_FIELD);
+    let (range, warnings) = whole_period_filter(&call, period, filter).await?;
+    let range = Document::from_value(&range)?;
+    if !is_by_field && period_time_range(&range).is_none() {
         let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
         return Err(Error::invalid(detail).into());
     }
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.period\"");
     let writer_future = call.run(move |app: &App| {
-        let range = to_source_time_filter(&app.db.collection(&name), range)?;
         PeriodWriter::begin(&app.db, &name, &range, recipient(app, keys.as_ref()))
             .map_err(with_http_status)
     });
@@ -222,7 +239,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
         CONTENT_DISPOSITION,
         &disposition,
     );
-    Ok(with_header(response, CACHE_CONTROL, "no-store"))
+    warnings.add_to_response(Ok(with_header(response, CACHE_CONTROL, "no-store")))
 }
 
 fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a> {

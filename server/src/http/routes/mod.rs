@@ -16,6 +16,7 @@ mod file_download;
 mod get_many;
 mod import;
 pub mod operations;
+mod period;
 mod proofs;
 pub mod queries;
 mod records;

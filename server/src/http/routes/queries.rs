@@ -8,7 +8,8 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::field_list::{ShownFields, SortFields, shown_field_names, sort_field_names};
-use super::warning_header::AsOfWarnings;
+use super::period::{RequestedPeriod, body_schema_with_period};
+use super::warning_header::HeaderWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, line_limit, page_limit, parse_json_body};
 use crate::http::response::{
@@ -17,13 +18,13 @@ use crate::http::response::{
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::schema::{
     self, bool_schema, count_schema, field_paths_schema, object_schema, or_null, schema_ref,
-    schema_ref_or_null, sort_schema, strict_object_schema,
+    schema_ref_or_null, sort_schema,
 };
 use crate::http::stream;
 
 /// The schemas of this module.
 pub fn components() -> Value {
-    let find = strict_object_schema(json!({
+    let find = body_schema_with_period(json!({
         "filter?": schema_ref_or_null("Filter"),
         "sort?": or_null(sort_schema()),
         "fields?": or_null(field_paths_schema()),
@@ -74,7 +75,7 @@ pub fn routes() -> Vec<Route> {
             "Counts the records that match a filter.",
             count_records
         )
-        .json_body(strict_object_schema(json!({
+        .json_body(body_schema_with_period(json!({
             "filter?": schema_ref_or_null("Filter"),
             "as_of?": or_null(schema::time_schema()),
             "as_of_seq?": schema::nullable_count_schema(),
@@ -105,6 +106,23 @@ pub(super) struct FindRequestBody {
     pub as_of_seq: Option<u64>,
     #[serde(default)]
     pub all_revisions: bool,
+    since: Option<String>,
+    until: Option<String>,
+    time: Option<String>,
+    time_zone: Option<String>,
+}
+
+impl FindRequestBody {
+    /// The period of the request.
+    pub fn period(&self) -> RequestedPeriod {
+        RequestedPeriod {
+            since: self.since.clone(),
+            until: self.until.clone(),
+            time: self.time.clone(),
+            time_zone: self.time_zone.clone(),
+            present: None,
+        }
+    }
 }
 
 /// Parses a filter. Without one, all records match.
@@ -133,7 +151,10 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
         Ok::<_, Error>((parse_filter(query.filter.take().as_deref())?, as_of, query))
     };
     let (filter, as_of, query) = call.run_json_conversion(length, parse_request).await?;
+    let mut period = query.period();
     let FindRequestBody { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
+    let cursor = period.resume_at(cursor)?;
+    let (filter, period_warnings) = period.clone().add_to_filter(&call, filter).await?;
     let name = call.path_param("collection");
     let build_query = move |app: &App| {
         let sort = sort_field_names(sort)?;
@@ -153,27 +174,26 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
             Some(limit) => build_query(app)?.limit(limit).explain(),
             None => build_query(app)?.explain(),
         };
-        return call.run_to_json(explain_plan).await;
+        return period_warnings.add_to_response(call.run_to_json(explain_plan).await);
     }
     if call.accepts(NDJSON) {
         let limit = line_limit(limit, cursor.as_deref())?;
-        let as_of_warnings = AsOfWarnings::fetch(&call, as_of).await?;
+        let as_of_warnings = HeaderWarnings::for_as_of(&call, as_of).await?;
         let lines = stream::ndjson_response(&call, move |app| {
             let records = build_query(app)?.limit(limit as u64).iter()?;
             Ok(records.map(|record| record.map(|record| record.to_json())))
         });
-        return as_of_warnings.add_to_response(lines.await);
+        return as_of_warnings.and(period_warnings).add_to_response(lines.await);
     }
     let limit = page_limit(limit)?;
     let read_page = move |app: &App| {
         // `tallying` collects in `warnings` the values that the query cannot compare or sort.
         let warnings = QueryWarnings::default();
-        let page = records_page_json(
-            &build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?,
-        );
-        Ok(add_skipped_field(page, &warnings))
+        let mut page = build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?;
+        page.next_cursor = page.next_cursor.map(|cursor| period.client_cursor(cursor));
+        Ok(add_skipped_field(records_page_json(&page), &warnings))
     };
-    Ok(with_media_type(JSON, call.run(read_page).await?))
+    period_warnings.add_to_response(Ok(with_media_type(JSON, call.run(read_page).await?)))
 }
 
 /// The body of `count`.
@@ -186,21 +206,37 @@ struct CountRequestBody<'a> {
     as_of_seq: Option<u64>,
     #[serde(default)]
     all_revisions: bool,
+    since: Option<String>,
+    until: Option<String>,
+    time: Option<String>,
+    time_zone: Option<String>,
 }
 
 async fn count_records(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
     let name = call.path_param("collection");
     let count = move |app: &App| {
-        let CountRequestBody { filter: raw_filter, as_of, as_of_seq, all_revisions } =
-            parse_json_body(&body)?;
+        let CountRequestBody {
+            filter,
+            as_of,
+            as_of_seq,
+            all_revisions,
+            since,
+            until,
+            time,
+            time_zone,
+        } = parse_json_body(&body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        let find = app.db.collection(&name).find(parse_filter(raw_filter)?)?;
+        let collection = app.db.collection(&name);
+        let period = RequestedPeriod { since, until, time, time_zone, present: None };
+        let (filter, period_warnings) = period.restrict(&collection, parse_filter(filter)?)?;
+        let find = collection.find(filter)?;
         let warnings = QueryWarnings::default();
         let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&warnings).count()?;
-        Ok(add_skipped_field(json!({ "count": count }).to_string(), &warnings))
+        Ok((add_skipped_field(json!({ "count": count }).to_string(), &warnings), period_warnings))
     };
-    Ok(json_text(call.run(count).await?))
+    let (body, period_warnings) = call.run(count).await?;
+    period_warnings.add_to_response(Ok(json_text(body)))
 }
 
 /// Adds the field `left_out` to a JSON object, if the query has left something out.

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use super::proofs::get_receipt;
 use super::queries::add_skipped_field;
-use super::warning_header::AsOfWarnings;
+use super::warning_header::HeaderWarnings;
 use super::{etags, get_many, import};
 use crate::app::App;
 use crate::http::call::{HttpCall, parse_json_body};
@@ -201,7 +201,7 @@ async fn get_record(call: HttpCall) -> HttpResult {
         supervision::begin_json_conversion(record.document.len_bytes())?;
         Ok(record_response(&record, Some(version)))
     };
-    let warnings = AsOfWarnings::fetch(&call, as_of).await?;
+    let warnings = HeaderWarnings::for_as_of(&call, as_of).await?;
     warnings.add_to_response(Ok(call
         .point_read(&collection, get)
         .await
@@ -306,7 +306,7 @@ async fn scan_records(call: HttpCall) -> HttpResult {
     if call.accepts(NDJSON) {
         let limit = call.ndjson_line_limit()?;
         let range = KeyRange::between(&prefix, start, end, reverse);
-        let warnings = AsOfWarnings::fetch(&call, as_of).await?;
+        let warnings = HeaderWarnings::for_as_of(&call, as_of).await?;
         let lines = stream::ndjson_response(&call, move |app| {
             let scan = app.db.collection(&name).scan_range(range).as_of(as_of);
             let records = scan.iter()?.take(limit);

@@ -17,6 +17,8 @@ use crate::config::{AuthSettings, read_file};
 
 /// Tolerated difference between the clocks of the provider and the server.
 const LEEWAY_S: u64 = 30;
+/// The value of the tenant's claim for a token of no tenant.
+const NO_TENANT: &str = "*";
 const PEM_BEGIN: &str = "-----BEGIN";
 
 /// Signatures are checked with `ring`, which TLS uses too.
@@ -68,6 +70,8 @@ pub struct JwtAuthenticator {
     keys: Vec<DecodingKey>,
     validation: Validation,
     roles_claim: String,
+    /// Empty if tokens belong to no tenant.
+    tenant_claim: String,
 }
 
 fn unauthenticated_error(detail: impl Into<String>) -> Error {
@@ -123,6 +127,7 @@ impl JwtAuthenticator {
             keys,
             validation,
             roles_claim: settings.jwt_roles_claim.clone(),
+            tenant_claim: settings.jwt_tenant_claim.clone(),
         }))
     }
 
@@ -172,12 +177,52 @@ impl JwtAuthenticator {
         }
         let role_patterns: Vec<(&str, &[CollectionPattern])> =
             role_patterns.iter().map(|(role, pattern)| (*role, &pattern[..])).collect();
+        let tenant = self.tenant_name(&claims, access_table)?;
         // No token of the database has a colon in its name.
-        let principal = access_table.build_principal(&format!("jwt:{name}"), &role_patterns, None);
+        let principal =
+            access_table.build_principal(&format!("jwt:{name}"), &role_patterns, tenant);
         let expires_s = claims.get("exp").and_then(Value::as_i64).unwrap_or_default();
         let expires_at_us =
             Some(expires_s.saturating_add(LEEWAY_S as i64).saturating_mul(1_000_000));
         Ok(Principal { expires_at_us, ..principal })
+    }
+
+    /// The tenant that a token names. A token without a tenant has its roles in the collections of all customers. So it
+    /// must say this with `*`, and a claim that the provider has left out is refused.
+    fn tenant_name<'a>(
+        &self,
+        claims: &Map<String, Value>,
+        access_table: &'a AccessTable,
+    ) -> Result<Option<&'a str>> {
+        let claim = &self.tenant_claim;
+        if claim.is_empty() {
+            return Ok(None);
+        }
+        let name = match claims.get(claim) {
+            Some(Value::String(name)) if name == NO_TENANT => return Ok(None),
+            Some(Value::String(name)) => name.clone(),
+            Some(Value::Number(id)) => id.to_string(),
+            _ => {
+                return Err(unauthenticated_error(format!(
+                    "the JSON Web Token needs the claim {claim:?}, with the name of one tenant, or with \"{NO_TENANT}\" for none"
+                )));
+            }
+        };
+        let Some(tenant) = access_table.tenant(&name) else {
+            return Err(unauthenticated_error(format!(
+                "the claim {claim:?} of the JSON Web Token names no tenant of this server"
+            )));
+        };
+        // The time of issue has whole seconds, so a token from the second of the removal is accepted.
+        let removal_s = tenant.earlier_removal_at.map(|time| time.micros().div_euclid(1_000_000));
+        let issued_s = claims.get("iat").and_then(Value::as_f64);
+        if issued_s.zip(removal_s).is_some_and(|(issued_s, removal_s)| issued_s < removal_s as f64)
+        {
+            return Err(unauthenticated_error(
+                "the JSON Web Token was issued for an earlier tenant of this name, which has been removed",
+            ));
+        }
+        Ok(Some(&tenant.name))
     }
 }
 

@@ -50,12 +50,8 @@ pub struct Caller {
 impl Caller {
     /// Whether a read that needs `permission` records nothing in the audit log.
     pub fn is_unaudited(&self, permission: Permission, collection: &str) -> bool {
-        let is_audited = self
-            .access_guard
-            .audited_read_patterns
-            .iter()
-            .any(|pattern| pattern.matches_name(collection));
-        self.access_guard.principal.has_permission(permission, collection) && !is_audited
+        self.access_guard.principal.has_permission(permission, collection)
+            && !self.access_guard.are_reads_audited(collection)
     }
 }
 

@@ -5,6 +5,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Method, Response};
 
 use super::Endpoint;
+use crate::requests::problem::TENANT_FULL_HEADER;
 
 /// The beginning of the path of each gRPC method for clients.
 pub const GRPC_SERVICE_PREFIX: &str = "/blockdb.v1.BlockDB/";
@@ -112,6 +113,9 @@ impl RequestOutcome {
 
     /// Classifies a response by its header. A stream that fails later keeps this outcome.
     pub fn from_response<B>(protocol: Protocol, response: &Response<B>) -> RequestOutcome {
+        if response.headers().contains_key(TENANT_FULL_HEADER) {
+            return RequestOutcome::Refused;
+        }
         let status = response.status().as_u16();
         if protocol == Protocol::Grpc && status == 200 {
             return RequestOutcome::from_grpc_status(response.headers());

@@ -16,11 +16,11 @@ use crate::http::formats::ResponseFormat;
 use crate::http::response::{CSV, NDJSON, with_header, with_media_type};
 use crate::http::route::{HttpResult, Route, collection_route};
 use crate::http::routes::file_download;
+use crate::http::routes::period::{RequestedPeriod, body_schema_with_period};
 use crate::http::routes::queries::parse_filter;
-use crate::http::routes::warning_header::AsOfWarnings;
+use crate::http::routes::warning_header::HeaderWarnings;
 use crate::http::schema::{
-    self, array_of, binary_schema, bool_schema, or_null, schema_ref_or_null, strict_object_schema,
-    text_schema,
+    self, array_of, binary_schema, bool_schema, or_null, schema_ref_or_null, text_schema,
 };
 
 /// The routes of this module.
@@ -39,7 +39,7 @@ pub fn routes() -> Vec<Route> {
             format,
             "JSON lines (the default), or a table for spreadsheets.",
         )
-        .json_body(strict_object_schema(json!({
+        .json_body(body_schema_with_period(json!({
             "filter?": schema_ref_or_null("Filter"),
             // A column of an imported table can have an empty name.
             "fields?": or_null(array_of(text_schema())),
@@ -65,11 +65,25 @@ struct ExportRequestBody<'a> {
     as_of_seq: Option<u64>,
     #[serde(default)]
     all_revisions: bool,
+    since: Option<String>,
+    until: Option<String>,
+    time: Option<String>,
+    time_zone: Option<String>,
 }
 
-fn parse_options(body: &str, format: FileFormat) -> Result<ExportOptions> {
-    let ExportRequestBody { filter: raw_filter, fields, as_of, as_of_seq, all_revisions } =
-        parse_json_body(body)?;
+fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, RequestedPeriod)> {
+    let ExportRequestBody {
+        filter: raw_filter,
+        fields,
+        as_of,
+        as_of_seq,
+        all_revisions,
+        since,
+        until,
+        time,
+        time_zone,
+    } = parse_json_body(body)?;
+    let period = RequestedPeriod { since, until, time, time_zone, present: None };
     let filter = parse_filter(raw_filter)?;
     let fields = fields.map_or(Ok(Vec::new()), |it| it.into_items("the number of columns"))?;
     if format != FileFormat::Csv && !fields.is_empty() {
@@ -79,7 +93,7 @@ fn parse_options(body: &str, format: FileFormat) -> Result<ExportOptions> {
     let position = LogBound::moment(as_of.as_deref(), as_of_seq)?;
     let position = Some(position).filter(|position| *position != LogBound::Open);
     let options = ExportOptions { format, filter, fields, ..ExportOptions::default() };
-    Ok(match all_revisions {
+    let options = match all_revisions {
         true => {
             // `PeriodBound` is one end of the exported period.
             let until =
@@ -88,7 +102,8 @@ fn parse_options(body: &str, format: FileFormat) -> Result<ExportOptions> {
         }
         // `newest` exports only the newest revision of each key.
         false => ExportOptions { newest: position.is_none(), as_of: position, ..options },
-    })
+    };
+    Ok((options, period))
 }
 
 async fn export(mut call: HttpCall) -> HttpResult {
@@ -104,12 +119,17 @@ async fn export(mut call: HttpCall) -> HttpResult {
             }
         };
     let body = call.body_text().await?;
-    let options =
+    let (options, period) =
         call.run_json_conversion(body.len(), move || parse_options(&body, format)).await?;
     let name = call.path_param("collection");
+    call.app = call.app.begin_download("export", &name).await?;
+    let (filter, period_warnings) = period.add_to_filter(&call, options.filter).await?;
+    let options = ExportOptions { filter, ..options };
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
-    let warnings = AsOfWarnings::fetch(&call, options.as_of.unwrap_or_default()).await?;
+    let warnings = HeaderWarnings::for_as_of(&call, options.as_of.unwrap_or_default())
+        .await?
+        .and(period_warnings);
     let file = file_download::stream_body(&call, move |app, out| {
         let mut export = Export::new(&app.db.collection(&name), &options)?;
         export.write(out)?;

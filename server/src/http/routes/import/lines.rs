@@ -1,207 +1,29 @@
-//! Imports many records as lines of the form `{"key"?, "document"}`. The body can have any length. The connection
-//! fills a few bounded chunks, and a thread for blocking work reads lines from them while the engine commits batches.
+//! Splits the body of an import into its lines, or into the elements of its array.
 //!
 //! A compressed body can grow to a thousand times its size. So a line is refused as soon as it is too long, and the
 //! memory of all long lines is limited.
 
 use std::time::Duration;
 
-use axum::http::Method;
-use blockdb::api::bulk_input::SkipPolicy;
-use blockdb::hosting::limits::BATCH_RECORDS_MAX;
 use blockdb::hosting::supervision;
-use blockdb::hosting::text::strip_bom;
-use blockdb::{Code, Error, Keyed, OnError, Reason, Result};
+use blockdb::{Code, Error, OnError, Reason, Result};
 use bytes::{Buf, Bytes};
-use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-use super::records::parse_new_record;
-use crate::http::call::{HttpCall, media_type_error};
-use crate::http::response::{NDJSON, OCTET_STREAM, serialize_response};
-use crate::http::route::{HttpResult, Route, collection_route};
-use crate::http::schema::{binary_schema, schema_ref, text_schema};
-use crate::requests::admission::memory::{BodyMemory, MemoryAccount, MemoryUse};
-use crate::requests::import::{ImportDecoder, ImportElement, ImportRequest};
-use crate::requests::problem::HttpProblem;
+use super::array_scanner::ArrayScanner;
+use crate::requests::admission::memory::{BodyMemory, MemoryAccount};
 
 /// Size limit of a line, which allows for the largest document as JSON.
 const LINE_BYTES_MAX: usize = 64 << 20;
 /// Only longer lines count in the memory of all request bodies.
 const LINE_BYTES_UNCOUNTED: usize = 1 << 20;
-/// Chunks that are buffered between the connection and the thread that reads lines.
-const BUFFERED_CHUNKS: usize = 8;
-/// Bytes that are still read from a body after the import has failed, because many clients read the response only
-/// after they have sent everything.
-const DRAINED_BYTES_MAX: usize = 64 << 20;
-const RETRY_ADVICE: &str =
-    "give each record a key, because POST …/import passes over those that are stored already";
-
-/// The routes of this module.
-pub fn routes() -> Vec<Route> {
-    let route = collection_route!(
-        Method::POST,
-        "/import",
-        "importRecords",
-        "Inserts lines with the fields `key` and `document`. Passes over records that are stored already.",
-        import
-    );
-    vec![
-        with_import_params(route)
-            // Java's native client can only send a string, and Python's generator knows only the second media type.
-            .with_body_media_type(NDJSON, text_schema())
-            .with_body_media_type(OCTET_STREAM, binary_schema())
-            .with_json_response(
-                200,
-                "The counts, and the first refused lines.",
-                schema_ref("BulkResult"),
-            )
-            .with_write_errors()
-            .with_idempotency_key_refused(RETRY_ADVICE)
-            .with_error_codes(&[Code::DuplicateKey, Code::SchemaViolation]),
-    ]
-}
-
-/// Adds the parameters of an import. They have no defaults, because generated clients would send these with single
-/// records.
-pub fn with_import_params(route: Route) -> Route {
-    let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
-    let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
-    route
-        .with_query_param("on_error", on_error, "For lines: stop at a refused line, or skip it.")
-        .with_query_param("batch", batch, "For lines: the number of records per commit.")
-}
-
-async fn import(call: HttpCall) -> HttpResult {
-    if ![NDJSON, OCTET_STREAM].contains(&&*call.media_type()) {
-        return Err(media_type_error(&call.media_type(), &[NDJSON]));
-    }
-    let mut import = parse_import_request(&call)?;
-    import.skip_policy.should_skip_identical = true;
-    run_import(call, import).await
-}
-
-/// Inserts lines that were sent to the route for one record. There, a record that is stored already is an error.
-pub async fn insert_lines(call: HttpCall) -> HttpResult {
-    call.refuse_idempotency_key(RETRY_ADVICE)?;
-    let import = parse_import_request(&call)?;
-    run_import(call, import).await
-}
-
-async fn run_import(mut call: HttpCall, import: ImportRequest) -> HttpResult {
-    let permit = call.app.admit_stream(MemoryUse::Import).await?;
-    let (chunk_sender, chunk_receiver) = mpsc::channel(BUFFERED_CHUNKS);
-    let lines = LineReader::new(
-        chunk_receiver,
-        import.skip_policy.on_error,
-        call.app.caller_permits().memory().clone(),
-    );
-    // If the client disconnects, the batches that have arrived are inserted all the same.
-    let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
-        import.run(app, lines, &mut |_, _| {}).map_err(add_retry_advice)
-    });
-    let forward_result = forward_body(&mut call, chunk_sender).await;
-    let result = task.await.map_err(|_| call.app.count_panic_and_make_error())?;
-    match forward_result {
-        Ok(()) => serialize_response(&result?),
-        Err(problem) => {
-            // `bulk_stop` tells the client how far the import had come.
-            Err(problem.with_bulk_stop(result.err().and_then(|error| error.bulk_stop())))
-        }
-    }
-}
-
-/// Passes the body on to the thread that inserts.
-async fn forward_body(
-    call: &mut HttpCall,
-    chunk_sender: mpsc::Sender<Option<Bytes>>,
-) -> Result<(), HttpProblem> {
-    let mut chunks = call.take_body_chunks();
-    let mut drained_bytes = 0;
-    loop {
-        let chunk = chunks.next().await?;
-        let is_last = chunk.is_none();
-        let length = chunk.as_ref().map_or(0, Bytes::len);
-        // Sending fails once the import has ended.
-        if chunk_sender.send(chunk).await.is_err() {
-            drained_bytes += length;
-        }
-        if is_last || drained_bytes > DRAINED_BYTES_MAX {
-            return Ok(());
-        }
-    }
-}
-
-/// Adds advice to the errors that a repeated import can cause.
-fn add_retry_advice(error: Error) -> Error {
-    match error.reason() {
-        Some(Reason::IdenticalDocument) => error.note(
-            "POST …/import passes over such records, and on_error=skip over all refused lines",
-        ),
-        Some(Reason::KeyExists) => {
-            error.note("on_error=skip keeps the stored record, and continues")
-        }
-        None if error.code() == Code::DuplicateKey => error.note(
-            "a token that may not read the collection needs on_error=skip to repeat an import",
-        ),
-        _ => error,
-    }
-}
-
-fn parse_import_request(call: &HttpCall) -> Result<ImportRequest> {
-    let batch = call.number_param("batch")?;
-    if let Some(batch) = batch.filter(|batch| !(1..=BATCH_RECORDS_MAX as u64).contains(batch)) {
-        return Err(Error::invalid(format!(
-            "batch must be 1 to {BATCH_RECORDS_MAX}, found {batch}"
-        )));
-    }
-    let on_error = match call.query_param("on_error").as_deref() {
-        None | Some("stop") => OnError::Stop,
-        Some("skip") => OnError::Skip,
-        Some(other) => {
-            return Err(Error::invalid(format!("on_error must be stop or skip, found {other:?}")));
-        }
-    };
-    Ok(ImportRequest {
-        collection: call.path_param("collection"),
-        batch_size: batch.map(|batch| batch as usize),
-        skip_policy: SkipPolicy { on_error, should_skip_identical: false },
-    })
-}
-
-impl ImportDecoder for LineReader {
-    fn decode(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Result<Option<ImportElement>> {
-        loop {
-            match self.next_line(&wait_max) {
-                Some(NextLine::Line(Ok(line))) if strip_bom(&line).trim_ascii().is_empty() => {}
-                Some(NextLine::Line(line)) => {
-                    return Ok(Some(ImportElement::Item(
-                        line.and_then(|line| parse_record_line(&line)),
-                    )));
-                }
-                Some(NextLine::TimedOut) => return Ok(Some(ImportElement::InputIdle)),
-                None => return self.fatal_error.take().map_or(Ok(None), Err),
-            }
-        }
-    }
-}
-
-fn parse_record_line(line: &[u8]) -> Result<Keyed> {
-    // This fails if the result of the call is not needed any more.
-    supervision::check_cancelled()?;
-    supervision::begin_json_conversion(line.len())?;
-    // If the body was joined from several files, any line can begin with a byte-order mark.
-    let text = str::from_utf8(strip_bom(line));
-    let text = text.map_err(|_| Error::invalid("the line is not UTF-8; send the text as UTF-8"))?;
-    parse_new_record(text)
-}
 
 /// Splits chunks into lines, without their newlines.
-struct LineReader {
+pub struct LineReader {
     /// `None` marks the end of the body. If the channel closes without it, the body ended early.
     chunks: mpsc::Receiver<Option<Bytes>>,
     /// The unread part of the current chunk.
@@ -223,19 +45,21 @@ struct LineReader {
     /// Reserves the memory of each long line.
     account: MemoryAccount,
     /// Why the rest of the body was not read.
-    fatal_error: Option<Error>,
+    pub fatal_error: Option<Error>,
+    /// Present if the body may have arrays. Each of their elements counts as a line.
+    array_scanner: Option<ArrayScanner>,
 }
 
 /// The next line of a body.
 #[derive(Debug)]
-enum NextLine {
+pub enum NextLine {
     Line(Result<Vec<u8>>),
     /// The next chunk has not come in time.
     TimedOut,
 }
 
 impl LineReader {
-    fn new(
+    pub fn new(
         chunks: mpsc::Receiver<Option<Bytes>>,
         on_error: OnError,
         account: MemoryAccount,
@@ -252,14 +76,23 @@ impl LineReader {
             line_memory: account.begin_body(),
             account,
             fatal_error: None,
+            array_scanner: None,
         }
+    }
+
+    /// Also splits arrays into their elements if `has_arrays` is true.
+    pub fn with_arrays(self, has_arrays: bool) -> Self {
+        LineReader { array_scanner: has_arrays.then(ArrayScanner::default), ..self }
     }
 
     /// Returns the next line, or `None` at the end. `wait_max` returns how long the next chunk may take. It is only
     /// called if a chunk is needed.
-    fn next_line(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Option<NextLine> {
+    pub fn next_line(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Option<NextLine> {
         while !self.has_ended {
-            let end = self.chunk.iter().position(|byte| *byte == b'\n');
+            let end = self.chunk.iter().position(|byte| match &mut self.array_scanner {
+                Some(scanner) => scanner.is_separator(*byte),
+                None => *byte == b'\n',
+            });
             let part = self.chunk.split_to(end.unwrap_or(self.chunk.len()));
             self.append(&part);
             if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
@@ -275,6 +108,17 @@ impl LineReader {
             match self.receive(wait_max()) {
                 Err(_) => return Some(NextLine::TimedOut),
                 Ok(Some(Some(chunk))) => self.chunk = chunk,
+                Ok(Some(None))
+                    if self.array_scanner.as_ref().is_some_and(ArrayScanner::is_in_array) =>
+                {
+                    // The number of documents in the rest is unknown, so it cannot be skipped like one line.
+                    self.has_ended = true;
+                    let error = Error::invalid(
+                        "the array has no end, or a quote or bracket in it is not closed",
+                    );
+                    self.fatal_error = Some(error.again());
+                    return Some(NextLine::Line(Err(error)));
+                }
                 Ok(Some(None)) => {
                     self.has_ended = true;
                     return (self.line_bytes > 0).then(|| NextLine::Line(self.finish_line()));

@@ -1,0 +1,120 @@
+//! Tenants and roles that an earlier release has stored, and the cost of many tokens.
+
+use std::sync::Arc;
+
+use super::{Fixture, error_code};
+use crate::access::{AccessRegistry, AccessRequest, NewTenant, NewToken};
+use crate::error::Code;
+use crate::host::simulated::SimClock;
+use crate::shard::commit::admin_op::AdminOp;
+use crate::{Document, doc};
+
+const SECOND_US: u64 = 1_000_000;
+
+impl Fixture {
+    /// Stores a record of the system collection, as version 0.2 would.
+    fn store_as_earlier_release(&self, clock: &SimClock, key: &str, body: Document) {
+        clock.advance_us(SECOND_US);
+        let admin_op = AdminOp::begin_access_change(&self.db.database().shard).unwrap();
+        admin_op.commit_system_record(key, &body).unwrap();
+        clock.advance_us(SECOND_US);
+    }
+
+    fn create_tenant_token(&self, name: &str, role: &str) -> String {
+        let roles = vec![role.to_owned()];
+        let tenant = Some("acme".to_owned());
+        self.issue_token(NewToken { name: name.to_owned(), roles, tenant, ..NewToken::default() })
+            .token
+    }
+
+    fn set_acme(&self, records_max: Option<u64>) {
+        let tenant = NewTenant { name: "acme".to_owned(), records_max, ..NewTenant::default() };
+        self.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
+    }
+
+    /// The warnings of a running server, which must equal those after a start.
+    fn tenant_warnings(&self) -> Vec<String> {
+        let database = self.db.database();
+        let warnings = self.registry.table().unwrap().tenant_warnings(database);
+        assert_eq!(
+            AccessRegistry::new(database).table().unwrap().tenant_warnings(database),
+            warnings
+        );
+        warnings
+    }
+}
+
+fn old_tenant(is_removed: bool) -> Document {
+    doc! { "prefix": "acme.", "removed": is_removed }
+}
+
+#[test]
+fn limits_of_an_earlier_release_only_warn_for_other_writers_until_they_are_set_again() {
+    let clock = SimClock::new(0);
+    let fixture = Fixture::simulated(&clock);
+    let limited = doc! { "prefix": "acme.", "records_max": 2, "removed": false };
+    fixture.store_as_earlier_release(&clock, "tenant/acme", limited);
+    let backend = fixture.login(&fixture.create_token("backend", &["writer"], &[]));
+    let events = backend.create_collection("acme.events", Default::default()).unwrap();
+    events.insert_many((0..5).map(|n| doc! { "n": n })).unwrap();
+    clock.advance_us(2 * SECOND_US);
+    events.insert(doc! {}).unwrap();
+    let own = fixture.login(&fixture.create_tenant_token("app", "writer"));
+    assert_eq!(error_code(own.collection("acme.events").insert(doc! {})), Code::StorageFull);
+    let warnings = fixture.tenant_warnings();
+    assert!(warnings[0].contains("has 6 records") && warnings[0].contains("only its own tokens"));
+    fixture.set_acme(Some(2));
+    assert_eq!(error_code(events.insert(doc! {})), Code::StorageFull);
+}
+
+#[test]
+fn tokens_that_have_passed_to_a_later_tenant_are_named_until_they_are_revoked() {
+    let clock = SimClock::new(0);
+    let fixture = Fixture::simulated(&clock);
+    fixture.store_as_earlier_release(&clock, "tenant/acme", old_tenant(false));
+    fixture.create_tenant_token("former", "reader");
+    for is_removed in [true, false, false] {
+        fixture.store_as_earlier_release(&clock, "tenant/acme", old_tenant(is_removed));
+    }
+    fixture.create_tenant_token("present", "reader");
+    for _ in 0..2 {
+        let warnings = fixture.tenant_warnings();
+        assert!(warnings[0].contains(": former;") && warnings.len() == 1, "{warnings:?}");
+        fixture.set_acme(None);
+    }
+    fixture.db.manage_access(&AccessRequest::RevokeToken { name: "former".to_owned() }).unwrap();
+    assert_eq!(fixture.tenant_warnings(), [""; 0]);
+}
+
+#[test]
+fn a_tenant_that_an_earlier_release_has_removed_does_not_return_to_its_tokens() {
+    let clock = SimClock::new(0);
+    let fixture = Fixture::simulated(&clock);
+    fixture.set_acme(None);
+    let token = fixture.create_tenant_token("former", "reader");
+    fixture.store_as_earlier_release(&clock, "tenant/acme", old_tenant(true));
+    fixture.set_acme(None);
+    assert_eq!(error_code(fixture.registry.authenticate(&token)), Code::Unauthenticated);
+}
+
+#[test]
+fn a_new_token_leaves_the_others_as_they_are_in_memory() {
+    let fixture = Fixture::simulated(&SimClock::new(0));
+    let first = fixture.create_token("first", &["reader"], &[]);
+    let before = fixture.registry.authenticate(&first).unwrap();
+    let second = fixture.create_token("second", &["reader"], &[]);
+    fixture.registry.authenticate(&second).unwrap();
+    assert!(Arc::ptr_eq(&before, &fixture.registry.authenticate(&first).unwrap()));
+}
+
+#[test]
+fn the_feed_of_the_audit_log_needs_the_permission_audit() {
+    let fixture = Fixture::simulated(&SimClock::new(0));
+    let events_for = |role: &str, prefix: &str| {
+        let db = fixture.login(&fixture.create_token(&format!("{role}{prefix}"), &[role], &[]));
+        db.engine.changes_of(prefix, None).map(Iterator::count)
+    };
+    assert!(events_for("auditor", "_audit").unwrap() > 0);
+    assert_eq!(events_for("auditor", "").unwrap(), 0);
+    assert_eq!(error_code(events_for("reader", "_audit")), Code::PermissionDenied);
+}

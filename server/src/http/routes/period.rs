@@ -1,0 +1,135 @@
+//! The fields `since`, `until`, `time` and `time_zone`, which mean the same in queries, exports, evidence and periods.
+
+use blockdb::hosting::system::Host;
+#[cfg(feature = "console")]
+use blockdb::{Collection, Warning};
+use blockdb::{Error, Object, Result, Timestamp};
+#[cfg(feature = "console")]
+use blockdb_transfer::period::{COMMIT_TIME_FIELD, Period};
+use serde_json::Value;
+
+use super::warning_header::HeaderWarnings;
+use crate::http::call::HttpCall;
+use crate::http::schema::{nullable_text_schema, strict_object_schema};
+
+/// Separates the engine's cursor from the time of the first page.
+const CURSOR_SEPARATOR: char = '~';
+/// The names of the fields.
+const FIELD_NAMES: [&str; 4] = ["since", "until", "time", "time_zone"];
+
+/// The period of a request.
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "console"), allow(dead_code, reason = "such a build refuses periods"))]
+pub(super) struct RequestedPeriod {
+    pub since: Option<String>,
+    pub until: Option<String>,
+    /// The field with the times. The default is the commit time, so that no late event is missed.
+    pub time: Option<String>,
+    pub time_zone: Option<String>,
+    /// The moment to which `7d` and `today` refer. The default is the time of the request.
+    pub present: Option<Timestamp>,
+}
+
+/// The schema of a body with `fields` and a period.
+pub(super) fn body_schema_with_period(mut fields: Value) -> Value {
+    for name in FIELD_NAMES {
+        fields[format!("{name}?")] = nullable_text_schema();
+    }
+    strict_object_schema(fields)
+}
+
+impl RequestedPeriod {
+    /// Whether it has neither a beginning nor an end.
+    pub fn is_unbounded(&self) -> bool {
+        self.since.is_none() && self.until.is_none()
+    }
+
+    /// Lets all pages of a query have the period of the first one, because a cursor is valid for only one filter. Takes
+    /// the client's cursor, and returns that of the engine.
+    pub fn resume_at(&mut self, cursor: Option<String>) -> Result<Option<String>> {
+        if self.is_unbounded() {
+            return Ok(cursor);
+        }
+        let Some(cursor) = cursor else {
+            self.present = Some(Timestamp::from_micros(Host::real().clock.wall_us()));
+            return Ok(None);
+        };
+        let parts = cursor.rsplit_once(CURSOR_SEPARATOR);
+        let (cursor, present_us) =
+            parts.and_then(|(cursor, time)| Some((cursor, time.parse().ok()?))).ok_or_else(
+                || Error::invalid("the cursor belongs to a query without `since` and `until`"),
+            )?;
+        self.present = Some(Timestamp::from_micros(present_us));
+        Ok(Some(cursor.to_owned()))
+    }
+
+    /// The cursor for the client, which [`RequestedPeriod::resume_at`] reads.
+    pub fn client_cursor(&self, cursor: String) -> String {
+        match self.present {
+            Some(present) => format!("{cursor}{CURSOR_SEPARATOR}{}", present.micros()),
+            None => cursor,
+        }
+    }
+
+    /// Adds the period to the filter of a request for a collection. Returns it with the warnings of the period.
+    pub async fn add_to_filter(
+        self,
+        call: &HttpCall,
+        filter: Object,
+    ) -> Result<(Object, HeaderWarnings)> {
+        if self.is_unbounded() && self.time_zone.is_none() {
+            return Ok((filter, HeaderWarnings::default()));
+        }
+        let name = call.path_param("collection");
+        call.run(move |app| self.restrict(&app.db.collection(&name), filter)).await
+    }
+
+    /// [`RequestedPeriod::add_to_filter`] on a thread that may block.
+    #[cfg(feature = "console")]
+    pub fn restrict(
+        &self,
+        collection: &Collection,
+        filter: Object,
+    ) -> Result<(Object, HeaderWarnings)> {
+        let period =
+            Period::parse(self.since.as_deref(), self.until.as_deref(), self.time_zone.as_deref())?;
+        let period = match self.present {
+            Some(present) => period.with_present(present),
+            None => period,
+        };
+        let (period, event_time_field) = match self.time.as_deref() {
+            Some(COMMIT_TIME_FIELD) => (period, None),
+            Some(field) => (period.for_collection(collection, Some(field))?, None),
+            None => {
+                let field = period.for_collection(collection, None)?.field().map(str::to_owned);
+                (period, field)
+            }
+        };
+        let warnings = event_time_field.map(commit_time_warning).into_iter().collect();
+        Ok((period.add_to_filter(filter)?, HeaderWarnings(warnings)))
+    }
+
+    /// Refuses a period, because the library that reads it is missing.
+    #[cfg(not(feature = "console"))]
+    pub fn restrict(
+        &self,
+        _: &blockdb::Collection,
+        filter: Object,
+    ) -> Result<(Object, HeaderWarnings)> {
+        if self.is_unbounded() {
+            return Ok((filter, HeaderWarnings::default()));
+        }
+        let detail = "this build of the server has no periods; give a filter on $time instead";
+        Err(Error::new(blockdb::Code::Unsupported, detail))
+    }
+}
+
+/// For a period of commit times in a collection whose records have their own time in `field`.
+#[cfg(feature = "console")]
+fn commit_time_warning(field: String) -> Warning {
+    let message = format!(
+        "the period is that of the commit time; \"time\": {field:?} uses the event time, and \"time\": \"{COMMIT_TIME_FIELD}\" ends this warning"
+    );
+    let code = "commit_time".to_owned();
+    Warning { code, field, count: 0, is_exact: false, message, since: None, until: None }
+}
