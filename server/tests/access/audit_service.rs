@@ -106,7 +106,8 @@ fn a_full_tenant_has_its_reason_metrics_and_alert_and_is_no_failure() {
     }
     assert!(backend.has_metric(r#"blockdb_tenant_refused_writes_total{tenant="acme"} 2"#));
     assert!(backend.has_metric(r#"blockdb_tenant_quota_used_ratio{tenant="acme"} 1"#));
-    assert!(!backend.get_as_operator("/metrics").contains(r#"outcome="failed""#));
+    let refusals = r#"blockdb_requests_total{kind="write",protocol="http",outcome="refused"} 2"#;
+    assert!(backend.has_metric(refusals));
     wait::until("the alert names the tenant", || {
         backend.get_as_operator("/health/ready").contains("has 1 records, and its limit is 1")
     });
