@@ -1,4 +1,4 @@
-# A cluster of three BlockDB nodes. docs/operate/containers.md shows how to found it with found.yaml first, and how to create the
+# A cluster of three BlockDB nodes. docs/operate/kubernetes.md shows how to found it with found.yaml first, and how to create the
 # secrets with its certificates and keys.
 
 # For clients: the nodes that are ready.

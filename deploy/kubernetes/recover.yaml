@@ -1,4 +1,4 @@
-# Runs `cluster recover` on the volume of one stopped node. docs/operate/containers.md has the steps.
+# Runs `cluster recover` on the volume of one stopped node. docs/operate/kubernetes-recovery.md has the steps.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,4 +1,4 @@
-# Like found.yaml, but the first node gets the database of a backup. docs/operate/containers.md has the steps.
+# Like found.yaml, but the first node gets the database of a backup. docs/operate/kubernetes-recovery.md has the steps.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs the kubectl steps of docs/operate/containers.md against the API server and the controllers of Kubernetes, and checks that each
+# Runs the kubectl steps of docs/operate/kubernetes*.md against the API server and the controllers of Kubernetes, and checks that each
 # step ends. No container runs: this script binds the pods and sets their status. Everything listens on loopback in a new network
 # namespace.
 #
@@ -20,7 +20,7 @@ if [ "${2:-}" != --in-namespace ]; then
 fi
 
 root=$(realpath "$(dirname "$0")/../..")
-page=$root/docs/operate/containers.md
+pages=("$root"/docs/operate/{containers,kubernetes,kubernetes-recovery}.md)
 step_seconds_max=${STEP_SECONDS_MAX:-120}
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -109,7 +109,7 @@ run_block() {
     inside && block == wanted && sub(/^\$ /, "") {
       while (sub(/\\$/, "") && (getline rest) > 0) $0 = $0 rest
       print
-    }' "$page")
+    }' "${pages[@]}")
   [ -n "$commands" ] || fail "the page has no block $2 below \"$1\""
   while read -r command; do
     case $command in
@@ -121,7 +121,7 @@ run_block() {
 
 # Runs a command from the text of the page. The second argument replaces N in the name of a node.
 run_inline() {
-  grep --quiet --fixed-strings "\`$1\`" "$page" || fail "the page does not have: $1"
+  grep --quiet --fixed-strings "\`$1\`" "${pages[@]}" || fail "the page does not have: $1"
   step "${1//blockdb-N/blockdb-${2:-}}"
 }
 
@@ -150,19 +150,19 @@ echo "== Set up"
 # No container reads the keys.
 mkdir keys
 touch keys/{master,log,cose}.key
-run_block Kubernetes 1
+run_block "Set up" 1
 step "kubectl wait --for=jsonpath='{.spec.ipFamilies[0]}'=$family service/blockdb service/blockdb-nodes"
 step "kubectl wait --for=jsonpath='{.status.disruptionsAllowed}'=1 poddisruptionbudget/blockdb"
 replace_first_volume
 
 echo "== Back up"
-run_block "Back up on Kubernetes" 1
+run_block "Back up" 1
 
 echo "== Recover"
-run_block "Recover on Kubernetes" 1
+run_block "Recover from a remaining node" 1
 echo "== Repeat the recovery with a job that fails"
 echo Failed > job-phase
-run_block "Recover on Kubernetes" 1
+run_block "Recover from a remaining node" 1
 run_inline "kubectl delete pvc/data-blockdb-N" 0
 run_inline "kubectl delete pvc/data-blockdb-N" 2
 run_inline "kubectl scale statefulset/blockdb --replicas=3"
@@ -171,12 +171,12 @@ expect_cluster
 echo "== Restore with a job that fails"
 step "kubectl delete --filename deploy/kubernetes/cluster.yaml"
 step "kubectl delete pvc --selector=app.kubernetes.io/name=blockdb"
-run_block "Restore on Kubernetes" 1
+run_block "Restore a backup" 1
 run_inline "kubectl delete --filename deploy/kubernetes/restore.yaml"
 
 echo "== Restore"
 echo Succeeded > job-phase
-run_block "Restore on Kubernetes" 1
-run_block "Restore on Kubernetes" 2
+run_block "Restore a backup" 1
+run_block "Restore a backup" 2
 replace_first_volume
 echo "passed with $family"
