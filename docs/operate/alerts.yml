@@ -114,6 +114,10 @@ groups:
         expr: max by (job) (blockdb_alert{alert="tenant"}) == 1
         labels: { severity: warning }
         annotations: { summary: "a tenant is nearly full, or has tokens of a removed tenant; run blockdb tenant list" }
+      - alert: BlockDBTenantRefusedWrites
+        expr: increase(blockdb_tenant_refused_writes_total[10m]) > 0
+        labels: { severity: warning }
+        annotations: { summary: "writes to the tenant {{ $labels.tenant }} are refused, because they exceed its limits" }
       - alert: BlockDBSkippedRecords
         expr: increase(blockdb_skipped_records_total[1h]) > 0
         labels: { severity: warning }

@@ -81,7 +81,7 @@ impl AccessGuard {
     /// Fails if the new collection `name` would belong to a tenant that is full, or has too many collections.
     pub(crate) fn check_room_for_collection(&self, database: &Database, name: &str) -> Result<()> {
         let Some(tenant) = self.limiting_tenant(name)? else { return Ok(()) };
-        // Count again, because a client can create many collections within a second.
+        // Count again, because a client can create many collections in a short time.
         let usage = tenant.usage(database);
         tenant.check_room(usage, TenantUsage::default())?;
         match tenant.records_max {
@@ -108,7 +108,7 @@ impl PlannedWrites {
     /// Adds a record with a document of `bytes` to the collection `name`.
     pub fn add(&mut self, guard: &AccessGuard, name: &str, bytes: usize) -> Result<()> {
         let Some(tenant) = guard.limiting_tenant(name)? else { return Ok(()) };
-        let record = TenantUsage { collections: 0, records: 1, bytes: bytes as u64 };
+        let record = TenantUsage::of_record(bytes);
         match self.0.iter_mut().find(|writes| writes.tenant.name == tenant.name) {
             Some(writes) => *writes = TenantWrites { tenant, added: writes.added.plus(record) },
             None => self.0.push(TenantWrites { tenant, added: record }),
@@ -124,11 +124,12 @@ impl PlannedWrites {
     }
 }
 
-/// The limits during a bulk insert, which commits while it reads its items.
+/// The limits during a bulk insert. The engine skips some items, for example those that it has already. So before an
+/// item is refused, the earlier ones must be committed, and the usage counted again.
 #[derive(Debug)]
 pub struct BulkQuota {
     tenant: Arc<Tenant>,
-    /// The usage at the start, and all items since then.
+    /// The usage at the last count, and all items since then.
     usage: TenantUsage,
 }
 
@@ -136,16 +137,26 @@ impl BulkQuota {
     /// Returns `None` if no limit applies. Fails if the tenant is full.
     pub fn begin(guard: &AccessGuard, database: &Database, name: &str) -> Result<Option<Self>> {
         let Some(tenant) = guard.limiting_tenant(name)? else { return Ok(None) };
-        let usage = tenant.cached_usage(database)?;
+        let usage = tenant.usage(database);
         tenant.check_room(usage, TenantUsage::default())?;
         Ok(Some(BulkQuota { tenant, usage }))
     }
 
-    /// Counts an item with a document of `bytes`. Fails if the tenant has no room for it.
-    pub fn add(&mut self, bytes: usize) -> Result<()> {
-        let record = TenantUsage { collections: 0, records: 1, bytes: bytes as u64 };
-        self.tenant.check_room(self.usage, record)?;
-        self.usage = self.usage.plus(record);
+    /// Counts an item with a document of `bytes`. Returns false if it would not fit after all earlier items.
+    pub fn try_add(&mut self, bytes: usize) -> bool {
+        let usage = self.usage.plus(TenantUsage::of_record(bytes));
+        let fits = self.tenant.limits(usage).all(|limit| limit.used <= limit.max);
+        if fits {
+            self.usage = usage;
+        }
+        fits
+    }
+
+    /// Counts an item after the earlier ones were committed. Fails if the tenant has no room for it.
+    pub fn add_after_commit(&mut self, database: &Database, bytes: usize) -> Result<()> {
+        let usage = self.tenant.usage(database);
+        self.tenant.check_room(usage, TenantUsage::of_record(bytes))?;
+        self.usage = usage.plus(TenantUsage::of_record(bytes));
         Ok(())
     }
 }

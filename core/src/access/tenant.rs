@@ -14,7 +14,7 @@ use crate::host::locks::Mutex;
 use crate::host::non_blocking;
 
 /// How long a usage count is reused. During this time a tenant can exceed its limits.
-const USAGE_CACHE_TTL_US: u64 = 1_000_000;
+const USAGE_CACHE_TTL_US: u64 = 50_000;
 
 /// A tenant and its limits.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl Tenant {
         local.plus(other_groups_usage.unwrap_or_default())
     }
 
-    /// Returns the usage as it was within the last second.
+    /// Returns the usage as it was a moment ago.
     pub(super) fn cached_usage(&self, database: &Database) -> Result<TenantUsage> {
         let now_us = database.shard.env.host.clock.monotonic_us();
         let mut cache = match self.cached_usage.try_lock() {

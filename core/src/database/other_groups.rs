@@ -29,6 +29,11 @@ pub struct TenantUsage {
 }
 
 impl TenantUsage {
+    /// One record with a document of `bytes`.
+    pub(crate) fn of_record(bytes: usize) -> TenantUsage {
+        TenantUsage { collections: 0, records: 1, bytes: bytes as u64 }
+    }
+
     /// Returns the sum of both.
     pub fn plus(self, other: TenantUsage) -> TenantUsage {
         TenantUsage {

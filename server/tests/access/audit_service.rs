@@ -68,9 +68,7 @@ fn plain_documents_are_stored_once_as_lines_or_as_an_array() {
         assert!(reply.status == status && reply.body.contains("plain=true"), "{}", reply.body);
     }
     let array = "[\n  {\"id\": \"b\"},\n  {\"id\": \"c\", \"document\": [1, \"]\"]}\n]";
-    for (media_type, body) in
-        [(LINES, lines), (JSON, lines), (JSON, array), (LINES, array), (JSON, "[]")]
-    {
+    for (media_type, body) in [(LINES, lines), (JSON, lines), (JSON, array), (JSON, "[]")] {
         let reply = backend.post("logs/import?plain=true", media_type, body);
         assert_eq!(reply.status, 200, "{}", reply.body);
     }
@@ -83,7 +81,7 @@ fn plain_documents_are_stored_once_as_lines_or_as_an_array() {
 fn skipped_lines_are_counted_and_a_broken_array_is_never_acknowledged() {
     let backend = Backend::new(TestServer::with_auth(|_| {}));
     let path = "events/import?plain=true&on_error=skip";
-    let reply = backend.post(path, LINES, "{\"text\": \"\\ud83d\"}\n{}\nnot JSON\n");
+    let reply = backend.post(path, LINES, "{\"text\": \"\\ud83d\"}\n[INFO not JSON\n{}\n");
     let result: Value = serde_json::from_str(&reply.body).unwrap();
     assert_eq!((reply.status, &result["inserted"]), (200, &json!(1)));
     assert!(backend.has_metric("blockdb_skipped_records_total 2"));
@@ -114,6 +112,24 @@ fn a_full_tenant_has_its_reason_metrics_and_alert_and_is_no_failure() {
 }
 
 #[test]
+fn lines_that_are_stored_already_need_no_room_in_the_tenant() {
+    let backend = Backend::new(TestServer::with_auth(|_| {}));
+    let db = &backend.server.db;
+    let options = CollectionOptions::new().set("key_field", "id");
+    let events = db.create_collection("acme.events", options).unwrap();
+    events.insert_many((0..20).map(|n| doc! { "id": format!("e-{n}") })).unwrap();
+    let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(23), ..Default::default() };
+    db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
+    let lines =
+        |count: u32| (0..count).map(|n| json!({ "id": format!("e-{n}") }).to_string() + "\n");
+    for (count, status, stored) in [(22, 200, 22), (25, 507, 23)] {
+        let reply =
+            backend.post("acme.events/import?plain=true", LINES, &String::from_iter(lines(count)));
+        assert_eq!((reply.status, events.count().unwrap()), (status, stored), "{}", reply.body);
+    }
+}
+
+#[test]
 fn all_routes_read_a_period_in_the_same_way() {
     let backend = Backend::new(TestServer::with_auth(|_| {}));
     let options = CollectionOptions::new().set("time_field", "étape");
@@ -129,6 +145,11 @@ fn all_routes_read_a_period_in_the_same_way() {
     }
     assert_eq!(backend.post("bookings/count", JSON, by_event).body, r#"{"count":1}"#);
     assert!(backend.post("bookings/evidence", JSON, by_event).head.contains("blockdb-records: 1"));
+    bookings.insert(("unreadable", doc! { "étape": "some day" })).unwrap();
+    for route in ["find.ndjson", "export", "evidence"] {
+        let reply = backend.post(&format!("bookings/{route}"), JSON, by_event);
+        assert!(reply.head.contains("unfit_values"), "{route}: {}", reply.head);
+    }
     for route in ["find", "count", "export", "evidence", "period"] {
         let path = format!("bookings/{route}");
         let reply = backend.post(&path, JSON, r#"{"since": "2020-03-01", "until": "2020-03-31"}"#);

@@ -115,7 +115,10 @@ fn a_claim_puts_a_web_token_into_a_tenant_and_it_ends_with_the_tenant() {
     let error = events.insert_many((0..3).map(|n| doc! { "n": n })).unwrap_err();
     assert_eq!(error.reason(), Some(Reason::TenantFull));
     assert!(
-        server.audit_events().iter().any(|it| it["user"] == "jwt:ada" && it["tenant"] == "acme")
+        server
+            .audit_events()
+            .iter()
+            .any(|it| it["user"] == "jwt@acme:ada" && it["tenant"] == "acme")
     );
 
     assert_eq!(connect(json!("*")).unwrap().collection("events").count().unwrap(), 1);

@@ -101,7 +101,7 @@ impl Life {
     }
 
     fn step(&mut self) {
-        // The server reuses a count for a second.
+        // A count of the usage is reused for a moment.
         self.clock.advance_us(2 * SECOND_US);
         match self.rng.next_below(24) {
             0..=2 => self.set_tenant(),

@@ -27,7 +27,7 @@ pub struct ManageAccess {
     pub act: AccessRequest,
 }
 
-/// `docs/operate/security.md` and the HTTP routes below `/v1/access` describe the operations.
+/// `docs/reference/access-rules.md` and the HTTP routes below `/v1/access` describe the operations.
 impl JsonSchema for AccessRequest {
     fn schema_name() -> Cow<'static, str> {
         "AccessRequest".into()

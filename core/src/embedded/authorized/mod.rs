@@ -1,13 +1,14 @@
 //! The embedded engine with the rights of one authenticated caller. It is an [`Engine`] itself, so all
 //! interfaces and all nested calls, such as operations within a transaction or a list, pass the same checks.
 
+mod bulk;
 mod feed;
 mod session;
 
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::access::{AccessGuard, AuditTarget, BulkQuota, Permission, PlannedWrites};
+use crate::access::{AccessGuard, AuditTarget, Permission, PlannedWrites};
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::catalogue::{self, OperationTarget};
 use crate::api::db::Db;
@@ -33,6 +34,7 @@ use crate::error::{BulkStop, Code, Error, Result};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
+use bulk::AllowedItems;
 use feed::AuthorizedFeed;
 use session::AuthorizedSession;
 
@@ -245,26 +247,7 @@ impl Engine for AuthorizedEngine {
         on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
         check!(self, "insert_many", name);
-        // End the input when the quota is used up, or when the caller loses the permission.
-        let mut quota = BulkQuota::begin(&self.guard, &self.database, name)?;
-        let batch_size = options.batch.max(1) as u64;
-        let mut record_count = 0;
-        let mut admit = |item: &Keyed| {
-            // An import can last for hours. Meanwhile its token can be revoked, and others can fill the tenant.
-            if record_count % batch_size == 0 {
-                check!(self, "insert_many", name);
-                self.guard.check_tenant_not_full(&self.database, name)?;
-            }
-            record_count += 1;
-            quota.as_mut().map_or(Ok(()), |quota| quota.add(item.document.len_bytes()))
-        };
-        let mut stop_error = None;
-        let mut allowed_items = std::iter::from_fn(|| {
-            // `Pause` means that no item is available at the moment, so the earlier ones are committed.
-            let BulkInput::Item(item) = items.next()? else { return Some(BulkInput::Pause) };
-            stop_error = admit(&item).err();
-            stop_error.is_none().then_some(BulkInput::Item(item))
-        });
+        let mut allowed_items = AllowedItems::new(self, name, items, options.batch)?;
         // A caller who may not read must not learn whether a stored document equals its guess.
         options.skip_policy.should_skip_identical &= self.guard.may_see_documents(name);
         let hide_identical = |result: &mut BulkResult| {
@@ -283,7 +266,7 @@ impl Engine for AuthorizedEngine {
         for error in &mut result.errors {
             *error = BulkError::new(error.index, &self.guard.redact_error(name, error.to_error()));
         }
-        match stop_error {
+        match allowed_items.stop_error {
             None => Ok(result),
             Some(error) => {
                 // `ending_bulk` adds to the error how far the bulk insert has come.

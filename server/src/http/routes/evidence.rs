@@ -11,7 +11,6 @@ use blockdb::proof::VerifierKeys;
 use blockdb::proof::period::period_time_range;
 use blockdb::{Code, Document, Error, LogBound, Object, Result, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient, to_source_time_filter};
-use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
@@ -167,11 +166,12 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
         .await?;
     call.app = call.app.begin_download("evidence", &name).await?;
     let period_warnings;
-    (selection.filter, period_warnings) = if selection.filter.is_empty() && !period.is_unbounded() {
-        whole_period_filter(&call, period, Object::new()).await?
-    } else {
-        period.add_to_filter(&call, selection.filter).await?
-    };
+    (selection.filter, period_warnings) =
+        if selection.filter.is_empty() && !period.is_unbounded() && !period.is_by_field() {
+            whole_period_filter(&call, period, Object::new()).await?
+        } else {
+            period.add_to_download_filter(&call, selection.filter).await?
+        };
     // `moment` reads a time or a sequence number. Without both it returns the present.
     let as_of = LogBound::moment(selection.as_of.as_deref(), selection.as_of_seq)?;
     let warnings = HeaderWarnings::for_as_of(&call, as_of).await?.and(period_warnings);
@@ -216,8 +216,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
     });
     let (filter, period, keys) = parsed.await?;
     call.app = call.app.begin_download("period", &name).await?;
-    let is_by_field = !period.is_unbounded()
-        && period.time.as_deref().is_some_and(|field| field != COMMIT_TIME_FIELD);
+    let is_by_field = period.is_by_field();
     let (range, warnings) = whole_period_filter(&call, period, filter).await?;
     let range = Document::from_value(&range)?;
     if !is_by_field && period_time_range(&range).is_none() {

@@ -3,7 +3,7 @@
 use blockdb::hosting::system::Host;
 #[cfg(feature = "console")]
 use blockdb::{Collection, Warning};
-use blockdb::{Error, Object, Result, Timestamp};
+use blockdb::{Error, Object, QueryWarnings, Result, Timestamp};
 #[cfg(feature = "console")]
 use blockdb_transfer::period::{COMMIT_TIME_FIELD, Period};
 use serde_json::Value;
@@ -44,6 +44,11 @@ impl RequestedPeriod {
         self.since.is_none() && self.until.is_none()
     }
 
+    /// Whether it limits the times in a field, and not the commit times.
+    pub fn is_by_field(&self) -> bool {
+        !self.is_unbounded() && self.time.as_deref().is_some_and(|field| field != "$time")
+    }
+
     /// Lets all pages of a query have the period of the first one, because a cursor is valid for only one filter. Takes
     /// the client's cursor, and returns that of the engine.
     pub fn resume_at(&mut self, cursor: Option<String>) -> Result<Option<String>> {
@@ -82,6 +87,27 @@ impl RequestedPeriod {
         }
         let name = call.path_param("collection");
         call.run(move |app| self.restrict(&app.db.collection(&name), filter)).await
+    }
+
+    /// [`RequestedPeriod::add_to_filter`] for lines or a file. These have no field for the records that were left out
+    /// because their time is unreadable. So the query first runs as a count, which gives the warnings for the header.
+    pub async fn add_to_download_filter(
+        self,
+        call: &HttpCall,
+        filter: Object,
+    ) -> Result<(Object, HeaderWarnings)> {
+        let is_by_field = self.is_by_field();
+        let (filter, warnings) = self.add_to_filter(call, filter).await?;
+        if !is_by_field {
+            return Ok((filter, warnings));
+        }
+        let name = call.path_param("collection");
+        call.run(move |app| {
+            let left_out = QueryWarnings::default();
+            app.db.collection(&name).find(filter.clone())?.tallying(&left_out).count()?;
+            Ok((filter, warnings.and(HeaderWarnings(left_out.take()))))
+        })
+        .await
     }
 
     /// [`RequestedPeriod::add_to_filter`] on a thread that may block.

@@ -154,7 +154,11 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let mut period = query.period();
     let FindRequestBody { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
     let cursor = period.resume_at(cursor)?;
-    let (filter, period_warnings) = period.clone().add_to_filter(&call, filter).await?;
+    let (filter, period_warnings) = if call.accepts(NDJSON) {
+        period.clone().add_to_download_filter(&call, filter).await?
+    } else {
+        period.clone().add_to_filter(&call, filter).await?
+    };
     let name = call.path_param("collection");
     let build_query = move |app: &App| {
         let sort = sort_field_names(sort)?;

@@ -178,9 +178,13 @@ impl JwtAuthenticator {
         let role_patterns: Vec<(&str, &[CollectionPattern])> =
             role_patterns.iter().map(|(role, pattern)| (*role, &pattern[..])).collect();
         let tenant = self.tenant_name(&claims, access_table)?;
-        // No token of the database has a colon in its name.
-        let principal =
-            access_table.build_principal(&format!("jwt:{name}"), &role_patterns, tenant);
+        // No token of the database has a colon in its name. Request ids and transactions belong to a name, so one
+        // person has another name in each tenant.
+        let name = match tenant {
+            Some(tenant) => format!("jwt@{tenant}:{name}"),
+            None => format!("jwt:{name}"),
+        };
+        let principal = access_table.build_principal(&name, &role_patterns, tenant);
         let expires_s = claims.get("exp").and_then(Value::as_i64).unwrap_or_default();
         let expires_at_us =
             Some(expires_s.saturating_add(LEEWAY_S as i64).saturating_mul(1_000_000));

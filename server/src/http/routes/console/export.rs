@@ -123,7 +123,7 @@ async fn export(mut call: HttpCall) -> HttpResult {
         call.run_json_conversion(body.len(), move || parse_options(&body, format)).await?;
     let name = call.path_param("collection");
     call.app = call.app.begin_download("export", &name).await?;
-    let (filter, period_warnings) = period.add_to_filter(&call, options.filter).await?;
+    let (filter, period_warnings) = period.add_to_download_filter(&call, options.filter).await?;
     let options = ExportOptions { filter, ..options };
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");

@@ -1,14 +1,13 @@
-//! Finds the ends of the documents in a body of plain JSON: lines, an array, or an array in each line. It does not
-//! check the documents.
+//! Finds the ends of the documents in a body of plain JSON: arrays, or lines. It does not check the documents.
 
 /// The position of the next byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Position {
-    /// The line has had only white space, or a byte-order mark.
+    /// Before the first line, or after an array.
     #[default]
-    LineStart,
-    /// In a line that is not an array.
-    Line,
+    Start,
+    /// The body has lines. A later one that begins with a bracket is an ordinary line too.
+    Lines,
     /// In an array, outside of strings.
     Array,
     /// In a string of an array.
@@ -29,14 +28,13 @@ impl ArrayScanner {
     /// Reads the next byte. Returns whether it is between two documents: a newline, or a bracket or comma of the array.
     pub fn is_separator(&mut self, byte: u8) -> bool {
         let (position, is_separator) = match (self.position, byte) {
-            (Position::LineStart | Position::Line, b'\n') => (Position::LineStart, true),
-            (Position::LineStart, b'[') => (Position::Array, true),
-            (Position::LineStart, b' ' | b'\t' | b'\r' | 0xef | 0xbb | 0xbf) => {
-                (Position::LineStart, false)
-            }
-            (Position::LineStart | Position::Line, _) => (Position::Line, false),
+            (Position::Start, b'[') => (Position::Array, true),
+            (Position::Start, b' ' | b'\t' | b'\r' | b'\n') => (Position::Start, byte == b'\n'),
+            // These are the bytes of a byte-order mark.
+            (Position::Start, 0xef | 0xbb | 0xbf) => (Position::Start, false),
+            (Position::Start | Position::Lines, _) => (Position::Lines, byte == b'\n'),
             (Position::Array, b',') => (Position::Array, self.depth == 0),
-            (Position::Array, b']') if self.depth == 0 => (Position::LineStart, true),
+            (Position::Array, b']') if self.depth == 0 => (Position::Start, true),
             (Position::Array, b'[' | b'{') => {
                 self.depth += 1;
                 (Position::Array, false)
@@ -56,7 +54,7 @@ impl ArrayScanner {
 
     /// Whether an array has begun and not ended.
     pub fn is_in_array(&self) -> bool {
-        !matches!(self.position, Position::LineStart | Position::Line)
+        !matches!(self.position, Position::Start | Position::Lines)
     }
 }
 
@@ -83,5 +81,6 @@ mod tests {
         ] {
             assert_eq!(split(&body), documents, "{body}");
         }
+        assert_eq!(split("{}\n[INFO, started\n{}"), ["{}", "[INFO, started", "{}"]);
     }
 }

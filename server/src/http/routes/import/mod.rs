@@ -39,14 +39,14 @@ const RETRY_ADVICE: &str =
     "give each record a key, because POST …/import passes over those that are stored already";
 
 const PLAIN_ADVICE: &str =
-    "POST …/import?plain=true takes plain documents, as lines or as an array";
+    "POST …/import?plain=true takes plain documents in lines, or as an array with application/json";
 
 /// What a line of the body contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LineFormat {
     /// An object with the fields `key` and `document`.
     Record,
-    /// A document, or an array of documents. The key is that of the collection's `key_field`, or is generated.
+    /// A document. The key is that of the collection's `key_field`, or is generated.
     Plain,
 }
 
@@ -64,7 +64,7 @@ pub fn routes() -> Vec<Route> {
             .with_query_param(
                 "plain",
                 bool_schema(),
-                "The body has plain documents, as lines or as an array. It can then also be application/json.",
+                "The body has plain documents, in lines. As application/json, it can also be an array.",
             )
             // Java's native client can only send a string, and Python's generator knows only the second media type.
             .with_body_media_type(NDJSON, text_schema())
@@ -119,7 +119,9 @@ async fn run_import(mut call: HttpCall, import: ImportRequest, format: LineForma
         import.skip_policy.on_error,
         call.app.caller_permits().memory().clone(),
     );
-    let decoder = LineDecoder { lines: lines.with_arrays(format == LineFormat::Plain), format };
+    // In lines, a bracket is more likely the beginning of a text such as `[INFO]` than that of an array.
+    let has_arrays = call.media_type() == JSON;
+    let decoder = LineDecoder { lines: lines.with_arrays(has_arrays), format };
     // If the client disconnects, the batches that have arrived are inserted all the same.
     let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
         let result = import.run(app, decoder, &mut |_, _| {}).map_err(add_retry_advice)?;
@@ -249,6 +251,9 @@ fn parse_line(line: &[u8], format: LineFormat) -> Result<Keyed> {
             Code::InvalidArgument if !is_record_line(text) => error.note(PLAIN_ADVICE),
             _ => error,
         }),
+        LineFormat::Plain if text.trim_start().starts_with("[{") => {
+            Err(Error::invalid(format!("found an array instead of a document; send it as {JSON}")))
+        }
         LineFormat::Plain => Ok(Keyed { key: None, document: Document::from_json(text)? }),
     }
 }
