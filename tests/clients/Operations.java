@@ -61,7 +61,7 @@ public final class Operations {
   }
 
   private static void write(DefaultApi db, String name) throws Exception {
-    var large = Map.of("cents", Long.MAX_VALUE);
+    Map<String, Object> large = Map.of("cents", Long.MAX_VALUE);
     equal(large, db.putRecord(name, "a/b ä", large, null, "*", null, null).getDocument());
     var id = db.beginTransaction(null, null, null).getTransaction();
     var steps = List.of(Step.OpEnum.COUNT, Step.OpEnum.SCAN, Step.OpEnum.FIND, Step.OpEnum.AGGREGATE, Step.OpEnum.GET)

@@ -31,9 +31,9 @@ public final class Orders {
         {"key": "o-2", "document": {"cents": 200}}
         {"key": "o-3", "document": {"cents": 300}}
         """;
-    System.out.println("imported " + db.importRecords(orders, lines, null, null).getInserted());
+    System.out.println("imported " + db.importRecords(orders, lines, null, null, null).getInserted());
 
-    var filter = Map.of("cents", Map.of("$gte", 100));
+    Map<String, Object> filter = Map.of("cents", Map.of("$gte", 100));
     var query = new FindRecordsRequest().filter(filter).sort(List.of("-cents")).limit(2L);
     do {
       var page = db.findRecords(orders, query);

@@ -23,7 +23,7 @@ pub fn routes() -> Vec<Route> {
     // A `?` at the end of a name marks an optional field.
     create_fields["personal_keys?"] = json!({ "type": ["boolean", "null"] });
     create_fields["name"] = collection_name_schema();
-    create_fields["schema?"] = json!({ "type": "object" });
+    create_fields["schema?"] = json!({ "type": ["object", "null"] });
     create_fields["indexes?"] = schema::array_of(strict_object_schema(json!({
         "name": text_schema(),
         "fields": schema::array_of(text_schema()),

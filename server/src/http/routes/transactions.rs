@@ -144,13 +144,13 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// The schemas of this module. An operation is one object with optional fields, because generators fail on unions. Its
-/// lists are nullable, because a Java client sends an empty list for any other list that is not set.
+/// lists and objects are nullable, because a Java client sends any other list or object that is not set as an empty one.
 pub fn components() -> Value {
     let operation = json!({
         "op": { "enum": ["insert", "put", "get"] },
         "collection": collection_name_schema(),
         "key?": only_for("insert, put and get", nullable_text_schema()),
-        "document?": schema_ref("Document"),
+        "document?": schema_ref_or_null("Document"),
         "expect?": only_for("put", nullable_count_schema()),
     });
     // A step is an operation in an open transaction, which can also scan, find, count and aggregate.
@@ -162,7 +162,7 @@ pub fn components() -> Value {
     step["end?"] = only_for("scan", nullable_text_schema());
     step["reverse?"] = only_for("scan", bool_schema());
     step["limit?"] = only_for("scan, find and aggregate", nullable_count_schema());
-    step["filter?"] = schema_ref("Filter");
+    step["filter?"] = schema_ref_or_null("Filter");
     step["sort?"] = only_for("find and aggregate", or_null(sort_schema()));
     step["fields?"] = only_for("find", or_null(field_paths_schema()));
     step["skip?"] = only_for("find", nullable_count_schema());
