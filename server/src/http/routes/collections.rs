@@ -119,6 +119,7 @@ fn read_options(body: &Object) -> Result<(String, CollectionOptions)> {
         match (field, value) {
             ("name", Value::String(new_name)) => name = Some(new_name.clone()),
             ("schema", Value::Object(schema)) => options = options.schema(schema.clone()),
+            ("schema", Value::Null) => {}
             ("if_not_exists", Value::Bool(is_set)) => options = options.if_not_exists(*is_set),
             ("indexes", Value::Array(indexes)) => {
                 for index in indexes {
