@@ -74,7 +74,7 @@ fn plain_documents_are_stored_once_as_lines_or_as_an_array() {
     }
     let keys: Vec<_> = logs.scan(..).all().unwrap().into_iter().map(|record| record.key).collect();
     assert_eq!(keys, ["a", "b", "c"]);
-    assert!(backend.has_metric("blockdb_skipped_records_total 0"), "a repeat is no loss");
+    assert!(backend.has_metric("blockdb_skipped_records_total 0"), "a repeat loses nothing");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn skipped_lines_are_counted_and_a_broken_array_is_never_acknowledged() {
 }
 
 #[test]
-fn a_full_tenant_has_its_reason_metrics_and_alert_and_is_no_failure() {
+fn a_full_tenant_has_its_reason_metrics_and_alert_and_is_not_a_failure() {
     let backend = Backend::new(TestServer::with_auth(|config| config.health.interval_ms = 100));
     let db = &backend.server.db;
     db.create_collection("acme.events", Default::default()).unwrap().insert(doc! {}).unwrap();
