@@ -6,6 +6,7 @@ mod columns;
 mod destinations;
 mod postgres_followers;
 mod protections;
+mod tenants;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
