@@ -102,6 +102,10 @@ groups:
         expr: blockdb_alert{alert="source"} == 1
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} does not keep up with PostgreSQL; /health/sources says why" }
+      - alert: BlockDBForward
+        expr: blockdb_alert{alert="forward"} == 1
+        labels: { severity: warning }
+        annotations: { summary: "events are late or were not forwarded; /health/ready of {{ $labels.instance }} says why" }
       - alert: BlockDBNoLeader
         expr: blockdb_alert{alert="no_leader"} == 1
         labels: { severity: critical }

@@ -20,6 +20,7 @@ use blockdb::{
 use crate::config::{AuthSettings, Limits};
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::backups::BackupScheduler;
+use crate::jobs::forward::ForwardJob;
 use crate::node::cluster::LeaderContact;
 use crate::requests::access::{Authenticator, Caller, FeedPermit};
 use crate::requests::admission::PermitPools;
@@ -65,6 +66,8 @@ pub struct ServerState {
     pub cluster_contact: Option<LeaderContact>,
     /// Scheduled backups.
     pub backups: Arc<BackupScheduler>,
+    /// The state of forwarding.
+    pub(crate) forward_job: Arc<ForwardJob>,
     /// The jobs that get the logs of `unchecked_engine` cosigned, published and time-stamped. The server sets this once.
     attestation_jobs: OnceLock<Weak<AttestationJobs>>,
     /// The last complete verification of each collection on this node.
@@ -121,6 +124,7 @@ impl App {
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: Arc::default(),
+            forward_job: Arc::default(),
             attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: Arc::default(),
@@ -182,6 +186,7 @@ impl App {
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: self.backups.clone(),
+            forward_job: self.forward_job.clone(),
             attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: self.verifications.clone(),
@@ -418,7 +423,8 @@ impl App {
         if operation.facts.needs == AccessRequirement::Single(Permission::Grant) {
             self.require_authentication_enabled()?;
         }
-        operation.perform(&self.db, arguments, control)
+        let response = operation.perform(&self.db, arguments, control)?;
+        Ok(self.forward_job.add_destinations(operation.facts.name, arguments, response))
     }
 
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local

@@ -92,8 +92,7 @@ mod tests {
             compiled_crates(&["-p", "blockdb"], TEST_EDGES),
             compiled_crates(&["-p", "blockdb-verifier"], TEST_EDGES),
         ];
-        let names =
-            "arrow audit cli console evidence otlp postgres server storage tests transfer unusual";
+        let names = "arrow audit cli console evidence forward otlp postgres server storage tests transfer unusual";
         for package in names.split(' ') {
             let partial_build = compiled_crates(&["-p", &format!("blockdb-{package}")], TEST_EDGES);
             let engine = partial_build.iter().find(|line| line.starts_with("blockdb v")).unwrap();

@@ -14,6 +14,7 @@ mod certs;
 mod direct_backups;
 mod follow;
 mod follow_config;
+mod forwarding;
 mod init;
 mod liar;
 mod memory;

@@ -10,7 +10,7 @@
 //!
 //! A request is converted as a whole before any record is written, so a malformed one stores nothing. Its keys depend
 //! only on its content and a secret of the database, so a repeated one stores nothing new, if it has times. [`trace`]
-//! reads the records of one trace back.
+//! reads the records of one trace back, and [`export`] writes requests for other receivers.
 //!
 //! Protobuf is read field by field (`wire.rs`). A generated decoder would build all messages before their number can
 //! be checked, and would refuse the whole request for one deep value or one invalid character.
@@ -32,6 +32,7 @@
 
 mod batch;
 mod cow_value;
+pub mod export;
 mod fields;
 pub mod framing;
 mod ingest;

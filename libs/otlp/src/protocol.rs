@@ -77,4 +77,35 @@ impl Encoding {
             Encoding::Json => json!({ "code": code, "message": message }).to_string().into_bytes(),
         }
     }
+
+    /// Reads the number of rejected log records and the message from a successful response. `None` if it reports no
+    /// partial success.
+    pub fn read_partial_success(self, body: &[u8]) -> Option<(u64, String)> {
+        match self {
+            Encoding::Protobuf => {
+                let partial = ExportResponse::decode(body).ok()?.partial_success?;
+                Some((u64::try_from(partial.rejected).unwrap_or(0), partial.error_message))
+            }
+            Encoding::Json => {
+                let response: serde_json::Value = serde_json::from_slice(body).ok()?;
+                let partial = response.get("partialSuccess")?;
+                // The JSON form of Protobuf allows a number or a text.
+                let count = &partial["rejectedLogRecords"];
+                let rejected = count.as_u64().or_else(|| count.as_str()?.parse().ok());
+                let message = partial["errorMessage"].as_str().unwrap_or_default();
+                Some((rejected.unwrap_or(0), message.to_owned()))
+            }
+        }
+    }
+
+    /// Reads the message from the body of a failure. `None` if the body has another form.
+    pub fn read_failure_message(self, body: &[u8]) -> Option<String> {
+        match self {
+            Encoding::Protobuf => RpcStatus::decode(body).ok().map(|status| status.message),
+            Encoding::Json => {
+                let status: serde_json::Value = serde_json::from_slice(body).ok()?;
+                status["message"].as_str().map(str::to_owned)
+            }
+        }
+    }
 }

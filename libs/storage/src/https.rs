@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 pub use hyper::Uri;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -134,6 +134,17 @@ pub(crate) fn proxy_hint() -> String {
         .unwrap_or_default()
 }
 
+/// The response to a POST request.
+#[derive(Debug)]
+pub struct PostResponse {
+    /// Its status code.
+    pub status: u16,
+    /// Its header fields.
+    pub headers: HeaderMap,
+    /// Its body.
+    pub body: Bytes,
+}
+
 /// Sends short messages with the method POST. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct PostClient {
@@ -145,7 +156,12 @@ pub struct PostClient {
 impl PostClient {
     /// A client that waits `timeout` for each response.
     pub fn new(timeout: Duration) -> Result<Self> {
-        Ok(PostClient { client: new_pool(timeout, None)?, timeout, authorization: None })
+        PostClient::trusting(timeout, None)
+    }
+
+    /// Like [`PostClient::new`], but it also trusts the certificate authorities in the PEM file `ca_file`.
+    pub fn trusting(timeout: Duration, ca_file: Option<&Path>) -> Result<Self> {
+        Ok(PostClient { client: new_pool(timeout, ca_file)?, timeout, authorization: None })
     }
 
     /// A client that sends this header `Authorization` with each request.
@@ -163,10 +179,24 @@ impl PostClient {
         body: Bytes,
         response_bytes_max: usize,
     ) -> Result<(u16, Bytes), String> {
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
+        let response = self.send(url, headers, body, response_bytes_max).await?;
+        Ok((response.status, response.body))
+    }
+
+    /// Like [`PostClient::post`], with any headers in the request, and with those of the response.
+    pub async fn send(
+        &self,
+        url: &Uri,
+        headers: HeaderMap,
+        body: Bytes,
+        response_bytes_max: usize,
+    ) -> Result<PostResponse, String> {
         let mut request = Request::post(url.clone())
-            .header(CONTENT_TYPE, content_type)
             .body(HttpRequestBody::from(body))
             .map_err(|error| error.to_string())?;
+        *request.headers_mut() = headers;
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
@@ -175,14 +205,15 @@ impl PostClient {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
                 format!("{error}{cause}{}{}", self.client.root_certificates_hint(url), proxy_hint())
             })?;
-            let status = response.status().as_u16();
-            let body = response.into_body();
+            let (head, body) = response.into_parts();
+            let with_body =
+                |body| PostResponse { status: head.status.as_u16(), headers: head.headers, body };
             if response_bytes_max == 0 {
-                return Ok((status, Bytes::new()));
+                return Ok(with_body(Bytes::new()));
             }
             let body = Limited::new(body, response_bytes_max).collect().await;
             let body = body.map_err(|error| format!("the response is incomplete: {error}"))?;
-            Ok((status, body.to_bytes()))
+            Ok(with_body(body.to_bytes()))
         };
         match timeout(self.timeout, exchange).await {
             Ok(result) => result,

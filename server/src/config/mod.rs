@@ -22,7 +22,7 @@ use toml::Value;
 use tracing_subscriber::EnvFilter;
 
 use self::protection::Protection;
-use crate::jobs::{backups, cdc, cosigning, publishing, timestamping};
+use crate::jobs::{backups, cdc, cosigning, forward, publishing, timestamping};
 
 pub use sources::ConfigSources;
 
@@ -290,6 +290,24 @@ settings! {
         /// Text before the name of each collection, as `shop.`.
         live prefix: String = String::new();
     }
+    /// Sends records to a SIEM or another service. This is experimental. See `docs/operate/forwarding.md`.
+    forward: ForwardSettings {
+        /// Where to send them, as `https://collector.example.com:4318`. Empty to send none.
+        live url: String = String::new();
+        /// The collections, as `["_audit", "acme.*"]`. `*` selects all but `_audit`.
+        live collections: Vec<String> = Vec::new();
+        /// `otlp` for OpenTelemetry logs over HTTP, or `jsonl` for JSON lines.
+        live format: String = "otlp".to_owned();
+        /// File with headers for each request, in lines such as `Authorization: Bearer …`.
+        live headers: String = String::new();
+        /// PEM file with the certificate authority of the destination, if the machine does not trust it.
+        live authority: String = String::new();
+        /// The commit time at which forwarding begins, as `2026-03-03T12:00:00Z`. By default, all stored records are sent. A
+        /// new value makes forwarding continue there.
+        live since: String = String::new();
+        /// Time limit for a response of the destination. Writes and reads never wait for it.
+        live timeout_ms: u32 = 10_000;
+    }
     /// Limits for clients. The server refuses requests and connections beyond them.
     limits: Limits {
         /// Open connections.
@@ -370,6 +388,8 @@ settings! {
         live source_seconds_max: u32 = 60;
         /// Warning: PostgreSQL keeps more WAL for the follower, in MiB.
         live source_retained_mb_max: u32 = 1024;
+        /// Warning: a record has waited for more seconds to be forwarded.
+        live forward_seconds_max: u32 = 60;
     }
     /// What `/metrics` shows.
     metrics: MetricsSettings {
@@ -478,6 +498,7 @@ impl Config {
         }
         timestamping::check(&self.timestamp)?;
         cdc::check(&self.follow)?;
+        forward::check(&self.forward)?;
         protection::check_no_conflicting_give_up(self)?;
         // Check the settings that depend on each other.
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;

@@ -43,6 +43,8 @@ impl Config {
             public("backup.authority", &mut self.backup.authority),
             public("publish.authority", &mut self.publish.authority),
             public("archive.authority", &mut self.archive.authority),
+            public("forward.authority", &mut self.forward.authority),
+            secret("forward.headers", &mut self.forward.headers),
             secret("backup.credentials", &mut self.backup.credentials),
             secret("publish.credentials", &mut self.publish.credentials),
             secret("archive.credentials", &mut self.archive.credentials),

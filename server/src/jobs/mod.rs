@@ -4,7 +4,7 @@
 //! `cosigning` (witnesses), `publishing` (a store for copies of checkpoints) and `timestamping` (an authority).
 //! `driver` runs each of the three, `status` records how a party responds, and `attestation` combines them for one
 //! group. `anomalies` detects unusual activity. `protections` gives each node the settings of the jobs that its
-//! database requires.
+//! database requires. `forward` sends records to a URL.
 
 pub(crate) mod anomalies;
 pub(crate) mod attestation;
@@ -12,6 +12,7 @@ pub mod backups;
 pub(crate) mod cdc;
 pub(crate) mod cosigning;
 mod driver;
+pub(crate) mod forward;
 pub(crate) mod outages;
 pub(crate) mod protections;
 pub(crate) mod publishing;

@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::config::{AuthSettings, Config};
 use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::health::monitor::{self, HealthMonitor};
-use crate::jobs::{anomalies, backups, cdc, protections};
+use crate::jobs::{anomalies, backups, cdc, forward, protections};
 use crate::node::cluster::ClusterNode;
 use crate::node::groups::GroupManager;
 use crate::process::routing::ServerRouter;
@@ -30,6 +30,8 @@ use crate::transport::tls::TlsConfigs;
 
 /// How long the start waits for the first check of the protections.
 const PROTECTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the end waits for the last request of forwarding. After that, the next start repeats some events.
+const FORWARD_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running server.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub struct Server {
     accept_task: Task<()>,
     /// Background tasks that run as long as the server.
     background_tasks: [Task<()>; 7],
+    /// Forwarding, which ends by itself when the server stops.
+    forward_task: Task<()>,
     /// The further groups of a node of a cluster.
     groups: Option<Arc<GroupManager>>,
 }
@@ -131,6 +135,7 @@ impl Server {
         monitor.run_round(&context).await;
         let cdc_groups = groups.clone();
         let all_groups_db = move || cdc_groups.as_ref().and_then(|groups| groups.cluster_db());
+        let forward_task = spawn(forward::run(context.clone(), all_groups_db.clone()));
         let background_tasks = [
             spawn(monitor.run(context.clone())),
             spawn(monitor::roll_back_abandoned_transactions(context.clone())),
@@ -145,7 +150,14 @@ impl Server {
             Middleware::new(ServerRouter::new(&context, groups.clone()), context.clone());
         let middleware = Arc::new(CallStreams::new(middleware));
         let connections = spawn(connections::accept(ServerListener::Network(listener), middleware));
-        Ok(Ok(Server { address, context, accept_task: connections, background_tasks, groups }))
+        Ok(Ok(Server {
+            address,
+            context,
+            accept_task: connections,
+            background_tasks,
+            forward_task,
+            groups,
+        }))
     }
 
     /// The address on which the server listens.
@@ -233,6 +245,10 @@ impl Server {
             tracing::warn!("calls did not end in time; closing their connections");
             self.context.enter_phase(ServerPhase::Closing);
             let _ = (&mut self.accept_task).await;
+        }
+        if timeout(FORWARD_STOP_TIMEOUT, &mut self.forward_task).await.is_err() {
+            tracing::warn!("forwarding did not end in time; some events may be sent again");
+            self.forward_task.abort();
         }
         self.background_tasks.iter().for_each(Task::abort);
         self.context.app.authenticator.clone().audit_repeated_refusals(true).await;

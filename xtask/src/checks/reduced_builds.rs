@@ -46,6 +46,7 @@ const REDUCED_CRATES: [ReducedCrate; 3] = [
             "blockdb_audit",
             "blockdb_console",
             "blockdb_evidence",
+            "blockdb_forward",
             "blockdb_otlp",
             "blockdb_postgres",
             "blockdb_server",

@@ -57,6 +57,11 @@ pub fn erase(
             for name in report.collections.iter().map(|searched| &searched.collection) {
                 super::erase::warn_if_followed(db, name, cli)?;
             }
+            // A server names the destinations in its report.
+            if db.is_embedded() {
+                let names = Vec::from_iter(report.collections.iter().map(|it| &*it.collection));
+                super::erase::warn_if_forwarded(db, &names, cli);
+            }
             Ok(report)
         })?,
     };

@@ -1,5 +1,5 @@
-//! Metrics of the server's jobs: witnesses, copies of checkpoints, scheduled backups, and the followed PostgreSQL
-//! database. A job that is not configured has none.
+//! Metrics of the server's jobs: witnesses, copies of checkpoints, scheduled backups, forwarding, and the followed
+//! PostgreSQL database. A job that is not configured has none.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::backups::BackupScheduler;
 use crate::jobs::cdc::CdcStatusCell;
 use crate::jobs::cosigning::{WitnessList, WitnessStatus};
+use crate::jobs::forward::ForwardJob;
 use crate::jobs::publishing::PublishProgress;
 use crate::jobs::status::ExternalServiceStatus;
 
@@ -26,6 +27,8 @@ pub struct JobsCollector {
     pub backups: Arc<BackupScheduler>,
     /// The status of the followed PostgreSQL database.
     pub cdc_status: Arc<CdcStatusCell>,
+    /// The status of forwarding.
+    pub forward_job: Arc<ForwardJob>,
 }
 
 impl Collector for JobsCollector {
@@ -34,6 +37,7 @@ impl Collector for JobsCollector {
         write_witnesses(&mut writer, &self.attestation_jobs.witnesses)?;
         write_publishing(&mut writer, &self.attestation_jobs.publishing)?;
         write_backups(&mut writer, &self.backups)?;
+        write_forwarding(&mut writer, &self.forward_job)?;
         write_cdc_source(&mut writer, &self.cdc_status)
     }
 }
@@ -94,6 +98,26 @@ fn write_backups(writer: &mut MetricWriter<'_>, backups: &BackupScheduler) -> fm
         "Failed attempts to make or find a backup",
         state.failure_count,
     )
+}
+
+fn write_forwarding(writer: &mut MetricWriter<'_>, job: &ForwardJob) -> fmt::Result {
+    let Some(status) = job.status() else { return Ok(()) };
+    let help = "1 on the node that forwards, 0 on those that stand by";
+    writer.write_gauge("forward_active", help, status.is_active.into())?;
+    if let Some(lag) = status.lag {
+        let help = "Age of the oldest event that waits to be forwarded";
+        writer.write_gauge("forward_lag_seconds", help, lag.as_secs())?;
+    }
+    let help = "Events that the destination has accepted";
+    writer.write_counter("forward_delivered", help, status.delivered_count)?;
+    let undelivered = [("refused", status.refused_count), ("erased", status.erased_count)];
+    let undelivered = undelivered.map(|(reason, count)| ([("reason", reason)], count as f64));
+    let help = "Events that were given up";
+    writer.write_family("forward_undelivered", help, Counter, undelivered.into_iter())?;
+    let help =
+        "Forwarded collections that were dropped, perhaps before their last records were sent";
+    writer.write_counter("forward_dropped_collections", help, status.dropped_collection_count)?;
+    writer.write_counter("forward_failures", "Attempts that are repeated", status.failure_count)
 }
 
 fn write_cdc_source(writer: &mut MetricWriter<'_>, cdc_status: &CdcStatusCell) -> fmt::Result {

@@ -89,6 +89,8 @@ pub enum Alert {
     Archive,
     /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
     Source,
+    /// Records wait too long to be forwarded, or were not delivered.
+    Forward,
     /// The cluster cannot write.
     NoLeader,
     /// A node with a vote has not answered the leader for a long time.
@@ -136,6 +138,7 @@ impl Alert {
         Alert::Backup,
         Alert::Archive,
         Alert::Source,
+        Alert::Forward,
         Alert::NoLeader,
         Alert::NodeLost,
         Alert::Cluster,
@@ -167,6 +170,7 @@ impl Alert {
             Alert::Backup => "backup",
             Alert::Archive => "archive",
             Alert::Source => "source",
+            Alert::Forward => "forward",
             Alert::NoLeader => "no_leader",
             Alert::NodeLost => "node_lost",
             Alert::Cluster => "cluster",
@@ -235,6 +239,8 @@ pub struct AlertInputs {
     archive_error: Option<String>,
     /// What is wrong with the followed database.
     cdc_warning: Option<String>,
+    /// What is wrong with forwarding.
+    forward_warning: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
     leaderless_for: Duration,
     /// Numbers of the voting nodes that do not respond. Only the leader knows them.
@@ -310,6 +316,11 @@ impl AlertInputs {
                 .cdc_status
                 .load_full()
                 .and_then(|source| source.alert_message(thresholds)),
+            forward_warning: server
+                .app
+                .forward_job
+                .status()
+                .and_then(|status| status.alert_message(thresholds)),
             leaderless_for: cluster
                 .map_or(Duration::ZERO, |cluster| cluster.leader_contact().time_without_leader()),
             unresponsive_voters: unresponsive_voter_ids.collect(),
@@ -436,6 +447,7 @@ pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<Rai
         Alert::Backup => inputs.backup_warning.clone(),
         Alert::Archive => inputs.archive_error.clone(),
         Alert::Source => inputs.cdc_warning.clone(),
+        Alert::Forward => inputs.forward_warning.clone(),
         Alert::NoLeader => raise_if(
             inputs.leaderless_for > LEADERLESS_MAX,
             format!(

@@ -67,6 +67,7 @@ fn each_alert_is_raised_by_its_own_metric_above_its_limit_and_not_at_it() {
     assert_eq!(alerts_after(|f| f.publish_error = Some("s3://audit".into())), [Alert::Publish]);
     assert_eq!(alerts_after(|f| f.backup_warning = Some("late".into())), [Alert::Backup]);
     assert_eq!(alerts_after(|f| f.cdc_warning = Some("stopped".into())), [Alert::Source]);
+    assert_eq!(alerts_after(|f| f.forward_warning = Some("late".into())), [Alert::Forward]);
     assert_eq!(alerts_after(|f| f.leaderless_for += Duration::from_secs(1)), [Alert::NoLeader]);
     assert_eq!(alerts_after(|f| f.unresponsive_voters = vec!["3".into()]), [Alert::NodeLost]);
     assert_eq!(alerts_after(|f| f.recent_totals.raft_term += 1), [Alert::Elections]);

@@ -1,0 +1,320 @@
+//! The steps of forwarding: list the collections, send one batch, and store the cursors.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::hosting::system::Host;
+use blockdb::{Code, Db, Error, LogBound, Result, Timestamp};
+
+use crate::batch::Batch;
+use crate::catalog;
+use crate::delivery::{Delivery, Verdict};
+use crate::destination::Destination;
+use crate::progress::{NoteLevel, Progress};
+use crate::settings::Settings;
+use crate::state::{self, ForwarderState, Recipient, STATE_COLLECTION};
+use crate::streams::{DroppedStream, Streams, save_interval};
+
+/// How often the collections are listed. It is the usual delay of an event, and lets events form batches.
+const LIST_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// With many collections, the pause after a list is this multiple of the time that it took, up to the maximum.
+const LIST_PAUSE_FACTOR: u32 = 20;
+const LIST_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The generation of a database that was never restored.
+const ORIGINAL_GENERATION: u64 = 1;
+/// The names of tasks among the failures of [`Progress`].
+const LIST_TASK: &str = "list";
+const SAVE_TASK: &str = "save";
+
+/// Sends the events of a database to one destination. Only one should run for a database. A second one causes
+/// duplicates, but no loss.
+pub struct Forwarder {
+    db: Db,
+    host: Host,
+    settings: Settings,
+    progress: Arc<Progress>,
+    delivery: Delivery,
+    streams: Streams,
+    state: ForwarderState,
+    /// Whether `state` must be stored with the next cursors.
+    is_state_unsaved: bool,
+    /// The next batch begins with the collection after this one, so that a busy collection does not delay the others.
+    last_served_id: String,
+    /// Times of the monotonic clock.
+    next_list_at: Duration,
+    next_send_at: Duration,
+    saved_at: Option<Duration>,
+}
+
+impl Forwarder {
+    /// Reads the cursors, and records the destination in the database before it gets any record. `db` must be open in this
+    /// process, without checks of rights.
+    ///
+    /// Errors: `precondition_failed` for a trial restore, which is a restored database without its signing key.
+    pub fn start(
+        db: Db,
+        settings: Settings,
+        destination: Box<dyn Destination>,
+        progress: Arc<Progress>,
+    ) -> Result<Forwarder> {
+        let host = db.database().host().clone();
+        let generation = db.database().restore_generation();
+        let stored = state::load_forwarder(&db)?;
+        let last_generation = stored.as_ref().map_or(ORIGINAL_GENERATION, |it| it.generation);
+        let is_restored = generation != last_generation;
+        if is_restored && !db.can_sign() {
+            let detail = "this is a trial restore, because its signing key is missing; if it replaces the original, put the key back";
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+
+        // Record this copy of the database, and the destination.
+        let mut state = match &stored {
+            Some(stored) => ForwarderState { generation, ..stored.clone() },
+            None => ForwarderState {
+                generation,
+                catalog: catalog::present(&db)?,
+                recipients: Vec::new(),
+            },
+        };
+        let address = destination.address().to_owned();
+        let recipient =
+            Recipient { address: address.clone(), collections: settings.selection.texts() };
+        recipient.add_to(&mut state.recipients);
+        let streams = Streams::load(&db, &settings)?;
+        if is_restored {
+            let message = format!(
+                "the database was restored, and forwarding resumes at the time of its cursors; {address} may get events again, \
+                 and may have events that the database has lost"
+            );
+            progress.note(NoteLevel::Warning, &message);
+        }
+        if let Some(since) = settings.since.filter(|_| streams.moved_count > 0) {
+            let message = format!(
+                "forwarding continues at the new time {since}; later events are sent again, and earlier ones are left out"
+            );
+            progress.note(NoteLevel::Warning, &message);
+        }
+        if stored.is_none() {
+            state::create_collection(&db)?;
+        }
+        if stored.as_ref() != Some(&state) {
+            state::save_forwarder(&db, &state)?;
+        }
+        let names = settings.selection.texts().join(", ");
+        progress.note(NoteLevel::Info, &format!("forwarding {names} to {address}"));
+
+        let database_id = db.database().status().id.to_string();
+        let now = Duration::from_micros(host.clock.monotonic_us());
+        Ok(Forwarder {
+            delivery: Delivery::new(destination, database_id, host.clone(), progress.clone()),
+            db,
+            host,
+            settings,
+            progress,
+            streams,
+            state,
+            is_state_unsaved: false,
+            last_served_id: String::new(),
+            next_list_at: now,
+            next_send_at: now,
+            saved_at: None,
+        })
+    }
+
+    /// Sends at most one batch, and returns the pause before the next step. [`Progress`] gets all failures.
+    pub fn step(&mut self) -> Duration {
+        if self.monotonic_time() >= self.next_list_at {
+            self.list_collections();
+        }
+        let may_send = self.monotonic_time() >= self.next_send_at;
+        let batch = self.read_batch(may_send);
+        self.progress.set_oldest_pending(self.streams.oldest_pending());
+        if !batch.parts.is_empty() {
+            self.send(&batch);
+            self.progress.set_oldest_pending(self.streams.oldest_pending());
+        }
+        let since_save = self.saved_at.map(|time| self.monotonic_time().saturating_sub(time));
+        if self.streams.is_save_due(since_save.unwrap_or(Duration::MAX)) {
+            self.save();
+        }
+        let next_step_at = match may_send && batch.parts.is_empty() {
+            true => self.next_list_at,
+            false => self.next_list_at.min(self.next_send_at),
+        };
+        next_step_at.saturating_sub(self.monotonic_time())
+    }
+
+    /// Stores the cursors, so that the next forwarder repeats no event.
+    pub fn stop(mut self) {
+        self.save();
+    }
+
+    fn list_collections(&mut self) {
+        let started_at = self.monotonic_time();
+        match self.try_list_collections() {
+            Ok(dropped_streams) => {
+                self.progress.succeed(LIST_TASK);
+                dropped_streams.iter().for_each(|stream| self.report_drop(stream));
+            }
+            Err(error) => {
+                let message = format!("new events wait, because they cannot be listed: {error}");
+                self.progress.fail(LIST_TASK, message, self.now());
+            }
+        }
+        let ended_at = self.monotonic_time();
+        let pause = ended_at.saturating_sub(started_at) * LIST_PAUSE_FACTOR;
+        self.next_list_at = ended_at + pause.clamp(LIST_INTERVAL_MIN, LIST_INTERVAL_MAX);
+    }
+
+    fn try_list_collections(&mut self) -> Result<Vec<DroppedStream>> {
+        // The list comes second. So a collection that it lacks was dropped, and is not just too new.
+        catalog::visit_created(&self.db, &mut self.state.catalog, |created| {
+            if self.settings.selection.contains(&created.name) {
+                self.streams.register(created.id.to_string(), created.name);
+                self.is_state_unsaved = true;
+            }
+        })?;
+        Ok(self.streams.apply_list(self.settings.selection.list(&self.db)?))
+    }
+
+    fn report_drop(&self, DroppedStream { cursor, had_pending_events }: &DroppedStream) {
+        let collection = &cursor.collection;
+        self.progress.succeed(&read_task(collection));
+        self.progress.count(|counts| counts.dropped_collections += 1);
+        let records = match cursor.after {
+            LogBound::Open => "records".to_owned(),
+            after => format!("records after {after}"),
+        };
+        if *had_pending_events {
+            let message = format!("{collection} was dropped, and its {records} were not delivered");
+            self.progress.report_loss(message, self.now());
+        } else {
+            let message =
+                format!("{collection} was dropped; if it had {records}, they were not delivered");
+            self.progress.note(NoteLevel::Warning, &message);
+        }
+    }
+
+    /// Fills a batch if `may_send`. Of the other collections that have grown, it finds the oldest event for the lag.
+    fn read_batch(&mut self, may_send: bool) -> Batch {
+        let now = self.now();
+        let mut batch = Batch::new(self.settings.format, now, self.delivery.batch_bytes_max());
+        for id in self.streams.grown_ids(&self.last_served_id) {
+            let Some(stream) = self.streams.by_id.get_mut(&id) else { continue };
+            let result = if may_send && !batch.is_full() {
+                batch.add(&self.db, &id, stream)
+            } else if stream.oldest_pending.is_none() {
+                stream.peek(&self.db, &id)
+            } else {
+                continue;
+            };
+            let collection = stream.cursor.collection.clone();
+            let error = match result {
+                Ok(oldest_pending) => {
+                    stream.set_oldest_pending(oldest_pending);
+                    self.progress.succeed(&read_task(&collection));
+                    continue;
+                }
+                Err(error) => error,
+            };
+
+            // Only this collection waits, until the next list.
+            stream.suspend();
+            if error.code() == Code::PreconditionFailed
+                && let Some(time) = state::rewind_to_time(&mut stream.cursor.after)
+            {
+                let message = format!(
+                    "the log of {collection} lacks its last forwarded event, as after a restore; forwarding resumes at {time}"
+                );
+                self.progress.note(NoteLevel::Warning, &message);
+                self.streams.mark_unsaved(id);
+            } else if error.code() != Code::CollectionNotFound {
+                let message = format!(
+                    "the events of {collection} wait, because they cannot be read: {error}"
+                );
+                self.progress.fail(&read_task(&collection), message, now);
+            }
+        }
+        batch
+    }
+
+    fn send(&mut self, batch: &Batch) {
+        let last_served = match self.delivery.deliver(batch) {
+            Verdict::Settled => {
+                batch.parts.iter().for_each(|part| self.streams.advance(part));
+                batch.parts.last()
+            }
+            Verdict::Split => None,
+            Verdict::RetryAfter(pause) => {
+                self.next_send_at = self.monotonic_time() + pause;
+                // The events of one collection may be the cause.
+                batch.parts.first()
+            }
+        };
+        if let Some(part) = last_served {
+            self.last_served_id.clone_from(&part.id);
+        }
+    }
+
+    fn save(&mut self) {
+        let result = match self.try_save() {
+            Err(error) if error.code() == Code::CollectionNotFound => {
+                self.streams.mark_all_unsaved();
+                self.is_state_unsaved = true;
+                state::create_collection(&self.db).and_then(|()| self.try_save())
+            }
+            result => result,
+        };
+        self.saved_at = Some(self.monotonic_time());
+        if let Err(error) = result {
+            let message = format!(
+                "events may be sent again, because the cursors cannot be stored in {STATE_COLLECTION}: {error}"
+            );
+            self.progress.fail(SAVE_TASK, message, self.now());
+        } else {
+            self.progress.succeed(SAVE_TASK);
+        }
+    }
+
+    fn try_save(&mut self) -> Result<()> {
+        // The cursor in `_system` may pass a collection only after that collection has its own.
+        self.streams.save(&self.db)?;
+        if self.is_state_unsaved {
+            state::save_forwarder(&self.db, &self.state)?;
+            self.is_state_unsaved = false;
+        }
+        Ok(())
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_micros(self.host.clock.wall_us())
+    }
+
+    fn monotonic_time(&self) -> Duration {
+        Duration::from_micros(self.host.clock.monotonic_us())
+    }
+}
+
+fn read_task(collection: &str) -> String {
+    format!("read {collection}")
+}
+
+/// Returns the time of the oldest event after the stored cursors, if a working forwarder would have stored a later cursor
+/// by `now`. With it, a node that does not forward can notice that no other node does.
+pub fn oldest_overdue_event(
+    db: &Db,
+    settings: &Settings,
+    now: Timestamp,
+) -> Result<Option<Timestamp>> {
+    let mut streams = Streams::load(db, settings)?;
+    streams.apply_list(settings.selection.list(db)?);
+    let mut times = Vec::new();
+    for (id, stream) in streams.by_id.iter().filter(|(_, stream)| stream.has_grown()) {
+        times.extend(stream.peek(db, id)?);
+    }
+    let allowance = save_interval(times.len()) + LIST_INTERVAL_MAX;
+    let is_overdue = |time: &Timestamp| {
+        i128::from(now.micros().saturating_sub(time.micros())) > allowance.as_micros() as i128
+    };
+    Ok(times.into_iter().min().filter(is_overdue))
+}

@@ -1,0 +1,214 @@
+//! The selected collections: how far each is delivered, and whether it has more. A *stream* is one collection from its
+//! creation to its drop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use blockdb::{Code, CollectionInfo, Db, Error, LogBound, Result, Timestamp};
+
+use crate::batch::Part;
+use crate::reader::{self, Leaves};
+use crate::settings::Settings;
+use crate::state::{self, Cursor};
+
+/// A stored cursor stays in the database for ever. So one is stored for this time or for this number of events,
+/// however many collections there are.
+const TIME_PER_STORED_CURSOR: Duration = Duration::from_secs(5);
+const EVENTS_PER_STORED_CURSOR: u64 = 5000;
+/// Limits the events that are sent again after a crash.
+const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// The time after which this number of changed cursors is stored.
+pub fn save_interval(cursor_count: usize) -> Duration {
+    let count = u32::try_from(cursor_count).unwrap_or(u32::MAX);
+    TIME_PER_STORED_CURSOR.saturating_mul(count).min(SAVE_INTERVAL_MAX)
+}
+
+/// One collection.
+#[derive(Debug)]
+pub struct Stream {
+    pub cursor: Cursor,
+    /// The number of its leaves, when the collections were last listed.
+    log_size: u64,
+    /// The `log_size` at which it last had nothing to send.
+    drained_size: u64,
+    /// The time of its oldest event that is not delivered, if it is known to have one.
+    pub oldest_pending: Option<Timestamp>,
+}
+
+impl Stream {
+    fn new(cursor: Cursor) -> Stream {
+        Stream { cursor, log_size: 0, drained_size: 0, oldest_pending: None }
+    }
+
+    /// Whether it may have events to send.
+    pub fn has_grown(&self) -> bool {
+        self.log_size != self.drained_size
+    }
+
+    /// Reads its next leaves, for about `bytes_max`. `id` is the id of its collection.
+    pub fn read(&self, db: &Db, id: &str, bytes_max: usize) -> Result<Leaves> {
+        let Cursor { collection, after, .. } = &self.cursor;
+        let last_seq = self.log_size.saturating_sub(1);
+        let result = reader::read(db, collection, *after, last_seq, bytes_max);
+        // Feeds find a collection by its name, which can belong to a new one by now.
+        match db.collection(collection).describe()?.id == id {
+            true => result,
+            false => Err(Error::new(Code::CollectionNotFound, format!("{collection} was dropped"))),
+        }
+    }
+
+    /// Reads the time of its next event.
+    pub fn peek(&self, db: &Db, id: &str) -> Result<Option<Timestamp>> {
+        Ok(self.read(db, id, 0)?.list.first().map(|(position, _)| position.time))
+    }
+
+    /// Records the time of its next event, or that it has none.
+    pub fn set_oldest_pending(&mut self, time: Option<Timestamp>) {
+        self.oldest_pending = time;
+        if time.is_none() {
+            self.drained_size = self.log_size;
+        }
+    }
+
+    /// Reads nothing more until the collections are listed again.
+    pub fn suspend(&mut self) {
+        self.log_size = self.drained_size;
+    }
+}
+
+/// A collection that has disappeared.
+#[derive(Debug)]
+pub struct DroppedStream {
+    pub cursor: Cursor,
+    /// Whether it is known that events were waiting.
+    pub had_pending_events: bool,
+}
+
+/// All streams, by the ids of their collections.
+#[derive(Debug)]
+pub struct Streams {
+    pub by_id: BTreeMap<String, Stream>,
+    since: Option<Timestamp>,
+    /// The ids of the cursors that differ from the stored ones.
+    unsaved_ids: BTreeSet<String>,
+    unsaved_event_count: u64,
+    /// The number of stored cursors that a new `since` has moved.
+    pub moved_count: usize,
+}
+
+impl Streams {
+    /// Reads the cursors of the selected collections.
+    pub fn load(db: &Db, settings: &Settings) -> Result<Streams> {
+        let mut streams = Streams {
+            by_id: BTreeMap::new(),
+            since: settings.since,
+            unsaved_ids: BTreeSet::new(),
+            unsaved_event_count: 0,
+            moved_count: 0,
+        };
+        let since_text = settings.since.map(|time| time.to_string());
+        for (id, cursor) in state::load_cursors(db)? {
+            if !settings.selection.contains(&cursor.collection) {
+                continue;
+            }
+            if since_text.is_some() && cursor.since != since_text && !cursor.is_dropped {
+                streams.register(id, cursor.collection);
+                streams.moved_count += 1;
+            } else {
+                streams.by_id.insert(id, Stream::new(cursor));
+            }
+        }
+        Ok(streams)
+    }
+
+    /// Adds a collection, unless it is known. Returns whether it is new.
+    pub fn register(&mut self, id: String, collection: String) -> bool {
+        if self.by_id.contains_key(&id) {
+            return false;
+        }
+        let cursor = Cursor {
+            collection,
+            after: self.since.map_or(LogBound::Open, state::before),
+            since: self.since.map(|time| time.to_string()),
+            is_dropped: false,
+        };
+        self.by_id.insert(id.clone(), Stream::new(cursor));
+        self.mark_unsaved(id);
+        true
+    }
+
+    /// Applies a list of the selected collections. Returns the streams that it lacks for the first time.
+    pub fn apply_list(&mut self, infos: Vec<CollectionInfo>) -> Vec<DroppedStream> {
+        let mut sizes = BTreeMap::new();
+        for CollectionInfo { id, name, size, .. } in infos {
+            self.register(id.clone(), name);
+            sizes.insert(id, size);
+        }
+        let mut dropped = Vec::new();
+        for (id, stream) in &mut self.by_id {
+            let size = sizes.get(id).copied();
+            let is_dropped = size.is_none();
+            if is_dropped != stream.cursor.is_dropped {
+                // The cursor is kept, so a collection that is listed again continues there.
+                stream.cursor.is_dropped = is_dropped;
+                self.unsaved_ids.insert(id.clone());
+                let had_pending_events = stream.oldest_pending.take().is_some();
+                let cursor = stream.cursor.clone();
+                dropped.extend(is_dropped.then_some(DroppedStream { cursor, had_pending_events }));
+                stream.drained_size = 0;
+            }
+            stream.log_size = size.unwrap_or(0);
+        }
+        dropped
+    }
+
+    /// The ids of the streams that may have events, beginning with the one that follows `last_served_id`.
+    pub fn grown_ids(&self, last_served_id: &str) -> Vec<String> {
+        let grown = self.by_id.iter().filter(|(_, stream)| stream.has_grown());
+        let mut ids: Vec<String> = grown.map(|(id, _)| id.clone()).collect();
+        let served_count = ids.partition_point(|id| id.as_str() <= last_served_id);
+        ids.rotate_left(served_count);
+        ids
+    }
+
+    /// Moves the cursor past the events of `part`.
+    pub fn advance(&mut self, part: &Part) {
+        if let Some(stream) = self.by_id.get_mut(&part.id) {
+            stream.cursor.after = part.last.into();
+            stream.set_oldest_pending(part.next_time);
+            self.unsaved_event_count += part.event_count;
+            self.mark_unsaved(part.id.clone());
+        }
+    }
+
+    /// The time of the oldest event that is not delivered.
+    pub fn oldest_pending(&self) -> Option<Timestamp> {
+        self.by_id.values().filter_map(|stream| stream.oldest_pending).min()
+    }
+
+    pub fn mark_unsaved(&mut self, id: String) {
+        self.unsaved_ids.insert(id);
+    }
+
+    pub fn mark_all_unsaved(&mut self) {
+        self.unsaved_ids = self.by_id.keys().cloned().collect();
+    }
+
+    /// Whether the cursors should be stored, if that was last done `elapsed` ago.
+    pub fn is_save_due(&self, elapsed: Duration) -> bool {
+        let count = self.unsaved_ids.len();
+        let has_many_events = self.unsaved_event_count >= EVENTS_PER_STORED_CURSOR * count as u64;
+        count > 0 && (has_many_events || elapsed >= save_interval(count))
+    }
+
+    /// Stores the cursors that have changed.
+    pub fn save(&mut self, db: &Db) -> Result<()> {
+        self.unsaved_event_count = 0;
+        let cursor_of = |id| self.by_id.get_key_value(id).map(|(id, it)| (id.as_str(), &it.cursor));
+        let cursors: Vec<_> = self.unsaved_ids.iter().filter_map(cursor_of).collect();
+        state::save_cursors(db, &cursors)?;
+        self.unsaved_ids.clear();
+        Ok(())
+    }
+}
