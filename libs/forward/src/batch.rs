@@ -1,12 +1,13 @@
 //! The events of one request, which can come from several collections.
 
-use blockdb::{Db, Result, Timestamp};
+use blockdb::{Result, Timestamp};
 use blockdb_otlp::export::{Attribute, logs_request};
 
 use crate::erasures;
 use crate::event::{Content, Event, Position};
 use crate::reader::{self, Leaf};
 use crate::settings::Format;
+use crate::source::Source;
 use crate::streams::Stream;
 
 /// The events of one collection in a batch.
@@ -20,6 +21,8 @@ pub struct Part {
     pub event_count: u64,
     /// The records up to `last` that were erased before they could be sent.
     pub skipped_count: u64,
+    /// Lines for the log, if the part is delivered.
+    pub warnings: Vec<String>,
     /// No later event is older than this. `None` if the known part of the log has no later events.
     pub next_time: Option<Timestamp>,
 }
@@ -55,22 +58,23 @@ impl Batch {
 
     /// Adds the next events of the collection `id`, as far as they fit. Returns the time of its oldest event that is
     /// not delivered yet. After an error, the batch is unchanged.
-    pub fn add(&mut self, db: &Db, id: &str, stream: &Stream) -> Result<Option<Timestamp>> {
+    pub fn add(&mut self, source: &Source, id: &str, stream: &Stream) -> Result<Option<Timestamp>> {
         let collection = &stream.cursor.collection;
         let after = stream.cursor.after;
         let free_bytes = self.bytes_max.saturating_sub(self.events.len());
-        let leaves = stream.read(db, id, free_bytes)?;
+        let leaves = stream.read(source, id, free_bytes)?;
         let Some(&(first, _)) = leaves.list.first() else { return Ok(None) };
 
         // Encode the leaves until one does not fit.
         let mut encoded = Vec::new();
         let mut count = 0;
+        let mut warnings = Vec::new();
         for (position, leaf) in &leaves.list {
             let content = match leaf {
                 Leaf::Record(record) => Content::Record(record),
                 Leaf::Erasure(erasure) => Content::Erasure {
                     actor: erasure.actor.as_deref(),
-                    erased: erasures::describe(db, erasure)?,
+                    erased: erasures::describe(source, erasure, &mut warnings)?,
                 },
             };
             let previous_len = encoded.len();
@@ -86,7 +90,7 @@ impl Batch {
 
         let (added, rest) = leaves.list.split_at(count);
         if let Some(&(last, _)) = added.last() {
-            let skipped_count = reader::count_skipped(db, collection, after, added)?;
+            let skipped_count = reader::count_skipped(&source.db, collection, after, added)?;
             let next_time = rest.first().map(|(position, _)| position.time);
             self.events.append(&mut encoded);
             self.parts.push(Part {
@@ -96,6 +100,7 @@ impl Batch {
                 last,
                 event_count: count as u64,
                 skipped_count,
+                warnings,
                 next_time: next_time.or((!leaves.is_complete).then_some(last.time)),
             });
         }

@@ -18,6 +18,8 @@ pub fn visit_created(
     cursor: &mut LogBound,
     mut visit: impl FnMut(CollectionDescriptor),
 ) -> Result<()> {
+    // All collections are created in group 0, which each node has.
+    let db = Db::of_database(db.database().clone())?;
     let mut read = |cursor: &mut LogBound| -> Result<()> {
         for record in db.collection(SYSTEM_COLLECTION_NAME).changes(*cursor, LogBound::Open)? {
             let record = record?;

@@ -140,6 +140,9 @@ impl Delivery {
             );
             self.progress.note(NoteLevel::Warning, &message);
         }
+        for warning in batch.parts.iter().flat_map(|part| &part.warnings) {
+            self.progress.note(NoteLevel::Warning, warning);
+        }
         self.last_backoff = None;
         if self.progress.succeed(TASK) {
             let message = format!("{} accepts events again", self.destination.address());

@@ -6,12 +6,15 @@ use blockdb::api::Trust;
 use blockdb::api::operation::Operation;
 use blockdb::api::operation::erased::{ErasedPage, ListErased};
 use blockdb::proof::{Erasure, VerifierKeys};
-use blockdb::{Code, Db, Document, ErasureInfo, Error, LogBound, Result};
+use blockdb::{Code, Collection, Db, Document, ErasureInfo, Error, LogBound, Result, Timestamp};
 
 use crate::event::{ErasedKey, ErasedRecords};
+use crate::source::Source;
 
 /// The notice of a larger erasure has only positions.
 const LISTED_RECORDS_MAX: u64 = 500;
+/// For how long a notice waits until this node can read the leaf of its erasure.
+const REPLICA_WAIT_US: i64 = 10_000_000;
 
 /// The request for the erasures after `after`, up to the leaf `last_seq`.
 pub fn request(collection: &str, after: LogBound, last_seq: u64) -> ListErased {
@@ -49,8 +52,14 @@ pub fn count_erased(db: &Db, collection: &str, after: LogBound, last_seq: u64) -
     Ok(count)
 }
 
-/// Describes the records of `erasure`, without documents and personal keys.
-pub fn describe(db: &Db, erasure: &ErasureInfo) -> Result<ErasedRecords> {
+/// Describes the records of `erasure`, without documents and personal keys. `warnings` gets the reason if it lacks the
+/// positions.
+pub fn describe(
+    source: &Source,
+    erasure: &ErasureInfo,
+    warnings: &mut Vec<String>,
+) -> Result<ErasedRecords> {
+    let db = &source.db;
     let mut keys = Vec::new();
     if erasure.records <= LISTED_RECORDS_MAX {
         let own_leaf = request(&erasure.collection, (erasure.seq - 1).into(), erasure.seq);
@@ -59,25 +68,48 @@ pub fn describe(db: &Db, erasure: &ErasureInfo) -> Result<ErasedRecords> {
             keys.extend(key.map(|key| ErasedKey { key, revisions: part.revisions }));
         })?;
     }
-    Ok(ErasedRecords {
-        records: erasure.records,
-        positions: read_positions(db, erasure)?,
-        keys: (!keys.is_empty()).then_some(keys),
+    let age_us = db.database().wall_us() - Timestamp::parse(&erasure.timestamp)?.micros();
+    let positions = match read_positions(source, erasure) {
+        Ok(positions) => Some(positions),
+        Err(error) if error.code() == Code::Unavailable && age_us < REPLICA_WAIT_US => {
+            return Err(error);
+        }
+        Err(error) => {
+            let ErasureInfo { seq, collection, .. } = erasure;
+            warnings.push(format!(
+                "the notice of the erasure at seq {seq} of {collection} has no positions: {error}"
+            ));
+            None
+        }
+    };
+    let keys = (!keys.is_empty()).then_some(keys);
+    Ok(ErasedRecords { records: erasure.records, positions, keys })
+}
+
+/// Reads the positions in the leaf of `erasure`. Only a verified read returns such a leaf, and needs its files and a
+/// signature. Errors: `unavailable` if the replica on this node is behind.
+fn read_positions(source: &Source, erasure: &ErasureInfo) -> Result<Vec<(u64, u64)>> {
+    let name = &erasure.collection;
+    let no_replica_error =
+        || Error::new(Code::Unsupported, "this node has no replica of its group");
+    let local_db = source.local_copy_of(name).ok_or_else(no_replica_error)?;
+    let keys = VerifierKeys::parse(&source.db.verifier_key()?)?;
+    let collection = local_db.trusting(Arc::new(Trust::new(keys, None)?)).collection(name);
+    if local_db.database().is_leader() {
+        return read_leaf_positions(&collection, erasure);
+    }
+    read_leaf_positions(&collection, erasure).or_else(|error| {
+        // Only the leader can sign the leaf.
+        source.db.collection(name).checkpoint()?;
+        Err(Error::new(Code::Unavailable, format!("this node is behind: {}", error.detail())))
     })
 }
 
-/// Reads the positions in the leaf of `erasure`. Only verified reads return such a leaf, so the result is `None` for a
-/// database that cannot sign, and for a cluster with several groups.
-fn read_positions(db: &Db, erasure: &ErasureInfo) -> Result<Option<Vec<(u64, u64)>>> {
-    if db.database().status().has_groups || !db.can_sign() {
-        return Ok(None);
-    }
-    let trust = Trust::new(VerifierKeys::parse(&db.verifier_key()?)?, None)?;
-    let collection = db.trusting(Arc::new(trust)).collection(&erasure.collection);
+fn read_leaf_positions(collection: &Collection, erasure: &ErasureInfo) -> Result<Vec<(u64, u64)>> {
     for leaves in collection.leaves_verified(erasure.seq, erasure.seq + 1)? {
         if let Some((_, body)) = leaves?.into_iter().find_map(|leaf| leaf.opening) {
             let leaf = Erasure::from_document(&Document::from_canonical(body)?, erasure.seq)?;
-            return Ok(Some(leaf.positions.runs().to_vec()));
+            return Ok(leaf.positions.runs().to_vec());
         }
     }
     Err(Error::new(Code::Corrupt, format!("the erasure at {} has no body", erasure.seq)))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::hosting::system::Host;
-use blockdb::{Code, Db, Error, LogBound, Result, Timestamp};
+use blockdb::{Code, Error, LogBound, Result, Timestamp};
 
 use crate::batch::Batch;
 use crate::catalog;
@@ -12,6 +12,7 @@ use crate::delivery::{Delivery, Verdict};
 use crate::destination::Destination;
 use crate::progress::{NoteLevel, Progress};
 use crate::settings::Settings;
+use crate::source::Source;
 use crate::state::{self, ForwarderState, Recipient, STATE_COLLECTION};
 use crate::streams::{DroppedStream, Streams, save_interval};
 
@@ -20,6 +21,8 @@ const LIST_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// With many collections, the pause after a list is this multiple of the time that it took, up to the maximum.
 const LIST_PAUSE_FACTOR: u32 = 20;
 const LIST_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// An election, or a replica that is behind, makes some reads fail. So many cause no warning.
+const QUIET_READ_FAILURES_MAX: u32 = 8;
 /// The generation of a database that was never restored.
 const ORIGINAL_GENERATION: u64 = 1;
 /// The names of tasks among the failures of [`Progress`].
@@ -29,7 +32,7 @@ const SAVE_TASK: &str = "save";
 /// Sends the events of a database to one destination. Only one should run for a database. A second one causes
 /// duplicates, but no loss.
 pub struct Forwarder {
-    db: Db,
+    source: Source,
     host: Host,
     settings: Settings,
     progress: Arc<Progress>,
@@ -47,19 +50,19 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// Reads the cursors, and records the destination in the database before it gets any record. `db` must be open in this
-    /// process, without checks of rights.
+    /// Reads the cursors, and records the destination in the database before it gets any record.
     ///
     /// Errors: `precondition_failed` for a trial restore, which is a restored database without its signing key.
     pub fn start(
-        db: Db,
+        source: Source,
         settings: Settings,
         destination: Box<dyn Destination>,
         progress: Arc<Progress>,
     ) -> Result<Forwarder> {
+        let db = &source.db;
         let host = db.database().host().clone();
         let generation = db.database().restore_generation();
-        let stored = state::load_forwarder(&db)?;
+        let stored = state::load_forwarder(db)?;
         let last_generation = stored.as_ref().map_or(ORIGINAL_GENERATION, |it| it.generation);
         let is_restored = generation != last_generation;
         if is_restored && !db.can_sign() {
@@ -72,7 +75,7 @@ impl Forwarder {
             Some(stored) => ForwarderState { generation, ..stored.clone() },
             None => ForwarderState {
                 generation,
-                catalog: catalog::present(&db)?,
+                catalog: catalog::present(db)?,
                 recipients: Vec::new(),
             },
         };
@@ -80,7 +83,7 @@ impl Forwarder {
         let recipient =
             Recipient { address: address.clone(), collections: settings.selection.texts() };
         recipient.add_to(&mut state.recipients);
-        let streams = Streams::load(&db, &settings)?;
+        let streams = Streams::load(db, &settings)?;
         if is_restored {
             let message = format!(
                 "the database was restored, and forwarding resumes at the time of its cursors; {address} may get events again, \
@@ -95,10 +98,10 @@ impl Forwarder {
             progress.note(NoteLevel::Warning, &message);
         }
         if stored.is_none() {
-            state::create_collection(&db)?;
+            state::create_collection(db)?;
         }
         if stored.as_ref() != Some(&state) {
-            state::save_forwarder(&db, &state)?;
+            state::save_forwarder(db, &state)?;
         }
         let names = settings.selection.texts().join(", ");
         progress.note(NoteLevel::Info, &format!("forwarding {names} to {address}"));
@@ -107,7 +110,7 @@ impl Forwarder {
         let now = Duration::from_micros(host.clock.monotonic_us());
         Ok(Forwarder {
             delivery: Delivery::new(destination, database_id, host.clone(), progress.clone()),
-            db,
+            source,
             host,
             settings,
             progress,
@@ -168,13 +171,13 @@ impl Forwarder {
 
     fn try_list_collections(&mut self) -> Result<Vec<DroppedStream>> {
         // The list comes second. So a collection that it lacks was dropped, and is not just too new.
-        catalog::visit_created(&self.db, &mut self.state.catalog, |created| {
+        catalog::visit_created(&self.source.db, &mut self.state.catalog, |created| {
             if self.settings.selection.contains(&created.name) {
                 self.streams.register(created.id.to_string(), created.name);
                 self.is_state_unsaved = true;
             }
         })?;
-        Ok(self.streams.apply_list(self.settings.selection.list(&self.db)?))
+        Ok(self.streams.apply_list(self.settings.selection.list(&self.source.db)?))
     }
 
     fn report_drop(&self, DroppedStream { cursor, had_pending_events }: &DroppedStream) {
@@ -202,9 +205,9 @@ impl Forwarder {
         for id in self.streams.grown_ids(&self.last_served_id) {
             let Some(stream) = self.streams.by_id.get_mut(&id) else { continue };
             let result = if may_send && !batch.is_full() {
-                batch.add(&self.db, &id, stream)
+                batch.add(&self.source, &id, stream)
             } else if stream.oldest_pending.is_none() {
-                stream.peek(&self.db, &id)
+                stream.peek(&self.source, &id)
             } else {
                 continue;
             };
@@ -220,6 +223,8 @@ impl Forwarder {
 
             // Only this collection waits, until the next list.
             stream.suspend();
+            let is_brief = stream.failed_read_count <= QUIET_READ_FAILURES_MAX
+                && matches!(error.code(), Code::Unavailable | Code::NotLeader);
             if error.code() == Code::PreconditionFailed
                 && let Some(time) = state::rewind_to_time(&mut stream.cursor.after)
             {
@@ -228,7 +233,7 @@ impl Forwarder {
                 );
                 self.progress.note(NoteLevel::Warning, &message);
                 self.streams.mark_unsaved(id);
-            } else if error.code() != Code::CollectionNotFound {
+            } else if error.code() != Code::CollectionNotFound && !is_brief {
                 let message = format!(
                     "the events of {collection} wait, because they cannot be read: {error}"
                 );
@@ -261,7 +266,7 @@ impl Forwarder {
             Err(error) if error.code() == Code::CollectionNotFound => {
                 self.streams.mark_all_unsaved();
                 self.is_state_unsaved = true;
-                state::create_collection(&self.db).and_then(|()| self.try_save())
+                state::create_collection(&self.source.db).and_then(|()| self.try_save())
             }
             result => result,
         };
@@ -278,9 +283,9 @@ impl Forwarder {
 
     fn try_save(&mut self) -> Result<()> {
         // The cursor in `_system` may pass a collection only after that collection has its own.
-        self.streams.save(&self.db)?;
+        self.streams.save(&self.source.db)?;
         if self.is_state_unsaved {
-            state::save_forwarder(&self.db, &self.state)?;
+            state::save_forwarder(&self.source.db, &self.state)?;
             self.is_state_unsaved = false;
         }
         Ok(())
@@ -302,15 +307,16 @@ fn read_task(collection: &str) -> String {
 /// Returns the time of the oldest event after the stored cursors, if a working forwarder would have stored a later cursor
 /// by `now`. With it, a node that does not forward can notice that no other node does.
 pub fn oldest_overdue_event(
-    db: &Db,
+    source: &Source,
     settings: &Settings,
     now: Timestamp,
 ) -> Result<Option<Timestamp>> {
+    let db = &source.db;
     let mut streams = Streams::load(db, settings)?;
     streams.apply_list(settings.selection.list(db)?);
     let mut times = Vec::new();
     for (id, stream) in streams.by_id.iter().filter(|(_, stream)| stream.has_grown()) {
-        times.extend(stream.peek(db, id)?);
+        times.extend(stream.peek(source, id)?);
     }
     let allowance = save_interval(times.len()) + LIST_INTERVAL_MAX;
     let is_overdue = |time: &Timestamp| {

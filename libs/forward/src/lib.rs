@@ -32,6 +32,7 @@ mod http;
 mod progress;
 mod reader;
 mod settings;
+mod source;
 mod state;
 mod streams;
 #[cfg(test)]
@@ -42,4 +43,5 @@ pub use forwarder::{Forwarder, oldest_overdue_event};
 pub use http::{HttpDestination, HttpSettings};
 pub use progress::{Counts, NoteLevel, Problem, Progress, Status};
 pub use settings::{Format, Selection, Settings};
+pub use source::Source;
 pub use state::{Recipient, STATE_COLLECTION, recipients};

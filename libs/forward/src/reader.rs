@@ -4,6 +4,7 @@ use blockdb::{Db, ErasureInfo, LogBound, Record, Result};
 
 use crate::erasures;
 use crate::event::Position;
+use crate::source::{LogRange, Source};
 
 /// The size of an event without its key and its document, roughly.
 const EVENT_OVERHEAD_BYTES: usize = 150;
@@ -23,21 +24,16 @@ pub struct Leaves {
     pub is_complete: bool,
 }
 
-/// Reads the leaves after `after` and up to `last_seq`. It stops at the first record that exceeds `bytes_max`.
+/// Reads the leaves of `range`. It stops at the first record that exceeds `bytes_max`.
 ///
-/// Errors: `precondition_failed` if `after` belongs to another log.
-pub fn read(
-    db: &Db,
-    collection: &str,
-    after: LogBound,
-    last_seq: u64,
-    bytes_max: usize,
-) -> Result<Leaves> {
+/// Errors: `precondition_failed` if the range begins in another log.
+pub fn read(source: &Source, range: LogRange<'_>, bytes_max: usize) -> Result<Leaves> {
+    let LogRange { collection, after, last_seq, .. } = range;
     // Read the records.
     let mut list = Vec::new();
     let mut bytes = 0;
     let mut is_complete = true;
-    for record in db.collection(collection).changes(after, last_seq)? {
+    for record in source.changes(range)? {
         match record {
             Ok(record) => {
                 bytes += EVENT_OVERHEAD_BYTES + record.key.len() + record.document.len_bytes();
@@ -57,7 +53,7 @@ pub fn read(
     // Add the erasures in the same range.
     let last_read = list.last().filter(|_| !is_complete);
     let last_seq = last_read.map_or(last_seq, |(position, _)| position.seq);
-    let page = erasures::read_page(db, &erasures::request(collection, after, last_seq))?;
+    let page = erasures::read_page(&source.db, &erasures::request(collection, after, last_seq))?;
     if let Some((next_erasure_seq, _)) = page.next {
         list.retain(|(position, _)| position.seq < next_erasure_seq);
         is_complete = false;

@@ -147,8 +147,10 @@ pub fn create_collection(db: &Db) -> Result<()> {
 }
 
 pub fn save_forwarder(db: &Db, state: &ForwarderState) -> Result<()> {
-    let document = Document::from_serialize(state)?;
-    db.collection(STATE_COLLECTION).put(FORWARDER_KEY, document, None).map(drop)
+    // In a cluster with several groups, only a list of operations reaches the group of the collection.
+    let mut put = OperationList::default();
+    put.put(STATE_COLLECTION, FORWARDER_KEY, Document::from_serialize(state)?, None);
+    db.run(&put, TransactionOptions::default()).map(drop)
 }
 
 pub fn save_cursors(db: &Db, cursors: &[(&str, &Cursor)]) -> Result<()> {

@@ -9,6 +9,7 @@ use blockdb::{Code, CollectionInfo, Db, Error, LogBound, Result, Timestamp};
 use crate::batch::Part;
 use crate::reader::{self, Leaves};
 use crate::settings::Settings;
+use crate::source::{LogRange, Source};
 use crate::state::{self, Cursor};
 
 /// A stored cursor stays in the database for ever. So one is stored for this time or for this number of events,
@@ -30,15 +31,26 @@ pub struct Stream {
     pub cursor: Cursor,
     /// The number of its leaves, when the collections were last listed.
     log_size: u64,
+    /// The time of its last record or erasure then, if it is known.
+    last_change: Option<Timestamp>,
     /// The `log_size` at which it last had nothing to send.
     drained_size: u64,
     /// The time of its oldest event that is not delivered, if it is known to have one.
     pub oldest_pending: Option<Timestamp>,
+    /// The number of reads that have failed since the last good one.
+    pub failed_read_count: u32,
 }
 
 impl Stream {
     fn new(cursor: Cursor) -> Stream {
-        Stream { cursor, log_size: 0, drained_size: 0, oldest_pending: None }
+        Stream {
+            cursor,
+            log_size: 0,
+            last_change: None,
+            drained_size: 0,
+            oldest_pending: None,
+            failed_read_count: 0,
+        }
     }
 
     /// Whether it may have events to send.
@@ -47,33 +59,37 @@ impl Stream {
     }
 
     /// Reads its next leaves, for about `bytes_max`. `id` is the id of its collection.
-    pub fn read(&self, db: &Db, id: &str, bytes_max: usize) -> Result<Leaves> {
+    pub fn read(&self, source: &Source, id: &str, bytes_max: usize) -> Result<Leaves> {
         let Cursor { collection, after, .. } = &self.cursor;
         let last_seq = self.log_size.saturating_sub(1);
-        let result = reader::read(db, collection, *after, last_seq, bytes_max);
+        let range =
+            LogRange { collection, id, after: *after, last_seq, last_time: self.last_change };
+        let result = reader::read(source, range, bytes_max);
         // Feeds find a collection by its name, which can belong to a new one by now.
-        match db.collection(collection).describe()?.id == id {
+        match source.db.collection(collection).describe()?.id == id {
             true => result,
             false => Err(Error::new(Code::CollectionNotFound, format!("{collection} was dropped"))),
         }
     }
 
     /// Reads the time of its next event.
-    pub fn peek(&self, db: &Db, id: &str) -> Result<Option<Timestamp>> {
-        Ok(self.read(db, id, 0)?.list.first().map(|(position, _)| position.time))
+    pub fn peek(&self, source: &Source, id: &str) -> Result<Option<Timestamp>> {
+        Ok(self.read(source, id, 0)?.list.first().map(|(position, _)| position.time))
     }
 
     /// Records the time of its next event, or that it has none.
     pub fn set_oldest_pending(&mut self, time: Option<Timestamp>) {
         self.oldest_pending = time;
+        self.failed_read_count = 0;
         if time.is_none() {
             self.drained_size = self.log_size;
         }
     }
 
-    /// Reads nothing more until the collections are listed again.
+    /// Records a failed read. Nothing more is read until the collections are listed again.
     pub fn suspend(&mut self) {
         self.log_size = self.drained_size;
+        self.failed_read_count = self.failed_read_count.saturating_add(1);
     }
 }
 
@@ -140,15 +156,15 @@ impl Streams {
 
     /// Applies a list of the selected collections. Returns the streams that it lacks for the first time.
     pub fn apply_list(&mut self, infos: Vec<CollectionInfo>) -> Vec<DroppedStream> {
-        let mut sizes = BTreeMap::new();
-        for CollectionInfo { id, name, size, .. } in infos {
-            self.register(id.clone(), name);
-            sizes.insert(id, size);
+        let mut listed = BTreeMap::new();
+        for info in infos {
+            self.register(info.id.clone(), info.name.clone());
+            listed.insert(info.id.clone(), info);
         }
         let mut dropped = Vec::new();
         for (id, stream) in &mut self.by_id {
-            let size = sizes.get(id).copied();
-            let is_dropped = size.is_none();
+            let info = listed.get(id);
+            let is_dropped = info.is_none();
             if is_dropped != stream.cursor.is_dropped {
                 // The cursor is kept, so a collection that is listed again continues there.
                 stream.cursor.is_dropped = is_dropped;
@@ -158,7 +174,9 @@ impl Streams {
                 dropped.extend(is_dropped.then_some(DroppedStream { cursor, had_pending_events }));
                 stream.drained_size = 0;
             }
-            stream.log_size = size.unwrap_or(0);
+            stream.log_size = info.map_or(0, |info| info.size);
+            let last_change = info.and_then(|info| info.last_changed_at.as_deref());
+            stream.last_change = last_change.and_then(|text| Timestamp::parse(text).ok());
         }
         dropped
     }

@@ -292,7 +292,8 @@ settings! {
     }
     /// Sends records to a SIEM or another service. This is experimental. See `docs/operate/forwarding.md`.
     forward: ForwardSettings {
-        /// Where to send them, as `https://collector.example.com:4318`. Empty to send none.
+        /// Where to forward records, as `https://collector.example.com:4318`. Empty to forward none. See
+        /// `docs/operate/forwarding.md`.
         live url: String = String::new();
         /// The collections, as `["_audit", "acme.*"]`. `*` selects all but `_audit`.
         live collections: Vec<String> = Vec::new();

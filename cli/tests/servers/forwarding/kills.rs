@@ -105,17 +105,25 @@ fn a_collection_keeps_its_cursor_when_it_moves_to_another_group() {
     cluster.start_all();
     let db = connect(&cluster);
     write_events(&db, 0, 10);
-    for command in ["add-groups 1", "move acme.events --to 1"] {
+    COLLECTIONS.iter().for_each(|name| receiver.await_keys(name, 10));
+    for command in ["add-groups 1", "move acme.events --to 1", "move blockdb-forward --to 1"] {
         shell.run_ok(&format!("blockdb --db {} cluster {command}", cluster.urls()));
     }
+    // The feed of a prefix has the records of this collection too.
+    let longer_name = db.create_collection("acme.events2", CollectionOptions::new()).unwrap();
+    longer_name.insert(("other", doc! {})).unwrap();
     write_events(&db, 1, 10);
+    receiver.await_keys("acme.events2", 1);
     COLLECTIONS.iter().for_each(|name| receiver.await_keys(name, 20));
 
     let options = EraseOptions { reason: "r".to_owned(), ..EraseOptions::default() };
     db.collection("acme.events").erase(&["0-3"], &options).unwrap();
     let notice = receiver.await_event(|event| event["kind"] == "erasure");
     assert_eq!(notice["erasure"]["keys"][0]["key"], "0-3");
-    receiver.check_order();
+    let seq =
+        &receiver.await_event(|it| it["collection"] == "acme.events" && it["key"] == "0-3")["seq"];
+    assert_eq!(notice["erasure"]["positions"], serde_json::json!([[seq, seq]]));
+    assert_eq!(receiver.check_order(), 0);
     assert!(!cluster.logs().contains("not delivered"), "{}", cluster.logs());
 }
 

@@ -125,16 +125,16 @@ fn records_arrive_with_their_author_and_no_client_can_move_a_cursor() {
     let protected = ProtectedServer::run_init(Shell::new(), "");
     protected.append_settings("shop", &settings_for(&receiver));
     let server = protected.serve("shop");
-    protected.run_ok_as("admin", "create events");
+    protected.run_ok_as("app", "create events");
     protected.run_ok_as("app", "insert events '{\"n\": 1}' --key e1");
     let record = receiver.await_event(|event| event["key"] == "e1");
     assert_eq!((&record["actor"], &record["document"]), (&json!("app"), &json!({ "n": 1 })));
-    receiver.await_event(|it| it["collection"] == "_audit" && it["document"]["user"] == "admin");
+    receiver.await_event(|it| it["collection"] == "_audit" && it["document"]["user"] == "app");
 
     // A writer moves all cursors into the future, while the destination is away.
     receiver.inbox().mode = Mode::Crash;
     protected.run_ok_as("app", "insert events '{}' --key hidden");
-    let described = protected.run_ok_as("admin", "--output json describe events");
+    let described = protected.run_ok_as("app", "--output json describe events");
     let id = crate::shell::parse_json_lines(&described)[0]["id"].as_str().unwrap().to_owned();
     assert!(server.terminate().success());
     let server = protected.serve("shop");
@@ -166,7 +166,7 @@ fn a_trial_restore_with_the_settings_of_its_original_forwards_nothing() {
 fn another_server_stores_the_logs_that_it_gets_over_tls() {
     let target = ProtectedServer::run_init(Shell::new(), "");
     let _target_server = target.serve("shop");
-    let token = String::from_utf8(target.shell.read("safe/admin.token")).unwrap();
+    let token = String::from_utf8(target.shell.read("safe/tokens/app.token")).unwrap();
     let shell = Shell::new();
     shell.write("headers", format!("Authorization: Bearer {token}"));
     shell.run_ok("blockdb create events && blockdb insert events '{\"n\": 1}' --key e1");
@@ -179,7 +179,7 @@ fn another_server_stores_the_logs_that_it_gets_over_tls() {
 
     settings += &format!("authority = '{}'\n", target.shell.path("safe/ca.crt").display());
     shell.write("blockdb.toml", format!("{FAST_SETTINGS}{settings}"));
-    let scan = target.client_command(target.port, "admin", "--output json scan logs");
+    let scan = target.client_command(target.port, "app", "--output json scan logs");
     let logs = target.retry_until_ok(&format!("{scan} | grep e1"));
     assert!(logs.contains(r#""body":"{\"n\":1}""#), "{logs}");
 }

@@ -139,7 +139,7 @@ fn another_node_notices_when_no_forwarder_stores_its_cursors() {
     let time = fixture.create("events").insert(("a", doc! {})).unwrap().timestamp;
     let overdue_after = |seconds: i64| {
         let now = Timestamp::from_micros(time.micros() + seconds * 1_000_000);
-        oldest_overdue_event(&fixture.db, &fixture.settings, now).unwrap()
+        oldest_overdue_event(&Source::new(fixture.db.clone()), &fixture.settings, now).unwrap()
     };
     assert_eq!([overdue_after(5), overdue_after(60)], [None, Some(time)]);
     fixture.forward_all();

@@ -15,7 +15,9 @@ use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Collection, CollectionOptions, Db, EraseOptions, ErasedRevisions, Options, Result};
 use serde_json::Value;
 
-use crate::{Counts, Destination, Format, Forwarder, Outcome, Progress, Selection, Settings};
+use crate::{
+    Counts, Destination, Format, Forwarder, Outcome, Progress, Selection, Settings, Source,
+};
 
 const START_US: i64 = 1_800_000_000_000_000;
 const ADDRESS: &str = "https://siem.example.com";
@@ -115,7 +117,12 @@ impl Fixture {
     fn try_start(&self) -> Result<Forwarder> {
         self.progress.reset();
         let destination = Box::new(MockDestination(self.inbox.clone()));
-        Forwarder::start(self.db.clone(), self.settings.clone(), destination, self.progress.clone())
+        Forwarder::start(
+            Source::new(self.db.clone()),
+            self.settings.clone(),
+            destination,
+            self.progress.clone(),
+        )
     }
 
     fn start(&self) -> Forwarder {

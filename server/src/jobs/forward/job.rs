@@ -9,7 +9,7 @@ use blockdb::hosting::system::Clock;
 use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_forward::{
     Format, Forwarder, HttpDestination, HttpSettings, NoteLevel, Problem, Progress, Recipient,
-    Selection, Settings, oldest_overdue_event, recipients,
+    Selection, Settings, Source, oldest_overdue_event, recipients,
 };
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
@@ -171,7 +171,7 @@ pub async fn run(server: Arc<ServerContext>, all_groups_db: impl Fn() -> Option<
 
 /// A period in which the settings, the lead and the existence of further groups stay the same.
 struct Term<'a, F> {
-    server: &'a ServerContext,
+    server: &'a Arc<ServerContext>,
     all_groups_db: &'a F,
     section: ForwardSettings,
     is_leader: bool,
@@ -223,13 +223,13 @@ impl<F: Fn() -> Option<Db>> Term<'_, F> {
         let progress = &self.server.app.forward_job.progress;
         self.load_recipients().await?;
         let Plan { settings, http } = plan.clone();
-        let db = self.db.clone();
+        let source = self.source();
         let host = self.server.database().host().clone();
         let runtime = Handle::current();
         let own_progress = progress.clone();
         let mut forwarder = run_blocking("the forwarder", move || {
             let destination = HttpDestination::new(http, runtime, host)?;
-            Forwarder::start(db, settings, Box::new(destination), own_progress)
+            Forwarder::start(source, settings, Box::new(destination), own_progress)
         })
         .await?;
         progress.succeed(START_TASK);
@@ -278,9 +278,9 @@ impl<F: Fn() -> Option<Db>> Term<'_, F> {
     async fn read_stored_state(&self, settings: Option<&Settings>) -> Result<()> {
         self.load_recipients().await?;
         let Some(settings) = settings.cloned() else { return Ok(()) };
-        let db = self.db.clone();
+        let source = self.source();
         let now = self.now();
-        let measure = move || oldest_overdue_event(&db, &settings, now);
+        let measure = move || oldest_overdue_event(&source, &settings, now);
         self.set_role(Role::Watching(run_blocking("reading the cursors", measure).await?));
         Ok(())
     }
@@ -290,6 +290,14 @@ impl<F: Fn() -> Option<Db>> Term<'_, F> {
         let stored = run_blocking("reading the destinations", move || recipients(&db)).await?;
         self.server.app.forward_job.add_recipients(stored);
         Ok(())
+    }
+
+    fn source(&self) -> Source {
+        let server = self.server.clone();
+        match self.has_groups {
+            true => Source::with_groups(self.db.clone(), move || server.databases()),
+            false => Source::new(self.db.clone()),
+        }
     }
 
     fn is_current(&self) -> bool {
