@@ -41,6 +41,7 @@ pub struct Forwarder {
     state: ForwarderState,
     /// Whether `state` must be stored with the next cursors.
     is_state_unsaved: bool,
+    has_listed: bool,
     /// The next batch begins with the collection after this one, so that a busy collection does not delay the others.
     last_served_id: String,
     /// Times of the monotonic clock.
@@ -117,6 +118,7 @@ impl Forwarder {
             streams,
             state,
             is_state_unsaved: false,
+            has_listed: false,
             last_served_id: String::new(),
             next_list_at: now,
             next_send_at: now,
@@ -177,7 +179,14 @@ impl Forwarder {
                 self.is_state_unsaved = true;
             }
         })?;
-        Ok(self.streams.apply_list(self.settings.selection.list(&self.source.db)?))
+        let infos = self.settings.selection.list(&self.source.db)?;
+        if !std::mem::replace(&mut self.has_listed, true) {
+            for text in self.settings.selection.unmatched(&infos) {
+                let message = format!("{text} is to be forwarded, but matches no collection yet");
+                self.progress.note(NoteLevel::Warning, &message);
+            }
+        }
+        Ok(self.streams.apply_list(infos))
     }
 
     fn report_drop(&self, DroppedStream { cursor, had_pending_events }: &DroppedStream) {

@@ -80,6 +80,18 @@ impl Selection {
         audit_log.into_iter().chain(self.patterns.iter().map(ToString::to_string)).collect()
     }
 
+    /// The names and prefixes that select none of `infos`.
+    pub(crate) fn unmatched(&self, infos: &[CollectionInfo]) -> Vec<String> {
+        let has_match = |text: &String| match text.strip_suffix('*') {
+            Some(prefix) => {
+                let mut names = infos.iter().map(|info| &info.name);
+                names.any(|name| name.starts_with(prefix) && name != AUDIT_COLLECTION_NAME)
+            }
+            None => infos.iter().any(|info| info.name == *text),
+        };
+        self.texts().into_iter().filter(|text| !has_match(text)).collect()
+    }
+
     /// Lists the selected collections of `db`. One that several patterns select is listed several times.
     pub(crate) fn list(&self, db: &Db) -> Result<Vec<CollectionInfo>> {
         let mut infos = Vec::new();

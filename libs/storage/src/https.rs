@@ -202,7 +202,8 @@ impl PostClient {
         }
         let exchange = async {
             let response = self.client.pool.request(request).await.map_err(|error| {
-                let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+                let causes = std::iter::successors(error.source(), |&cause| cause.source());
+                let cause: String = causes.map(|cause| format!(": {cause}")).collect();
                 format!("{error}{cause}{}{}", self.client.root_certificates_hint(url), proxy_hint())
             })?;
             let (head, body) = response.into_parts();

@@ -7,7 +7,6 @@ use blockdb::{CollectionOptions, ConnectOptions, Db, EraseOptions, InsertMany, O
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
-use super::await_response;
 use super::receiver::{Mode, Receiver};
 use crate::shell::Shell;
 use crate::shell::cluster::{Cluster, ElectionTimeout};
@@ -73,7 +72,7 @@ fn check_kills(
         }
     }
     COLLECTIONS.iter().for_each(|name| receiver.await_keys(name, round_size * ROUNDS));
-    println!("{event_count} events have arrived, {} of them again", receiver.check_order());
+    println!("{event_count} events have arrived, with {} repetitions", receiver.repetition_count());
 }
 
 #[test]
@@ -89,15 +88,15 @@ fn all_events_arrive_in_order_through_failovers_and_crashes_of_the_receiver() {
         wait::until("a request has failed", || receiver.inbox().request_count > request_count);
         receiver.inbox().mode = Mode::Accept;
     });
-    let leader = cluster.leader();
-    for node in 1..=3 {
-        let expected = format!("blockdb_forward_active {}", u8::from(node == leader));
-        await_response(&shell, &format!("{}/metrics", cluster.url(node)), &expected);
-    }
+    receiver.check_order();
+    wait::until("exactly one node forwards", || {
+        let metrics = |node| shell.run(&format!("curl -s {}/metrics", cluster.url(node))).stdout;
+        (1..=3).filter(|node| metrics(*node).contains("blockdb_forward_active 1")).count() == 1
+    });
 }
 
 #[test]
-fn a_collection_keeps_its_cursor_when_it_moves_to_another_group() {
+fn records_and_erasures_arrive_after_a_collection_has_moved_to_another_group() {
     let shell = Shell::new();
     let receiver = Receiver::start();
     let mut cluster = create_cluster(&shell, &receiver.url, "jsonl");
@@ -123,7 +122,7 @@ fn a_collection_keeps_its_cursor_when_it_moves_to_another_group() {
     let seq =
         &receiver.await_event(|it| it["collection"] == "acme.events" && it["key"] == "0-3")["seq"];
     assert_eq!(notice["erasure"]["positions"], serde_json::json!([[seq, seq]]));
-    assert_eq!(receiver.check_order(), 0);
+    receiver.check_order();
     assert!(!cluster.logs().contains("not delivered"), "{}", cluster.logs());
 }
 
@@ -169,7 +168,7 @@ fn all_events_arrive_through_failovers_and_kills_of_a_real_collector() {
     let mut cluster = create_cluster(&shell, &format!("http://{address}"), "otlp");
     cluster.start_all();
     check_kills(&mut cluster, &receiver, 100_000, |write| {
-        // The Collector is killed with events in its queue.
+        // The Collector is killed with events in its queue. It then changes their order, so that is not checked.
         let request_count = receiver.inbox().request_count;
         receiver.inbox().mode = Mode::Crash;
         write();

@@ -81,7 +81,7 @@ fn records_wait_with_an_alert_until_the_token_in_the_file_of_headers_is_right() 
     shell.run_ok("blockdb insert events '{}' --key e2");
     let _server = start_server(&shell, &format!("{}headers = 'headers'", settings_for(&receiver)));
     receiver.await_keys("events", 2);
-    assert_eq!(receiver.check_order(), 0);
+    assert_eq!(receiver.repetition_count(), 0);
 }
 
 #[test]
@@ -174,8 +174,8 @@ fn another_server_stores_the_logs_that_it_gets_over_tls() {
         "[forward]\nurl = 'https://127.0.0.1:{}'\ncollections = ['events']\nheaders = 'headers'\n",
         target.port
     );
-    let mut server = start_server(&shell, &settings);
-    server.await_log_line("invalid peer certificate");
+    let server = start_server(&shell, &format!("[alerts]\nforward_seconds_max = 1\n{settings}"));
+    await_response(&shell, &format!("{}/health/ready", server.url), "invalid peer certificate");
 
     settings += &format!("authority = '{}'\n", target.shell.path("safe/ca.crt").display());
     shell.write("blockdb.toml", format!("{FAST_SETTINGS}{settings}"));

@@ -77,9 +77,8 @@ impl Receiver {
         });
     }
 
-    /// Checks that the events of each collection have first arrived in the order of its log. Returns the number of
-    /// repetitions.
-    pub fn check_order(&self) -> usize {
+    /// Checks that the events of each collection have first arrived in the order of its log.
+    pub fn check_order(&self) {
         let inbox = self.inbox();
         let mut ids = BTreeSet::new();
         let mut last_seqs = BTreeMap::new();
@@ -88,6 +87,12 @@ impl Receiver {
             let previous = last_seqs.insert(event["collection"].as_str().unwrap(), seq);
             assert!(previous < Some(seq), "{event} has arrived after {previous:?}");
         }
+    }
+
+    /// The number of events that have arrived again.
+    pub fn repetition_count(&self) -> usize {
+        let inbox = self.inbox();
+        let ids: BTreeSet<_> = inbox.events.iter().map(|event| event["id"].as_str()).collect();
         inbox.events.len() - ids.len()
     }
 }

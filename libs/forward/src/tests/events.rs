@@ -100,6 +100,23 @@ fn more_erased_records_than_a_page_has_are_all_counted() {
 }
 
 #[test]
+fn a_name_that_matches_nothing_gets_one_warning_and_is_forwarded_when_it_appears() {
+    let mut fixture = Fixture::new();
+    fixture.settings.selection = Selection::parse(&["acme.*".into(), "event".into()]).unwrap();
+    insert_keys(&fixture.create("acme.users"), &["a"]);
+    insert_keys(&fixture.create("events"), &["not-selected"]);
+    let mut forwarder = fixture.start();
+    fixture.run(&mut forwarder, 2);
+    insert_keys(&fixture.create("event"), &["b"]);
+    fixture.run(&mut forwarder, 1);
+    assert_eq!(fixture.keys(), ["a", "b"]);
+    assert_eq!(
+        fixture.notes.lock()[1..],
+        ["event is to be forwarded, but matches no collection yet"]
+    );
+}
+
+#[test]
 fn only_its_own_name_selects_the_audit_log_and_nothing_selects_the_cursors() {
     let parse = |text: &str| Selection::parse(&[text.to_owned()]);
     let all = parse("*").unwrap();

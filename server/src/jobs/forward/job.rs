@@ -259,7 +259,9 @@ impl<F: Fn() -> Option<Db>> Term<'_, F> {
                 () = self.server.wait_for_phase(ServerPhase::Draining) => return,
             };
             if let Err(error) = &result {
-                settings.inspect(|_| self.set_role(Role::Standby));
+                if settings.is_some() {
+                    self.set_role(Role::Standby);
+                }
                 // Other alerts report a cluster that is not available.
                 match error.code() {
                     Code::Unavailable | Code::NotLeader | Code::Timeout => {
