@@ -91,6 +91,8 @@ pub enum Alert {
     Source,
     /// A tenant is full or nearly full, or tokens of a removed tenant serve a later one.
     Tenant,
+    /// Records wait too long to be forwarded, or were not delivered.
+    Forward,
     /// The cluster cannot write.
     NoLeader,
     /// A node with a vote has not answered the leader for a long time.
@@ -139,6 +141,7 @@ impl Alert {
         Alert::Archive,
         Alert::Source,
         Alert::Tenant,
+        Alert::Forward,
         Alert::NoLeader,
         Alert::NodeLost,
         Alert::Cluster,
@@ -171,6 +174,7 @@ impl Alert {
             Alert::Archive => "archive",
             Alert::Source => "source",
             Alert::Tenant => "tenant",
+            Alert::Forward => "forward",
             Alert::NoLeader => "no_leader",
             Alert::NodeLost => "node_lost",
             Alert::Cluster => "cluster",
@@ -241,6 +245,8 @@ pub struct AlertInputs {
     cdc_warning: Option<String>,
     /// What an administrator should know about tenants.
     pub(super) tenant_warning: Option<String>,
+    /// What is wrong with forwarding.
+    forward_warning: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
     leaderless_for: Duration,
     /// Numbers of the voting nodes that do not respond. Only the leader knows them.
@@ -316,6 +322,11 @@ impl AlertInputs {
                 .cdc_status
                 .load_full()
                 .and_then(|source| source.alert_message(thresholds)),
+            forward_warning: server
+                .app
+                .forward_job
+                .status()
+                .and_then(|status| status.alert_message(thresholds)),
             leaderless_for: cluster
                 .map_or(Duration::ZERO, |cluster| cluster.leader_contact().time_without_leader()),
             unresponsive_voters: unresponsive_voter_ids.collect(),
@@ -443,6 +454,7 @@ pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<Rai
         Alert::Archive => inputs.archive_error.clone(),
         Alert::Source => inputs.cdc_warning.clone(),
         Alert::Tenant => inputs.tenant_warning.clone(),
+        Alert::Forward => inputs.forward_warning.clone(),
         Alert::NoLeader => raise_if(
             inputs.leaderless_for > LEADERLESS_MAX,
             format!(
