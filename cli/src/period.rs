@@ -4,13 +4,16 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 
 use blockdb::proof::answer::followed;
-use blockdb::{Collection, Object, Result};
+use blockdb::{Collection, Object, Result, Value};
 use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use blockdb_transfer::{PeriodBound, period};
 use clap::Args;
 
 use crate::args::option_parser;
 use crate::output::{OutputFormat, print_note};
+
+/// In a larger collection, counting the records without an event time could take much longer than the query.
+const UNDATED_SEARCH_KEYS_MAX: u64 = 1_000_000;
 
 /// A period of commit times. The default is all time.
 #[derive(Args, Clone, Debug, Default)]
@@ -49,6 +52,9 @@ pub struct EventPeriodArgs {
     /// The field that the period has limited. `None` means the commit time.
     #[arg(skip)]
     used: OnceLock<Option<String>>,
+    /// Number of records that match the filter, but lack this field.
+    #[arg(skip)]
+    undated_count: OnceLock<u64>,
 }
 
 impl EventPeriodArgs {
@@ -56,6 +62,12 @@ impl EventPeriodArgs {
     pub fn filter_for(&self, collection: &Collection, filter: Object) -> Result<Object> {
         let period = self.period.for_collection(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
+        if let Some(field) = period.field().filter(|it| *it != followed::TIME)
+            && !period.is_unbounded()
+            && let Some(count) = count_undated(collection, field, &filter)
+        {
+            self.undated_count.get_or_init(|| count);
+        }
         period.add_to_filter(filter)
     }
 
@@ -79,7 +91,26 @@ impl EventPeriodArgs {
             }
             _ => {}
         }
+        if let Some((Some(field), count @ 1..)) = self.used.get().zip(self.undated_count.get()) {
+            let subject = match count {
+                1 => "1 record lacks".to_owned(),
+                _ => format!("{count} records lack"),
+            };
+            print_note(format, &format!("{subject} {field:?}, and cannot be in any period"));
+        }
     }
+}
+
+/// Counts the records that match `filter` and lack `field`. Returns `None` if the collection is too large for another query,
+/// or if this query fails. The query with the period then reports the error.
+fn count_undated(collection: &Collection, field: &str, filter: &Object) -> Option<u64> {
+    collection.describe().ok().filter(|it| it.keys <= UNDATED_SEARCH_KEYS_MAX)?;
+    let mut undated = Object::new();
+    undated.insert(field, Value::Null);
+    if !filter.is_empty() {
+        undated.insert("$and", Value::Array(vec![Value::Object(filter.clone())]));
+    }
+    collection.find(undated).and_then(|it| it.count()).ok()
 }
 
 /// The period of a command that follows the log. It limits the commit time by default, so that no late event is missed.

@@ -43,6 +43,8 @@ export interface ImportOptions {
   expandDots?: boolean
   /** A field whose text is a JSON object, such as `log` of Docker. It is stored as an object. */
   unpack?: string
+  /** Text fields that each document gets, such as `{ account: 'checking' }`. */
+  addFields?: { [name: string]: string }
   /** The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16. */
   encoding?: string
   /** The format of the input, if it is not detected. */

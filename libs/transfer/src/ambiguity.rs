@@ -8,7 +8,7 @@ use blockdb::Error;
 
 use crate::input::format_type_option;
 use crate::option_names::{self, Caller};
-use crate::{ColumnType, DecimalSeparator, Encoding, ImportOptions};
+use crate::{ColumnType, DecimalSeparator, Encoding, ImportOptions, OnExisting};
 
 /// A question about an input, and its possible answers.
 #[derive(Clone, Debug)]
@@ -30,6 +30,8 @@ pub struct AmbiguityChoice {
 /// An option that resolves an ambiguity.
 #[derive(Clone, Debug)]
 pub(crate) enum ImportSetting {
+    /// The name and the value of a constant field.
+    AddField(String, String),
     /// Stores documents unchanged, even if the input is a known export format.
     AsIs,
     Columns(Vec<String>),
@@ -41,6 +43,10 @@ pub(crate) enum ImportSetting {
     /// The field whose array has the documents.
     RecordsAt(String),
     Separator(u8),
+    /// Leaves out the rows that are stored already.
+    SkipExisting,
+    /// Stores known rows again, as an import does that cannot ask. It needs no option.
+    StoreKnownRows,
     TimeFormat(String),
     Type(String, ColumnType),
 }
@@ -54,6 +60,12 @@ impl AmbiguityChoice {
     pub fn apply(&self, options: &mut ImportOptions) {
         for setting in self.settings.iter().cloned() {
             match setting {
+                ImportSetting::AddField(name, value) => {
+                    options.add_fields.retain(|it| it.0 != name);
+                    options.add_fields.push((name, value));
+                }
+                ImportSetting::SkipExisting => options.on_existing = OnExisting::Skip,
+                ImportSetting::StoreKnownRows => options.asks_about_known_rows = false,
                 ImportSetting::AsIs => options.as_is = true,
                 ImportSetting::Columns(names) => options.columns = names,
                 ImportSetting::Header(line) => options.header = Some(line),
@@ -72,6 +84,9 @@ impl AmbiguityChoice {
 impl fmt::Display for AmbiguityChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let option_texts = self.settings.iter().map(|setting| match setting {
+            ImportSetting::AddField(name, value) => option_names::added_field_option(name, value),
+            ImportSetting::SkipExisting => option_names::ON_EXISTING_OPTION.with_value("skip"),
+            ImportSetting::StoreKnownRows => String::new(),
             ImportSetting::AsIs => option_names::AS_IS_OPTION.to_string(),
             ImportSetting::Columns(names) => option_names::columns_option(names),
             ImportSetting::Header(line) => option_names::HEADER_OPTION.with_value(line),

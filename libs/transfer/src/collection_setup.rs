@@ -9,6 +9,12 @@ use serde_json::{Map, Value, json};
 /// Settings that are not copied. A minimum can never be lowered, so the user must decide.
 const RETENTION_SETTINGS: [&str; 2] = ["retain_min_days", "retain_max_days"];
 
+#[cfg(feature = "parquet")]
+const TIME_SETTINGS: [&str; 3] = ["time_field", "time_format", "time_zone"];
+/// The key under which the metadata of a Parquet file has the setup.
+#[cfg(feature = "parquet")]
+pub const PARQUET_SETUP_KEY: &str = "blockdb.setup";
+
 /// The parts of a collection that are not records.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CollectionSetup {
@@ -63,6 +69,15 @@ impl CollectionSetup {
                 .collect(),
         };
         (setup != CollectionSetup::default()).then_some(setup)
+    }
+
+    /// The setup with only the event time of a collection. Returns `None` if it has none.
+    #[cfg(feature = "parquet")]
+    pub fn with_event_time_of(info: &CollectionInfo) -> Option<CollectionSetup> {
+        info.settings.time_field.as_ref()?;
+        let mut settings = CollectionSetup::from_info(info)?.settings;
+        settings.retain(|name, _| TIME_SETTINGS.contains(&name.as_str()));
+        Some(CollectionSetup { settings, ..Default::default() })
     }
 
     /// Adds the setup to the JSON of a record.

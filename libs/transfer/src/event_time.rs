@@ -4,16 +4,21 @@ pub mod date_words;
 mod derived;
 pub mod lenient_parser;
 mod notation;
+mod setting_notes;
+pub mod zones;
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::hosting::collections::{EventTime, FieldPath};
 use blockdb::{Object, Result, Value};
 
 pub use derived::{DERIVED_TIME_FIELD, EventTimeBuilder, TimeDerivation};
 pub use notation::TimeNotation;
+pub use setting_notes::event_time_setting_notes;
 
 use crate::input::begins_with_date;
+use crate::spreadsheet::value_to_text;
 
 /// The levels of objects in which a time is looked for.
 const NESTING_DEPTH_MAX: usize = 5;
@@ -59,6 +64,31 @@ pub struct TimeFieldGuess {
     pub needs_lenient_parsing: bool,
 }
 
+/// What speaks against a field as the event time, the weightiest reason first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Objections {
+    is_often_missing: bool,
+    /// Tables have their dates under names in any language, so there this counts later.
+    lacks_time_name_in_json: bool,
+    /// Programs that copy tables add columns such as `_fivetran_synced`.
+    is_added_column: bool,
+    is_secondary: bool,
+    is_constant: bool,
+    lacks_date_name: bool,
+    next_column_adds_time: bool,
+    /// Whether a column's name has more than the usual word for the time of a row.
+    has_qualified_name: bool,
+    /// Among secondary dates: fewer different values, and then the end of a period.
+    secondary_order: (Reverse<usize>, bool),
+    column: usize,
+    depth: usize,
+    lacks_logger_name: bool,
+    name_rank: Option<usize>,
+    /// For nested fields: the objects that an event refers to were created before it.
+    earliest_time: Reverse<Option<i64>>,
+    name_length: usize,
+}
+
 /// The values of some documents that could be times, by their paths.
 pub struct TimeFieldCandidates<'d> {
     pub fields: BTreeMap<String, Vec<&'d Value>>,
@@ -98,7 +128,7 @@ impl<'d> TimeFieldCandidates<'d> {
         }
     }
 
-    /// The fields in which most documents have a time, the likeliest first. In a table with these `columns`, that is the first one.
+    /// The fields in which most documents have a time, the likeliest first. `columns` are those of a table.
     pub fn likely_time_fields(
         &self,
         columns: &[String],
@@ -129,63 +159,72 @@ impl<'d> TimeFieldCandidates<'d> {
             .collect();
         let columns: Vec<FieldPath> =
             columns.iter().map(|name| FieldPath::from_names([name])).collect();
-        fields.sort_by_cached_key(|(field, values)| {
-            let is_often_missing = values.len() * 10 < self.document_count * 9;
-            let column = columns.iter().position(|it| it.as_str() == *field).unwrap_or(usize::MAX);
-            // The beginning of a period is the same in each row.
-            let is_constant =
-                !columns.is_empty() && values.len() > 2 && values.iter().all(|it| *it == values[0]);
-            // The next column can have the same days with their times.
-            let next =
-                columns.get(column.saturating_add(1)).and_then(|it| self.fields.get(it.as_str()));
-            let time_extends_day = |(day, time): (&&Value, &&Value)| {
-                day.as_str().zip(time.as_str()).is_some_and(|(day, time)| {
-                    time.len() > day.len() && time.starts_with(day) && lenient_parser::is_date(time)
-                })
-            };
-            let next_column_adds_time = next.is_some_and(|next| {
-                next.len() == values.len() && values.iter().zip(next).all(time_extends_day)
-            });
-            let lacks_time_name = columns.is_empty() && name_rank(field).is_none();
-            (
-                is_often_missing,
-                lacks_time_name,
-                name_contains_any(field, SECONDARY_DATE_NAME_PARTS),
-                is_constant,
-                next_column_adds_time,
-                column,
-                field.matches('.').count(),
-                !LOGGER_TIME_NAMES.contains(&normalize_name(field).as_str()),
-                name_rank(field),
-                field.len(),
-            )
-        });
+        fields.sort_by_cached_key(|(field, values)| self.objections(field, values, &columns));
         fields.into_iter().take(CANDIDATE_FIELDS_MAX).filter_map(move |(field, values)| {
             notation::guess_notation(field, values, min_matches, format).transpose()
         })
     }
 
-    /// Another column with other times in the same notation, whose name does not make it less likely.
-    pub fn find_alternative_time_column(
-        &self,
-        chosen: &TimeFieldGuess,
-        columns: &[String],
-    ) -> Result<Option<String>> {
-        for column in columns.iter().filter(|it| {
-            date_words::is_date_name(it)
-                && !name_contains_any(it, SECONDARY_DATE_NAME_PARTS)
-                && !name_contains_any(it, UNRELATED_NAME_PARTS)
-        }) {
-            let values =
-                self.fields.get(column).filter(|it| Some(*it) != self.fields.get(&chosen.field));
-            let Some(values) = values else { continue };
-            let guess =
-                notation::guess_notation(column, values, self.document_count / 2 + 1, None)?;
-            if guess.is_some_and(|it| !it.needs_lenient_parsing && it.notation == chosen.notation) {
-                return Ok(Some(column.clone()));
-            }
+    fn objections(&self, field: &str, values: &[&Value], columns: &[FieldPath]) -> Objections {
+        let is_table = !columns.is_empty();
+        let name = normalize_name(field);
+        let has_logger_name = LOGGER_TIME_NAMES.contains(&name.as_str());
+        let column = columns.iter().position(|it| it.as_str() == field).unwrap_or(usize::MAX);
+        let distinct_count =
+            values.iter().map(|it| value_to_text(it)).collect::<HashSet<_>>().len();
+        // Two rows of a statement can have the same day, and the lines of a log the same second.
+        let is_constant = distinct_count == 1
+            && if is_table { values.len() > 2 } else { values.len() > 1 && !has_logger_name };
+        // The next column can have the same days with their times.
+        let next =
+            columns.get(column.saturating_add(1)).and_then(|it| self.fields.get(it.as_str()));
+        let time_extends_day = |(day, time): (&&Value, &&Value)| {
+            day.as_str().zip(time.as_str()).is_some_and(|(day, time)| {
+                time.len() > day.len() && time.starts_with(day) && lenient_parser::is_date(time)
+            })
+        };
+        let is_secondary = name_contains_any(field, SECONDARY_DATE_NAME_PARTS);
+        let depth = field.matches('.').count();
+        let earliest_time =
+            EventTime::new(field, None, None).ok().filter(|_| depth > 0).and_then(|time| {
+                values.iter().filter_map(|it| time.read(it)).map(|it| it.micros()).min()
+            });
+        Objections {
+            is_often_missing: values.len() * 10 < self.document_count * 9,
+            lacks_time_name_in_json: !is_table && name_rank(field).is_none(),
+            is_added_column: is_table && field.starts_with('_') && !has_logger_name,
+            is_secondary,
+            is_constant,
+            lacks_date_name: name_rank(field).is_none() && !date_words::is_date_name(field),
+            next_column_adds_time: next.is_some_and(|next| {
+                next.len() == values.len() && values.iter().zip(next).all(time_extends_day)
+            }),
+            has_qualified_name: is_table && !has_logger_name && name != "date",
+            secondary_order: match is_secondary {
+                true => (Reverse(distinct_count), name.ends_with("end")),
+                false => Default::default(),
+            },
+            column: if field == DERIVED_TIME_FIELD { 0 } else { column.saturating_add(1) },
+            depth,
+            lacks_logger_name: !has_logger_name,
+            name_rank: name_rank(field),
+            earliest_time: Reverse(earliest_time),
+            name_length: field.len(),
         }
-        Ok(None)
+    }
+
+    /// The other fields that can be the event time, unless they have the same values as the `chosen` ones.
+    pub fn alternatives(
+        &self,
+        chosen: &[String],
+        columns: &[String],
+    ) -> Result<Vec<TimeFieldGuess>> {
+        let is_other = |guess: &TimeFieldGuess| {
+            chosen.iter().all(|it| self.fields.get(it) != self.fields.get(&guess.field))
+        };
+        self.likely_time_fields(columns, None)
+            .filter(|it| it.as_ref().map_or(true, is_other))
+            .collect()
     }
 
     /// The field with the times of day for the days in `date`. It is the next column, or the only such field.
@@ -194,7 +233,7 @@ impl<'d> TimeFieldCandidates<'d> {
         let next = paths.find(|it| it.as_str() == date).and_then(|_| paths.next());
         let is_next = |field: &str| next.as_ref().is_some_and(|it| it.as_str() == field);
         let is_time_of_day = |field: &str, value: &Value| {
-            let text = crate::spreadsheet::value_to_text(value);
+            let text = value_to_text(value);
             let is_likely = match text.contains(':') {
                 true => is_next(field) || date_words::is_time_of_day_name(field),
                 false => {
@@ -292,6 +331,10 @@ mod tests {
             (
                 r#"{"updated_at":"2027-01-01","created_at":"2026-03-04T10:00:00Z"}"#,
                 Some("created_at"),
+            ),
+            (
+                r#"{"repo":{"created_at":"2019-05-15T15:19:25Z"},"comment":{"created_at":"2026-01-15T10:00:00Z"}}"#,
+                Some("comment.created_at"),
             ),
             (r#"{"Tag":"14.03.2026"}"#, Some("Tag")),
             (r#"{"update_id":1700000000,"v":"1.2.30","due_date":"2027-01-01"}"#, None),

@@ -37,6 +37,9 @@ pub struct Profile {
     pub expand_dots: bool,
     /// A top-level field whose text is a JSON object, and is stored as an object.
     pub unpack: Option<String>,
+    /// The names of the constant fields that imports have added.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub added_fields: Vec<String>,
     /// The fields of a key that has several, with commas between them.
     pub key_fields: Option<String>,
     /// Whether documents without a key are compared with the stored ones.

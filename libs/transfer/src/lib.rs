@@ -68,6 +68,8 @@ pub mod steps {
     };
 }
 
+#[doc(hidden)]
+pub use event_time::event_time_setting_notes;
 pub use export::{ExportOptions, ExportReport, FileFormat, export_file, export_to};
 pub use import::{
     ImportOptions, ImportPreview, ImportReport, OnExisting, PreviewField, PreviewRecord,

@@ -77,6 +77,10 @@ impl TransferCall {
             };
             value.as_object()?.iter().map(declared).collect::<Option<Vec<_>>>()
         };
+        let parse_added_fields = |value: &Value| {
+            let field = |(name, text): (&str, &Value)| Some((name.into(), text.as_str()?.into()));
+            value.as_object()?.iter().map(field).collect::<Option<Vec<_>>>()
+        };
         let expected_types =
             r#"names of columns with "text", "int", "float", "bool" or "timestamp""#;
         let batch =
@@ -100,6 +104,13 @@ impl TransferCall {
             keep_all: reader.take_bool(option_names::KEEP_ALL_OPTION)?,
             expand_dots: reader.take_bool(option_names::EXPAND_DOTS_OPTION)?,
             unpack: reader.take_string(option_names::UNPACK_OPTION)?,
+            add_fields: reader
+                .take(
+                    option_names::ADD_FIELDS_OPTION,
+                    "names of fields with strings",
+                    parse_added_fields,
+                )?
+                .unwrap_or_default(),
             encoding: reader.take_parsed(option_names::ENCODING, Encoding::parse)?,
             format: reader.take_choice(option_names::INPUT_FORMAT, &formats)?,
             types: reader
@@ -116,6 +127,7 @@ impl TransferCall {
             time_format: reader.take_string(option_names::TIME_FORMAT)?,
             time_zone: reader.take_string(option_names::TIME_ZONE)?,
             is_on_existing_given: on_existing.is_some(),
+            asks_about_known_rows: false,
             acks: false,
             observer: Some(self.observer.clone()),
             caller: self.caller,

@@ -65,6 +65,7 @@ enum ValueKind {
     Other,
 }
 
+pub const ADD_FIELDS_OPTION: OptionName = OptionName("add_fields", ValueKind::Other);
 pub const AS_IS_OPTION: OptionName = OptionName("as_is", ValueKind::Switch);
 pub const BATCH: OptionName = OptionName("batch", ValueKind::Other);
 pub const COLUMNS_OPTION: OptionName = OptionName("columns", ValueKind::Other);
@@ -109,8 +110,9 @@ impl OptionName {
     /// The name alone.
     pub fn name(self) -> String {
         match Caller::current() {
-            // The flag is repeated for each column.
+            // These flags are repeated for each column or field.
             Caller::Command if self.0 == TYPES_OPTION.0 => "--type".to_owned(),
+            Caller::Command if self.0 == ADD_FIELDS_OPTION.0 => "--add-field".to_owned(),
             Caller::Command => format!("--{}", self.0.replace('_', "-")),
             Caller::Rust | Caller::Python => self.0.to_owned(),
             Caller::Node => camel_case(self.0),
@@ -172,6 +174,17 @@ pub fn column_type_option(column: &str, column_type: &str) -> String {
         }
         Caller::Python => format!("{{{quoted}: {column_type:?}}}"),
         Caller::Node => format!("{{ {quoted}: {column_type:?} }}"),
+    })
+}
+
+/// The option that adds a constant field.
+pub fn added_field_option(name: &str, value: &str) -> String {
+    ADD_FIELDS_OPTION.with_literal(&match Caller::current() {
+        Caller::Command if value.is_empty() => format!("{}=", shell_quote(name)),
+        Caller::Command => format!("{}={}", shell_quote(name), shell_quote(value)),
+        Caller::Rust => format!("vec![({name:?}.into(), {value:?}.into())]"),
+        Caller::Python => format!("{{{}: {}}}", Value::from(name), Value::from(value)),
+        Caller::Node => format!("{{ {}: {} }}", Value::from(name), Value::from(value)),
     })
 }
 

@@ -55,6 +55,8 @@ class ImportOptions(TypedDict, total=False):
     """Convert field names that contain a dot to nested objects."""
     unpack: str | None
     """A field whose text is a JSON object, such as `log` of Docker. It is stored as an object."""
+    add_fields: Mapping[str, str] | None
+    """Text fields that each document gets, such as `{"account": "checking"}`."""
     encoding: str | None
     """The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16."""
     format: Literal["json", "csv", "tsv", "copy"] | None
@@ -172,6 +174,8 @@ def _described(options: Mapping[str, Any]) -> dict[str, Any]:
     }
     if "time_zone" in described:
         described["time_zone"] = zone_name(described["time_zone"])
+    if isinstance(described.get("add_fields"), Mapping):
+        described["add_fields"] = dict(described["add_fields"])
     # The engine rejects a class such as `int`, and lists the names of the types.
     types = described.get("types")
     if isinstance(types, Mapping):

@@ -1,6 +1,7 @@
 //! `configure`: changes settings of a collection at run time.
 
 use blockdb::hosting::collections::{CONFIRM_FLAG, parse_setting_assignment};
+use blockdb_transfer::event_time_setting_notes;
 use clap::Args;
 
 use crate::args::Cli;
@@ -35,8 +36,13 @@ impl ConfigureCommand {
         if self.yes {
             changes.push((CONFIRM_FLAG.to_owned(), true.into()));
         }
-        let info =
-            cli.run_with_write_access(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
+        let (info, notes) = cli.run_with_write_access(|db| {
+            let collection = db.collection(&self.name);
+            let info = collection.configure(&changes)?;
+            let notes = event_time_setting_notes(&collection, &info, &changes)?;
+            Ok((info, notes))
+        })?;
+        notes.iter().for_each(|note| print_note(output.format(), note));
         if let Some(field) = &info.settings.time_field
             && changes.iter().any(|(key, _)| key.starts_with("retain_"))
         {

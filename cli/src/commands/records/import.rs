@@ -56,8 +56,8 @@ duplicate_key, and nothing changes. With --on-existing revise, changed documents
 revision, and equal ones change nothing. A row of a table changes only the fields whose cells differ.
 
 Without a key field, a file whose import was interrupted or rejected rows is continued, also after you
-have corrected it. A file that was imported completely is stored again. For files that overlap, add
---on-existing skip.
+have corrected it. A file that was imported completely is stored again, and so are known rows: import
+asks first on a terminal, and otherwise prints a note. For files that overlap, add --on-existing skip.
 
 If the input is a complete export of the source, --mark-missing soft-deletes the records that are not
 in it any more. find, count and scan leave them out, and history shows them.
@@ -142,6 +142,9 @@ pub struct ImportCommand {
     /// Store the JSON object in the text of this field as an object, such as "log" in the files of Docker
     #[arg(long, value_name = "FIELD")]
     unpack: Option<String>,
+    /// Add a text field with this value to each document, such as account=checking. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_added_field)]
+    add_field: Vec<(String, String)>,
     /// Encoding of the input, if it is neither UTF-8 nor UTF-16, such as windows-1252, gbk or shift_jis
     #[arg(long, value_name = "NAME", value_parser = Encoding::parse)]
     encoding: Option<Encoding>,
@@ -172,9 +175,16 @@ enum OnErrorArg {
     Stop,
 }
 
+fn parse_added_field(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
 impl ImportCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let mut options = self.options();
+        options.asks_about_known_rows =
+            prompts::is_interactive() && !output.is_json() && !self.dry_run;
         let mut is_collection_confirmed = false;
         loop {
             let console = Arc::new(ImportConsole::new(cli.output));
@@ -285,6 +295,7 @@ impl ImportCommand {
             keep_all: self.keep_all,
             expand_dots: self.expand_dots,
             unpack: self.unpack.clone(),
+            add_fields: self.add_field.clone(),
             encoding: self.encoding,
             acks: self.acks,
             // The caller decides whether the advice in messages names options of the command or of a binding.

@@ -3,9 +3,11 @@
 use std::fmt::Write;
 
 use blockdb::{Document, Result};
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::lenient_parser::{self, DateOrder};
+use super::zones::parse_zone;
 use crate::spreadsheet::value_to_text;
 
 /// The field that gets the result, in ISO 8601.
@@ -19,12 +21,16 @@ pub struct TimeDerivation {
     pub fields: Vec<String>,
     /// Shows the order of day and month, and describes dates in rare notations.
     pub format: Option<String>,
+    /// The zone that the header of the column names. The result then has an offset, so the collection's zone does not move it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// Computes event times, and reuses its memory.
 pub struct EventTimeBuilder<'d> {
     format: Option<&'d str>,
     date_order: Option<DateOrder>,
+    zone: Option<TimeZone>,
     text: String,
     /// The last date that had a plain time of day, as it was written and in ISO 8601. Most rows have the date of the row before.
     last_date: String,
@@ -37,6 +43,7 @@ impl TimeDerivation {
         EventTimeBuilder {
             format,
             date_order: format.and_then(DateOrder::from_format),
+            zone: self.zone.as_deref().and_then(parse_zone),
             text: String::new(),
             last_date: String::new(),
             last_iso_date_prefix: String::new(),
@@ -77,7 +84,8 @@ impl EventTimeBuilder<'_> {
             self.text.push(' ');
             self.text.push_str(part.as_ref().trim());
         }
-        let has_iso_time_of_day = !date.is_empty()
+        let has_iso_time_of_day = self.zone.is_none()
+            && !date.is_empty()
             && date.len() <= ISO_DATE_BYTES
             && is_iso_time_of_day(&self.text[date.len()..]);
         if has_iso_time_of_day && date == self.last_date {
@@ -88,10 +96,19 @@ impl EventTimeBuilder<'_> {
             lenient_parser::parse(text, self.date_order)
                 .or_else(|| lenient_parser::parse_with_format(text, self.format?))
         };
-        let time = parse(&self.text).or_else(|| {
+        let mut time = parse(&self.text).or_else(|| {
             let day = parse(date)?;
             parse(&format!("{day}{}", &self.text[date.len()..])).or(Some(day))
         })?;
+        if let (Some(zone), Some(time_of_day), None) =
+            (&self.zone, time.time_of_day, time.offset_seconds)
+        {
+            // In the gap before summer time, the offset before it gives the moment that the zone chooses.
+            let local = time.date.to_datetime(time_of_day);
+            let as_utc = TimeZone::UTC.to_timestamp(local).ok()?;
+            let offset = as_utc.as_second() - zone.to_timestamp(local).ok()?.as_second();
+            time.offset_seconds = i32::try_from(offset).ok();
+        }
         self.text.clear();
         write!(self.text, "{time}").ok()?;
         if has_iso_time_of_day && time.time_of_day.is_some() && !date.contains(':') {
@@ -118,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_time_does_not_depend_on_the_rows_before_it() {
-        let time = TimeDerivation { fields: Vec::new(), format: Some("%m/%d/%Y".to_owned()) };
+        let time =
+            TimeDerivation { fields: Vec::new(), format: Some("%m/%d/%Y".to_owned()), zone: None };
         let mut builder = time.builder();
         for date in ["", "03/04/2026", "3/5/26", "Pending", "20260306", "03/04/2026"] {
             for time_of_day in ["09:30:00", "23:59:59", "24:00:00", "9:30", "", "00:00:00"] {

@@ -55,9 +55,16 @@ impl Layout {
             })?),
             #[cfg(feature = "parquet")]
             (FileFormat::Parquet, selected_columns) => {
-                Layout::Parquet(Box::new(selection.first_pass(|records| {
+                let mut layout = selection.first_pass(|records| {
                     ParquetLayout::infer_from_records(records, selected_columns, !options.documents)
-                })?))
+                })?;
+                let has_time_field = |info: &blockdb::CollectionInfo| {
+                    fields.is_empty()
+                        || info.settings.time_field.iter().any(|it| fields.contains(it))
+                };
+                let info = selection.try_describe_collection(options)?.filter(has_time_field);
+                layout.setup = info.as_ref().and_then(CollectionSetup::with_event_time_of);
+                Layout::Parquet(Box::new(layout))
             }
             #[cfg(not(feature = "parquet"))]
             (FileFormat::Parquet, _) => {

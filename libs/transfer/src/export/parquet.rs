@@ -8,10 +8,12 @@ use blockdb_arrow::Converter;
 use parquet::arrow::arrow_writer::compute_leaves;
 use parquet::arrow::{ArrowSchemaConverter, ArrowWriter};
 use parquet::basic::{Compression, ZstdLevel};
+use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 
 use super::WriteProgress;
 use super::columns::ExportColumns;
+use crate::collection_setup::{CollectionSetup, PARQUET_SETUP_KEY};
 use crate::failure::TransferResult;
 use crate::option_names::{DOCUMENTS, FIELDS_OPTION};
 use crate::spreadsheet::headings::ATTRIBUTE_COLUMNS;
@@ -36,6 +38,8 @@ pub struct ParquetLayout {
     batch_column_indices: Vec<usize>,
     /// Number of columns in a batch, including those within objects.
     leaf_column_count: usize,
+    /// The settings of the event time, which an import gives to a new collection.
+    pub setup: Option<CollectionSetup>,
 }
 
 impl ParquetLayout {
@@ -90,7 +94,13 @@ impl ParquetLayout {
                 leaf_counts_by_field[column_index]
             )));
         }
-        Ok(ParquetLayout { converter, selected_columns, batch_column_indices, leaf_column_count })
+        Ok(ParquetLayout {
+            converter,
+            selected_columns,
+            batch_column_indices,
+            leaf_column_count,
+            setup: None,
+        })
     }
 
     /// The columns that the user has chosen.
@@ -116,7 +126,11 @@ impl ParquetLayout {
     ) -> TransferResult<WriteProgress> {
         let schema =
             self.converter.schema().project(&self.batch_column_indices).map_err(internal_error)?;
+        let metadata = self.setup.as_ref().map(|setup| {
+            vec![KeyValue::new(PARQUET_SETUP_KEY.to_owned(), serde_json::json!(setup).to_string())]
+        });
         let properties = WriterProperties::builder()
+            .set_key_value_metadata(metadata)
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX))
             .build();

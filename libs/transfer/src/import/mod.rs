@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The first batch is read before the collection is created, so that an unreadable or doubtful input leaves nothing behind
-//! (`decision/`). `identity/` recognises stored rows that have no key field. `run.rs` has the steps.
+//! (`decision/`). `identity/` recognises stored rows whose keys do not lead to their records. `run.rs` has the steps.
 
 mod batches;
 mod collection;

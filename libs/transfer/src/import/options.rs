@@ -7,6 +7,7 @@ use blockdb::hosting::collections::EventTime;
 use blockdb::{Error, InsertMany, OnError, Result};
 
 use super::existing_keys::OnExisting;
+use super::identity::added_fields;
 use crate::input::{RecordsLocation, TableOptions, check_separator};
 use crate::option_names::{
     AS_IS_OPTION, BATCH, MARK_MISSING_OPTION, MISSING_MAX, ON_EXISTING_OPTION, RECORDS_AT_OPTION,
@@ -29,6 +30,9 @@ pub struct ImportOptions {
     pub on_existing: OnExisting,
     /// Whether [`OnExisting::Reject`] is meant even if the collection remembers to skip.
     pub is_on_existing_given: bool,
+    /// Whether known rows without keys are a question. Otherwise they are stored again, with a note.
+    #[doc(hidden)]
+    pub asks_about_known_rows: bool,
     /// The field with the time of the events, or `$time` for none. By default a new collection gets the one that is recognised.
     /// A day and its time of day can be two fields, with a comma between them.
     pub time_field: Option<String>,
@@ -62,6 +66,9 @@ pub struct ImportOptions {
     pub expand_dots: bool,
     /// A top-level field whose text is a JSON object, such as `log` of Docker. It is stored as an object.
     pub unpack: Option<String>,
+    /// The names and values of text fields that each document gets, such as its account. An empty value adds nothing. Later
+    /// imports into the collection have to name these fields too.
+    pub add_fields: Vec<(String, String)>,
     /// The encoding of the input, if it is neither UTF-8 nor UTF-16.
     pub encoding: Option<Encoding>,
     /// The format of the input, if it is not detected.
@@ -91,6 +98,7 @@ impl Default for ImportOptions {
         ImportOptions {
             key_field: None,
             is_on_existing_given: false,
+            asks_about_known_rows: false,
             time_field: None,
             time_format: None,
             time_zone: None,
@@ -107,6 +115,7 @@ impl Default for ImportOptions {
             keep_all: false,
             expand_dots: false,
             unpack: None,
+            add_fields: Vec::new(),
             encoding: None,
             format: None,
             types: Vec::new(),
@@ -126,6 +135,7 @@ impl ImportOptions {
     /// Returns `invalid_argument` if a value is invalid, or if options contradict each other.
     pub(super) fn check(&self) -> Result<()> {
         EventTime::new("time", self.time_format.as_deref(), self.time_zone.as_deref())?;
+        added_fields::check_names(&self.add_fields)?;
         Err(Error::invalid(if self.mark_missing && self.on_existing != OnExisting::Revise {
             format!("{MARK_MISSING_OPTION} needs {}", ON_EXISTING_OPTION.with_value("revise"))
         } else if self.missing_max.is_some() && !self.mark_missing {
@@ -151,6 +161,15 @@ impl ImportOptions {
     /// Whether an option describes the event time.
     pub(super) fn has_time_options(&self) -> bool {
         self.time_field.is_some() || self.time_format.is_some() || self.time_zone.is_some()
+    }
+
+    pub(super) fn adds_fields(&self) -> bool {
+        self.add_fields.iter().any(|(_, value)| !value.is_empty())
+    }
+
+    /// Whether an option can read rows of a file that an import without it leaves out.
+    pub(super) fn may_select_other_rows(&self) -> bool {
+        self.as_is || self.header.is_some()
     }
 
     /// The place of the documents in the input.

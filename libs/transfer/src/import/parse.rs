@@ -15,7 +15,7 @@ pub use self::dates::DateRewrite;
 pub use self::floats::read_document;
 use super::batches::OpenBatch;
 use super::export_formats::SourceFormat;
-use super::identity::{ContentKeyGenerator, KeyedHasher, compared_columns};
+use super::identity::{ColumnSelector, ContentKeyGenerator, KeyedHasher};
 use super::keys::KeyExtractor;
 use super::rejected::{InputLine, Rejection};
 use super::row::{RowSchema, TableRow};
@@ -42,6 +42,8 @@ pub struct ParseOptions {
     pub expands_dots: bool,
     /// The field whose text is stored as an object if it is one in JSON.
     pub unpack_field: Option<String>,
+    /// The names and values of constant fields. A field with an empty value is compared, but not added.
+    pub added_fields: Vec<(String, String)>,
     /// Where the schema of the collection asks for timestamps.
     pub timestamp_fields: Option<Arc<TimestampFields>>,
     pub date_rewrite: Option<DateRewrite>,
@@ -68,8 +70,7 @@ pub struct ParseOptions {
 /// The parser of one input, with what it has learned from earlier documents.
 pub struct InputParser {
     pub options: ParseOptions,
-    /// The columns by which rows are compared. `None` if all fields count.
-    compared_columns: Option<Vec<String>>,
+    column_selector: ColumnSelector,
     pub key_extractor: KeyExtractor,
     /// Takes the place of the key field, from the first document without a key on.
     content_key_generator: Option<ContentKeyGenerator>,
@@ -133,7 +134,7 @@ impl InputParser {
             pending_bulk_key: None,
             has_key_column: false,
             row_schema: None,
-            compared_columns: None,
+            column_selector: ColumnSelector::default(),
             content_key_generator: None,
         }
     }
@@ -142,8 +143,9 @@ impl InputParser {
     pub fn begin_table(&mut self, has_key_column: bool, columns: &[String]) -> Result<()> {
         // The columns of a dump are not known yet, and names with dots can become objects.
         let is_flat = !columns.is_empty() && !has_key_column && !self.options.expands_dots;
-        self.compared_columns =
-            is_flat.then(|| compared_columns(&self.options.earlier_table_columns, columns));
+        if is_flat {
+            self.column_selector = ColumnSelector::for_table(&self.options, columns);
+        }
         if has_key_column && self.key_extractor.field_name() == Some("$key") {
             return Err(Error::invalid(format!(
                 "the rows get the keys in the column $key anyway; leave {KEY_FIELD_OPTION} out"
@@ -289,17 +291,19 @@ impl InputParser {
                 &self.options,
                 self.key_extractor.field_name(),
                 &document,
-            )
-            .map(|it| it.with_columns(self.compared_columns.clone()));
+            );
         }
+        let comparison = self.column_selector.next_row(&document, line.number);
         let key = match (key, &mut self.content_key_generator) {
-            (None, Some(keys)) => match keys.next_key_for_batch(batch, &line, &document) {
-                Ok(key) => Some(key),
-                Err(error) => {
-                    batch.rejected.push(Rejection::new(line, &error));
-                    return Ok(());
+            (None, Some(keys)) => {
+                match keys.next_key_for_batch(batch, &line, &document, &comparison) {
+                    Ok(key) => Some(key),
+                    Err(error) => {
+                        batch.rejected.push(Rejection::new(line, &error));
+                        return Ok(());
+                    }
                 }
-            },
+            }
             (key, _) => key,
         };
         let key = match key {
@@ -343,6 +347,7 @@ impl InputParser {
             has_revision_number,
             is_from_partial_export: is_partial,
             document,
+            comparison,
             row,
         });
         Ok(())

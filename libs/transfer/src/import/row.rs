@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use blockdb::{Document, Error, Object, Result, Value};
 
+use super::identity::added_fields;
 use super::parse::{ParseOptions, read_document};
 use super::timestamp_fields::TimestampFields;
 use crate::event_time::TimeDerivation;
@@ -43,6 +44,7 @@ pub struct RowSchema {
     rounds_decimals: bool,
     timestamp_fields: Option<Arc<TimestampFields>>,
     derived_time: Arc<OnceLock<TimeDerivation>>,
+    added_fields: Vec<(String, String)>,
 }
 
 impl RowSchema {
@@ -69,6 +71,7 @@ impl RowSchema {
             rounds_decimals: options.rounds_decimals,
             timestamp_fields: options.timestamp_fields.clone(),
             derived_time: options.derived_event_time.clone(),
+            added_fields: options.added_fields.clone(),
         }
     }
 
@@ -242,6 +245,13 @@ impl TableRow {
         self.schema.headings.texts().iter().any(|text| text == heading)
     }
 
+    /// The cell in the column with this heading, unless it is empty.
+    pub fn cell(&self, heading: &str) -> Option<&str> {
+        let column =
+            self.schema.columns.iter().position(|it| it.name.as_deref() == Some(heading))?;
+        self.cells.get(column)?.as_deref()
+    }
+
     /// The memory that the cells need.
     pub fn len_bytes(&self) -> usize {
         let text_bytes: usize = self.cells.iter().flatten().map(String::len).sum();
@@ -276,7 +286,7 @@ impl TableRow {
         let mut object = stored.try_to_object()?;
         let edits = self.edits(&object, examples)?;
         if edits.is_empty() {
-            return Ok(stored.clone());
+            return added_fields::add_to(stored.clone(), &schema.added_fields);
         }
         // Fields are removed first, so that an object can take the place of another value.
         for (names, _) in edits.iter().filter(|(_, value)| value.is_none()) {
@@ -293,7 +303,8 @@ impl TableRow {
                 )));
             }
         }
-        let mut document = Document::from_value(&object)?;
+        let mut document =
+            added_fields::add_to(Document::from_value(&object)?, &schema.added_fields)?;
         if let Some(time) = schema.derived_time.get() {
             document = time.add_to(&document)?;
         }

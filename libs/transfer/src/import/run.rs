@@ -10,7 +10,7 @@ use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
 use super::batches::BatchReceiver;
 use super::decision::{FileLookahead, ImportDecision};
 use super::existing_keys::OnExisting;
-use super::identity::KeyedHasher;
+use super::identity::{KeyedHasher, RowDeduplicator};
 use super::inputs::ImportInputs;
 use super::missing_records::{self, MissingRecordTracker};
 use super::parse::{DateRewrite, ImportBatch, ParseOptions};
@@ -205,8 +205,14 @@ impl Import {
             let _stored_types_guard =
                 info.as_ref().map(|_| request.read_profile(db)).transpose()?;
             let prepared = request.prepare_input(input, info.as_ref(), &mut reporter)?;
+            let collection = db.collection(&request.collection_name);
+            let is_resumed = state.as_ref().is_some_and(ImportStateFile::was_used);
+            let deduplicator = request
+                .plan_deduplication(&collection, info.as_ref(), &prepared, is_resumed)
+                .map_err(|it| it.note("0 records were stored"))?;
             request.table_options.doubts.mark_writing_begun();
-            let writer = request.write(db, info.as_ref(), prepared, reporter, state)?;
+            let writer =
+                request.write(db, info.as_ref(), prepared, deduplicator, reporter, state)?;
             writer.reporter.finish();
             let merger = writer.merger.as_ref();
             Ok(ImportReport {
@@ -232,6 +238,10 @@ impl Import {
             let db = db.filter(|_| info.is_some());
             let _stored_types_guard = db.map(|db| request.read_profile(db)).transpose()?;
             let prepared = request.prepare_input(input, info.as_ref(), &mut reporter)?;
+            if let Some(collection) = db.map(|db| db.collection(&request.collection_name)) {
+                // The notes of this step say which rows are known.
+                request.plan_deduplication(&collection, info.as_ref(), &prepared, false)?;
+            }
             Ok(request.preview(
                 db.map(|db| db.collection(&request.collection_name)),
                 prepared,
@@ -278,6 +288,7 @@ impl ImportRequest {
             rewrites_unstorable_values: options.keep_all,
             expands_dots: options.expand_dots,
             unpack_field: options.unpack.clone(),
+            added_fields: self.all_added_fields(),
             timestamp_fields: schema
                 .and_then(|schema| TimestampFields::from_schema(&schema.source))
                 .map(Arc::new),
@@ -365,6 +376,7 @@ impl ImportRequest {
         db: &Db,
         info: Option<&CollectionInfo>,
         mut prepared: PreparedInput,
+        mut deduplicator: RowDeduplicator,
         reporter: RejectionReporter,
         mut state: Option<ImportStateFile>,
     ) -> Result<BatchWriter> {
@@ -374,8 +386,7 @@ impl ImportRequest {
         } else if !prepared.decision.time_settings.is_empty() {
             self.configure_time(&collection, &prepared)?;
         }
-        let mut deduplicator = self
-            .prepare_deduplication(&collection, &prepared)
+        self.remember_import(&prepared, &mut deduplicator)
             .map_err(|it| it.note("0 records were stored"))?;
         let options = &self.options;
         let first_batch = prepared.first_batch.as_ref();
@@ -404,7 +415,7 @@ impl ImportRequest {
         let mut has_soft_delete_marks = false;
         // A state file and acknowledgements need the result of each batch before the next one is written.
         let can_pipeline_batches =
-            state.is_none() && !options.acks && !deduplicator.may_have_stored_rows;
+            state.is_none() && !options.acks && !deduplicator.may_have_stored_rows();
         let mut first = prepared.first_batch.map(Ok);
         let mut remaining_batches = prepared.remaining_batches;
         while let Some(batch) = first.take().or_else(|| remaining_batches.next()) {
@@ -420,7 +431,8 @@ impl ImportRequest {
                 if let Some(state) = &mut state {
                     state.record_batch(&writer.collection, &mut batch)?;
                 }
-                writer.already_stored_count += deduplicator.remove_stored(&mut batch)?;
+                let removed = deduplicator.remove_stored(&mut batch)?;
+                writer.already_stored_count += removed.stored + removed.erased;
                 deduplicator.assign_keys(&mut batch);
                 let last_line = batch.last_line;
                 let item_count = batch.items.len();
@@ -468,7 +480,7 @@ impl ImportRequest {
             }
         }
         // The journal in the collection's profile lists the files without keys, and whether each is complete.
-        self.finish_journal(&collection, &deduplicator, writer.reporter.count() == 0)
+        self.finish_journal(&deduplicator, writer.reporter.count() == 0)
             .map_err(|error| writer.add_progress_note(error))?;
         if let Some(setup) = setup {
             self.apply_setup(&setup, &mut writer)?;

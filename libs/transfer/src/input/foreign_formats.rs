@@ -2,6 +2,7 @@
 
 use blockdb::Error;
 
+use super::server_logs::LINE_CONVERTER;
 use crate::option_names::{INPUT_FORMAT, import_command_suffix};
 
 /// Compressed and binary formats by their magic bytes (file(1), and the specification of each format). In the advice,
@@ -95,9 +96,8 @@ pub fn plain_text_error(beginning: &[u8]) -> Option<Error> {
         && memchr::memmem::find(first_line, b"\":").is_none();
     is_plain.then(|| {
         Error::invalid(format!(
-            "the input is neither JSON nor a table; to store each line of a text, write it as JSON first: \
-             jq -cR '{{line: .}}' FILE {}",
-            import_command_suffix()
+            "the input is neither JSON nor a table; to store each line of a text, convert it, and import the result: \
+             {LINE_CONVERTER} > NEW_FILE"
         ))
     })
 }

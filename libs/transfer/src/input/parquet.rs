@@ -21,6 +21,7 @@ use parquet::arrow::arrow_reader::{
 use parquet::basic::Type as PhysicalType;
 use serde_json::{Map, Value, json};
 
+use crate::collection_setup::PARQUET_SETUP_KEY;
 use crate::spreadsheet::headings::{KEY_COLUMN, REVISION_COLUMN, is_record_metadata_column};
 
 const BATCH_ROWS: usize = 256;
@@ -32,6 +33,8 @@ pub struct ParquetJsonReader {
     lines: Cursor<Vec<u8>>,
     /// Whether the rows have keys. They are then written like the records of an export.
     pub is_export: bool,
+    /// The settings of the exported collection, until the first record has got them.
+    setup: Option<Value>,
 }
 
 /// Whether an input begins like a Parquet file. `PAR1` could also begin the name of a column.
@@ -65,11 +68,17 @@ impl ParquetJsonReader {
             .map(|it| with_int96_as_micros(it, &mut leaf_column_types))
             .collect();
         let is_export = fields.find(KEY_COLUMN).is_some();
+        let mut entries =
+            metadata.metadata().file_metadata().key_value_metadata().into_iter().flatten();
+        let setup = entries
+            .find(|it| is_export && it.key == PARQUET_SETUP_KEY)
+            .and_then(|it| it.value.as_deref());
+        let setup = setup.map(serde_json::from_str).transpose().map_err(unreadable_error)?;
         let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
         let builder = ParquetRecordBatchReaderBuilder::try_new_with_options(temp_file, options)
             .map_err(unreadable_error)?;
         let batches = builder.with_batch_size(BATCH_ROWS).build().map_err(unreadable_error)?;
-        let mut rows = ParquetJsonReader { batches, lines: Cursor::default(), is_export };
+        let mut rows = ParquetJsonReader { batches, lines: Cursor::default(), is_export, setup };
         rows.convert_batch()?;
         Ok(rows)
     }
@@ -81,7 +90,10 @@ impl ParquetJsonReader {
         let mut lines = Vec::new();
         for row in 0..rows.len() {
             let fields = struct_to_json(&rows, row).map_err(unreadable_error)?;
-            let line = if self.is_export { to_export_record(fields) } else { fields.into() };
+            let mut line = if self.is_export { to_export_record(fields) } else { fields.into() };
+            if let Some(setup) = self.setup.take() {
+                line["setup"] = setup;
+            }
             serde_json::to_writer(&mut lines, &line).map_err(unreadable_error)?;
             lines.push(b'\n');
         }

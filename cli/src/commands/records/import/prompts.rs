@@ -60,11 +60,11 @@ pub fn prompt_for_choice<'d>(
         let mut stderr = std::io::stderr();
         writeln!(stderr, "{}:", escape_control_chars(&ambiguity.cause))?;
         for (number, choice) in (1..).zip(&ambiguity.choices) {
-            writeln!(
-                stderr,
-                "  {number}  {}",
-                escape_control_chars(&format!("{} ({choice})", choice.meaning))
-            )?;
+            let text = match choice.to_string() {
+                options if options.is_empty() => choice.meaning.clone(),
+                options => format!("{} ({options})", choice.meaning),
+            };
+            writeln!(stderr, "  {number}  {}", escape_control_chars(&text))?;
         }
         write!(stderr, "Which one is right? [1-{}] ", ambiguity.choices.len())?;
         stderr.flush()?;

@@ -13,6 +13,7 @@ const DOCUMENTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 8 << 20;
 
 /// Files on disk, and how the import reads them.
+#[derive(Clone)]
 pub struct FileLookahead {
     pub paths: Vec<PathBuf>,
     pub encoding: Option<Encoding>,

@@ -4,6 +4,7 @@
 
 mod changed_columns;
 mod changed_reading;
+mod copied_time;
 mod date_order;
 mod later_file_times;
 mod lookahead;
@@ -238,6 +239,9 @@ impl ImportRequest {
                 "none of the first documents has a JSON object in {field:?}; {UNPACK_OPTION} leaves lists and other values unchanged"
             ));
         }
+        if !is_export {
+            self.check_has_added_fields(&documents)?;
+        }
         let input = InputSample {
             items,
             documents: &documents,
@@ -332,6 +336,11 @@ impl ImportDecision {
         if self.has_hashed_content_keys {
             profile.key_fields.clone_from(&options.key_field);
             profile.derives_keys_from_rows |= options.on_existing == OnExisting::Skip;
+        }
+        for (name, _) in options.add_fields.iter().filter(|(_, value)| !value.is_empty()) {
+            if !profile.added_fields.contains(name) {
+                profile.added_fields.push(name.clone());
+            }
         }
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);

@@ -3,21 +3,27 @@
 use blockdb::hosting::collections::{EventTime, FieldPath};
 use blockdb::{CollectionInfo, Error, Object, Result, Value};
 
-use super::{FileLookahead, date_order};
+use super::{FileLookahead, copied_time, date_order};
 use crate::OnExisting;
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 use crate::event_time::lenient_parser::{self, DateOrder};
 use crate::event_time::{
     self, DERIVED_TIME_FIELD, TimeDerivation, TimeFieldCandidates, TimeFieldGuess, TimeNotation,
-    date_words,
+    date_words, zones,
 };
 use crate::import::parse::{DateRewrite, ImportItem};
 use crate::import::run::ImportRequest;
 use crate::input::TableStructure;
-use crate::option_names::{AS_IS_OPTION, TIME_FIELD, TIME_FORMAT, format_configure_call};
+use crate::observer::MessageSink;
+use crate::option_names::{
+    AS_IS_OPTION, TIME_FIELD, TIME_FORMAT, TIME_ZONE, format_configure_call,
+};
 use crate::period::COMMIT_TIME_FIELD;
 use crate::spreadsheet::value_to_text;
+use crate::suggestions::quoted_list;
 
+/// Number of other candidates for the event time that a note names.
+const NAMED_ALTERNATIVES_MAX: usize = 5;
 const UNKNOWN_NOTATION: &str =
     "has an unknown notation; if it has year, month and day, describe it as for strftime";
 
@@ -62,12 +68,18 @@ impl InputSample<'_> {
             .map(str::to_owned)
     }
 
+    /// The zone in the header of one of these columns.
+    fn header_zone(&self, fields: &[String]) -> Option<String> {
+        self.table.and_then(|_| fields.iter().find_map(|it| zones::zone_in_header(it)))
+    }
+
     /// The fields with the time of day and the zone, if `date` has only days.
     fn time_of_day_and_zone_fields(
         &self,
         date: &str,
         format: Option<&str>,
         candidates: &TimeFieldCandidates<'_>,
+        messages: &MessageSink,
     ) -> Result<Vec<String>> {
         let Some(time_of_day_field) =
             candidates.find_time_of_day_field(date, self.columns).filter(|it| *it != date)
@@ -82,14 +94,24 @@ impl InputSample<'_> {
         if first_parsed_time.is_none_or(|it| it.time_of_day.is_some()) {
             return Ok(Vec::new());
         }
-        let is_zone = |name: &&String| {
-            ["zon", "fus", "tz"].iter().any(|it| name.to_lowercase().contains(it))
-                && self.zone_in(name).is_some()
+        let is_zone_column =
+            |name: &&String| ["zon", "fus", "tz"].iter().any(|it| name.to_lowercase().contains(it));
+        let first_cell = |name: &str| Some(self.documents.first()?.get(name)?.as_str()?.trim());
+        let has_known_zone = |name: &&String| {
+            self.zone_in(name).is_some() || first_cell(name).and_then(zones::parse_zone).is_some()
         };
-        Ok([time_of_day_field.to_owned()]
-            .into_iter()
-            .chain(self.columns.iter().find(is_zone).cloned())
-            .collect())
+        let zone_field = self.columns.iter().filter(is_zone_column).find(has_known_zone);
+        let is_time_zone =
+            |name: &&String| is_zone_column(name) && date_words::is_time_of_day_name(name);
+        if zone_field.is_none()
+            && let Some(name) = self.columns.iter().find(is_time_zone)
+            && let Some(zone) = first_cell(name)
+        {
+            messages.note(&format!(
+                "the zone \"{zone:.40}\" in {name:?} is unknown or has several meanings, so the column is not used; name the zone with {TIME_ZONE}"
+            ));
+        }
+        Ok([time_of_day_field.to_owned()].into_iter().chain(zone_field.cloned()).collect())
     }
 }
 
@@ -112,11 +134,13 @@ impl ImportRequest {
         if let Some(earlier) =
             self.stored_import_profile.profile.conversions.time.as_ref().filter(|_| is_derived)
         {
+            let fields = options.time_field.as_deref().map(FieldPath::split_list);
+            let other_fields = fields.filter(|it| *it != earlier.fields);
             let time = TimeDerivation {
-                fields: options
-                    .time_field
+                zone: other_fields
                     .as_deref()
-                    .map_or_else(|| earlier.fields.clone(), FieldPath::split_list),
+                    .map_or(earlier.zone.clone(), |it| input.header_zone(it)),
+                fields: other_fields.unwrap_or_else(|| earlier.fields.clone()),
                 format: options.time_format.clone().or(earlier.format.clone()),
             };
             self.check_derived_time(input, &time)?;
@@ -144,9 +168,9 @@ impl ImportRequest {
             self.note_unparsed_time(input, &time)?;
             return Ok(TimeDecision::default());
         }
-        // An export has its own settings.
+        // An export has its own settings, unless it is a table.
         let has_fixed_time_settings = info.is_some_and(|it| it.records > 0)
-            || input.items.iter().any(|it| it.has_revision_number);
+            || input.items.iter().any(|it| it.has_revision_number && !it.is_exported_row());
         match input.items.is_empty() || (has_fixed_time_settings && !options.has_time_options()) {
             true => Ok(TimeDecision::default()),
             false => self.choose_time(input, info),
@@ -177,7 +201,19 @@ impl ImportRequest {
             field => Vec::from_iter(field.cloned()),
         };
         let candidates = TimeFieldCandidates::from_documents(input.documents);
+        let copied =
+            copied_time::find(input, &candidates)?.filter(|_| field.is_none() && format.is_none());
+        if let Some(offset) = copied.as_ref().and_then(|it| it.offset.as_ref())
+            && options.time_zone.is_none()
+        {
+            let call =
+                format_configure_call(&self.collection_name, &[("time_zone", "ZONE".into())]);
+            self.messages.note(&format!(
+                "the exported collection has read its times in a zone with the offset {offset}, whose name the file lacks; to set it: {call}"
+            ));
+        }
         let guess = match &time_fields[..] {
+            [] if copied.is_some() => copied.as_ref().map(|it| it.guess.clone()),
             [] => candidates.likely_time_fields(input.columns, format).next().transpose()?,
             [field] => event_time::guess_for_field(field, &input.values(field)?, format)?,
             [first, ..] => event_time::guess_for_field(
@@ -188,8 +224,9 @@ impl ImportRequest {
         };
         // A schema could refuse another field, and stored records would lack it.
         // With `as_is`, documents have to be stored unchanged.
-        let may_derive =
-            !options.as_is && info.is_none_or(|it| it.records == 0 && it.schema.is_none());
+        let may_derive = !options.as_is
+            && !input.items.iter().any(ImportItem::is_exported_row)
+            && info.is_none_or(|it| it.records == 0 && it.schema.is_none());
         let Some(guess) = guess else {
             if options.has_time_options() {
                 let location =
@@ -241,6 +278,7 @@ impl ImportRequest {
                     &guess.field,
                     format.as_deref(),
                     &candidates,
+                    &self.messages,
                 )?);
             }
         } else if time_fields.len() > 1 && !may_derive {
@@ -248,36 +286,56 @@ impl ImportRequest {
                 "several fields in {TIME_FIELD} add the field {DERIVED_TIME_FIELD} to each record; this needs a collection without records or a schema, and no {AS_IS_OPTION}"
             )));
         }
-        let is_derived = may_derive && (time_fields.len() > 1 || guess.needs_lenient_parsing);
-        let decision = self.report_time(
-            input,
-            info,
-            TimeDerivation { fields: time_fields, format },
-            is_derived,
-        )?;
-        if field.is_none() && input.table.is_some() && !is_derived {
-            self.note_alternative_column(input, &candidates, &guess)?;
+        // The collection's zone also says where days begin, so it must not move the times of such a column.
+        let zone = input.header_zone(&time_fields);
+        let has_own_zone =
+            zone.is_some() && has_local_times(input, &guess.field, format.as_deref())?;
+        let is_derived =
+            may_derive && (time_fields.len() > 1 || guess.needs_lenient_parsing || has_own_zone);
+        let source = TimeDerivation { fields: time_fields, format, zone };
+        let decision = self.report_time(input, info, source.clone(), is_derived)?;
+        if field.is_none() && copied.is_none() {
+            self.note_alternatives(
+                &candidates.alternatives(&source.fields, input.columns)?,
+                &source,
+                is_derived,
+            );
         }
         Ok(decision)
     }
 
-    /// Reports the call that chooses the next best column, if only its place has spoken against it.
-    fn note_alternative_column(
+    /// Names the other fields with times, and the call that chooses the likeliest of them.
+    fn note_alternatives(
         &self,
-        input: &InputSample<'_>,
-        candidates: &TimeFieldCandidates<'_>,
-        chosen: &TimeFieldGuess,
-    ) -> Result<()> {
-        let Some(alternative) = candidates.find_alternative_time_column(chosen, input.columns)?
-        else {
-            return Ok(());
+        others: &[TimeFieldGuess],
+        chosen: &TimeDerivation,
+        is_derived: bool,
+    ) {
+        let Some(next) = others.first() else { return };
+        let format = match &next.notation {
+            _ if next.needs_lenient_parsing => None,
+            TimeNotation::Default => Some(None),
+            TimeNotation::Format(format) => Some(Some(format)),
+            TimeNotation::Ambiguous { day_first, month_first } => [day_first, month_first]
+                .into_iter()
+                .find(|it| chosen.format.as_ref() == Some(it))
+                .map(Some),
         };
-        let call = format_configure_call(
-            &self.collection_name,
-            &[("time_field", alternative.as_str().into())],
-        );
-        self.messages.note(&format!("to use {alternative:?} as the event time instead: {call}"));
-        Ok(())
+        let advice = match format {
+            Some(format) => {
+                let mut settings = vec![("time_field", next.field.as_str().into())];
+                // Every collection also reads ISO 8601.
+                let new_format =
+                    format.filter(|it| is_derived || chosen.format.as_ref() != Some(it));
+                settings.extend(new_format.map(|it| ("time_format", it.as_str().into())));
+                let call = format_configure_call(&self.collection_name, &settings);
+                format!("to use {:?} as the event time instead: {call}", next.field)
+            }
+            None => format!("{TIME_FIELD} chooses the event time of a new collection"),
+        };
+        let names =
+            quoted_list(others.iter().take(NAMED_ALTERNATIVES_MAX).map(|it| it.field.as_str()));
+        self.messages.note(&format!("other times are in {names}; {advice}"));
     }
 
     /// The notation of a guess, with the order of its numbers if the input shows it. For a table, an unknown
@@ -345,7 +403,9 @@ impl ImportRequest {
         let stored_settings = info.map(|info| &info.settings).filter(|it| it.time_field.is_some());
         let field = if is_derived { DERIVED_TIME_FIELD } else { &source.fields[0] };
         let format = source.format.clone().filter(|_| !is_derived);
-        let found_zone = source.fields.last().and_then(|it| input.zone_in(it));
+        let header_zone =
+            source.zone.clone().filter(|it| EventTime::new(field, None, Some(it)).is_ok());
+        let found_zone = source.fields.last().and_then(|it| input.zone_in(it)).or(header_zone);
         let zone = self
             .options
             .time_zone
@@ -353,7 +413,6 @@ impl ImportRequest {
             .or(stored_settings.and_then(|it| it.time_zone.clone()))
             .or(found_zone);
         let time = EventTime::new(field, format.as_deref(), zone.as_deref())?;
-        let time_in_other_zone = EventTime::new(field, format.as_deref(), Some("Asia/Kathmandu"))?;
         let first = match is_derived {
             true => source.event_time_of(&input.items[0].document)?.map(Value::from),
             false => input.values(field)?.into_iter().next(),
@@ -363,12 +422,18 @@ impl ImportRequest {
         let mut parts = vec![format!("the event time is {}", names.join(" with "))];
         parts.extend(source.format.iter().map(|it| format!("written as {it}")));
         parts.extend(is_derived.then(|| format!("and is stored in {DERIVED_TIME_FIELD}")));
-        if let Some(zone) = &zone {
+        if let Some(column_zone) = source.zone.as_ref().filter(|_| is_derived) {
+            parts.push(format!("in the zone {column_zone} of its header"));
+            parts.push(format!("and days begin in {}", zone.as_deref().unwrap_or("UTC")));
+        } else if let Some(zone) = &zone {
             parts.push(format!("in the zone {zone}"));
-        } else if first.is_some_and(|it| {
-            !time.is_date_only(&it) && time.read(&it) != time_in_other_zone.read(&it)
-        }) {
+        } else if first.as_ref().is_some_and(|it| is_local_time(it, format.as_deref())) {
             parts.push("in UTC unless you configure time_zone".to_owned());
+        } else if first.is_some_and(|it| {
+            let time = lenient_parser::parse(&value_to_text(&it), Some(DateOrder::DayFirst));
+            time.and_then(|it| it.offset_seconds).is_some_and(|it| it != 0)
+        }) {
+            parts.push("and days begin in UTC unless you configure time_zone".to_owned());
         }
         parts.extend(
             info.filter(|it| it.records > 0).map(|_| "also for the stored records".to_owned()),
@@ -409,6 +474,18 @@ impl ImportRequest {
             format_configure_call(&self.collection_name, &settings)
         ));
     }
+}
+
+/// Whether a value has a time of day, but no offset.
+fn is_local_time(value: &Value, format: Option<&str>) -> bool {
+    let in_zone = |zone| EventTime::new("time", format, Some(zone)).ok();
+    in_zone("UTC").zip(in_zone("Asia/Kathmandu")).is_some_and(|(utc, other)| {
+        !utc.is_date_only(value) && utc.read(value) != other.read(value)
+    })
+}
+
+fn has_local_times(input: &InputSample<'_>, field: &str, format: Option<&str>) -> Result<bool> {
+    Ok(input.values(field)?.first().is_some_and(|it| is_local_time(it, format)))
 }
 
 /// The values of `fields` with spaces between them, for each item that has all of them.

@@ -13,7 +13,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::option_names::{
-    AS_IS_OPTION, EXPORT_FORMAT_OPTION, RECORDS_OPTION, import_command_suffix,
+    AS_IS_OPTION, EXPORT_FORMAT_OPTION, KEY_FIELD_OPTION, ON_EXISTING_OPTION, RECORDS_OPTION,
+    TIME_FIELD, cli_or_library_text,
 };
 
 /// The format of the documents in an input.
@@ -169,10 +170,19 @@ impl SourceFormat {
 
 /// The error for a QLDB journal, which is not supported.
 pub fn qldb_journal_error() -> Error {
+    // A deleted document has a last revision without data. A redacted one keeps the hash of its data.
+    let filter = ".transactionInfo.documents as $tables | .revisions[]? | select(.metadata) \
+        | . + {table: $tables[.metadata.id].tableName} \
+        + if .data or .dataHash then {} else {_ended: .metadata.txTime} end";
+    let options = [
+        KEY_FIELD_OPTION.with_value("metadata.id"),
+        ON_EXISTING_OPTION.with_value("revise"),
+        TIME_FIELD.with_value("metadata.txTime"),
+    ];
     Error::invalid(format!(
-        "the input is an Amazon QLDB journal, whose blocks contain many revisions; extract the documents \
-         first: jq -c '.revisions[]?.data // empty' FILE {advice} (jq 1.7 or later)",
-        advice = import_command_suffix()
+        "the input is an Amazon QLDB journal, whose blocks contain many revisions; extract them with their ids, versions \
+         and times: jq -c '{filter}' FILE > NEW_FILE (jq 1.7 or later); then import that file with {}",
+        options.join(cli_or_library_text(" ", ", "))
     ))
 }
 

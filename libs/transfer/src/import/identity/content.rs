@@ -4,20 +4,15 @@
 use std::collections::HashMap;
 
 use blockdb::hosting::collections::FieldPath;
-use blockdb::{Document, Error, Object, Result};
+use blockdb::{Document, Error, Result};
 
-use super::KeyedHasher;
-use super::values::{ValueEquivalence, canonical_bytes};
+use super::values::{ValueEquivalence, canonical_bytes, key_values};
+use super::{KeyedHasher, RowComparison};
 use crate::import::parse::{ImportBatch, ParseOptions};
 use crate::import::rejected::InputLine;
-use crate::input::has_payment_columns;
 
 /// Repeated keys of several fields are looked for among so many. This only serves a note.
 const DUPLICATE_CHECK_KEYS_MAX: usize = 100_000;
-
-/// Names of a column that numbers the rows of a file.
-const ROW_NUMBER_COLUMN_NAMES: &str =
-    "# row rowno rownumber lineno srno sno slno serialno item# lfdnr zeile radnummer lp 序号";
 
 /// Makes the keys for one file.
 pub struct ContentKeyGenerator {
@@ -28,8 +23,7 @@ pub struct ContentKeyGenerator {
     pub prefix: String,
     occurrence_counts: HashMap<[u8; 16], u32>,
     has_noted_duplicate: bool,
-    /// The columns that count as the whole document. `None` for all fields.
-    columns: Option<Vec<String>>,
+    has_noted_row_numbers: bool,
 }
 
 impl ContentKeyGenerator {
@@ -44,13 +38,8 @@ impl ContentKeyGenerator {
             prefix,
             occurrence_counts: HashMap::new(),
             has_noted_duplicate: false,
-            columns: None,
+            has_noted_row_numbers: false,
         }
-    }
-
-    /// Compares whole rows only by these columns.
-    pub fn with_columns(self, columns: Option<Vec<String>>) -> Self {
-        ContentKeyGenerator { columns, ..self }
     }
 
     /// Returns `None` if a file that begins with `first` has a single key field, or gets generated keys.
@@ -76,10 +65,19 @@ impl ContentKeyGenerator {
         batch: &mut ImportBatch,
         line: &InputLine,
         document: &Document,
+        comparison: &RowComparison,
     ) -> Result<String> {
         batch.has_content_keys = true;
+        if let Some(column) = comparison.ignored_column().filter(|_| self.fields.is_empty())
+            && !std::mem::replace(&mut self.has_noted_row_numbers, true)
+        {
+            batch.add_note(format!(
+                "the column {column:?} counts 1, 2, 3, so rows are compared without it"
+            ));
+        }
         let missing_fields_error = || Error::invalid("the document has none of the key fields");
-        let (key, occurrence) = self.next_key(document)?.ok_or_else(missing_fields_error)?;
+        let (key, occurrence) =
+            self.next_key(document, comparison.columns())?.ok_or_else(missing_fields_error)?;
         if occurrence > 1
             && !self.fields.is_empty()
             && !std::mem::replace(&mut self.has_noted_duplicate, true)
@@ -92,18 +90,20 @@ impl ContentKeyGenerator {
         Ok(key)
     }
 
-    /// The key, and how often its values have occurred. Returns `None` if all of its fields are missing.
-    pub(super) fn next_key(&mut self, document: &Document) -> Result<Option<(String, u32)>> {
+    /// The key, and how often its values have occurred. Returns `None` if all of its fields are missing. A whole row has
+    /// these `columns`, or else all fields.
+    pub(super) fn next_key(
+        &mut self,
+        document: &Document,
+        columns: Option<&[String]>,
+    ) -> Result<Option<(String, u32)>> {
         let hashes_whole_row = self.fields.is_empty();
-        let mut values = match &self.columns {
-            _ if !hashes_whole_row => Object::new(),
+        let values = match columns {
+            _ if !hashes_whole_row => key_values(document, &self.fields)?,
             Some(columns) => document
                 .decode_fields_matching(|name| columns.iter().any(|it| it.as_bytes() == name))?,
             None => document.try_to_object()?,
         };
-        for field in &self.fields {
-            values.extend(document.get(field)?.map(|value| (field.as_str(), value)));
-        }
         if values.is_empty() && !hashes_whole_row {
             return Ok(None);
         }
@@ -121,35 +121,5 @@ impl ContentKeyGenerator {
             false => hash,
         };
         Ok(Some((format!("{}{hash:032x}", self.prefix), *count)))
-    }
-}
-
-/// The columns of the first of the `earlier_headers` tables that has no others than these.
-pub fn common_columns<'e>(
-    earlier_headers: &'e [Vec<String>],
-    columns: &[String],
-) -> Option<&'e Vec<String>> {
-    earlier_headers
-        .iter()
-        .find(|names| !names.is_empty() && names.iter().all(|it| columns.contains(it)))
-}
-
-/// The columns by which the rows of a table are compared. The row numbers of a bank statement are left out,
-/// because they differ in each download.
-pub fn compared_columns(earlier_headers: &[Vec<String>], columns: &[String]) -> Vec<String> {
-    let columns = common_columns(earlier_headers, columns).map_or(columns, Vec::as_slice);
-    let is_row_number_column = |name: &str| {
-        let letters = name.to_lowercase().replace([' ', '.', '_'], "");
-        ROW_NUMBER_COLUMN_NAMES.split(' ').any(|it| it == letters)
-    };
-    match columns {
-        [first, rest @ ..]
-            if is_row_number_column(first)
-                && rest.len() > 2
-                && has_payment_columns(rest.iter()) =>
-        {
-            rest.to_vec()
-        }
-        all => all.to_vec(),
     }
 }

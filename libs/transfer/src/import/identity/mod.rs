@@ -1,248 +1,321 @@
-//! The identity of rows without a key field, so that none is stored twice.
+//! Recognises the rows that are stored already, although the key of a row does not lead to its record.
 //!
-//! | rows | identity | file |
+//! | the record | is found by | file |
 //! |---|---|---|
-//! | with a key of several fields, or compared as a whole | a keyed hash of the values | `content.rs` |
-//! | others | a keyed hash of the file, and the place in it | `journal.rs` |
-//! | compared as a whole, after options or notations have changed | their event time, and the lasting parts of their values | `reinterpreted.rs` |
-//! | compared as a whole, after `unpack`, `expand_dots` or the rounding has changed | their values, with all of these applied | `nesting.rs` |
-//! | others, after the file was edited | their values, among the records of the unfinished import | `corrected.rs` |
+//! | has a hash of the same values or key fields as its key | this key | `content.rs` |
+//! | comes from a file with the same bytes | the place of its row | `journal.rs` |
+//! | is any other one | its values | `stored_rows.rs` |
+//! | was erased | its key | `erased_rows.rs` |
+//!
+//! `plan.rs` chooses the records that an import is compared with. If an import would store known rows again, `known_rows.rs`
+//! reports them.
 
+pub mod added_fields;
+mod columns;
 mod content;
-mod corrected;
-mod differently_keyed;
+mod erased_rows;
+mod fingerprint;
+mod input_rows;
 mod journal;
-mod nesting;
-mod reinterpreted;
+mod known_rows;
+mod plan;
+mod stored_rows;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 mod values;
 
 use std::collections::BTreeSet;
 
-use blockdb::{Code, Collection, Error, LogBound, Result};
+use blockdb::{Code, Collection, Error, Result};
 use ring::hmac;
 
 use super::OnExisting;
-use super::parse::ImportBatch;
+use super::parse::{ImportBatch, ImportItem};
+use super::rejected::Rejection;
 use super::run::{ImportRequest, PreparedInput};
 
-pub use content::{ContentKeyGenerator, common_columns, compared_columns};
-use differently_keyed::DifferentlyKeyedRecords;
-use journal::ImportJournal;
+pub use columns::{ColumnSelector, RowComparison, common_columns};
+pub use content::ContentKeyGenerator;
+use erased_rows::{ErasedPlaces, ErasedRowHashes, mark_rows_between_neighbours};
+pub use fingerprint::ReadingChanges;
+use input_rows::InputRows;
 pub use journal::JournalFileEntry;
-use nesting::RenestedRows;
-pub use reinterpreted::ReadingChanges;
-use reinterpreted::ReinterpretedRows;
+use journal::JournalPlan;
+use stored_rows::{RecordMatch, StoredRows};
 
-const OTHER_OPTIONS_NOTE: &str =
-    "rows that were stored with other options are left out, and their records keep their values";
+/// Number of keys that are looked up together.
+const LOOKUP_BATCH_KEYS: usize = 1000;
+
+/// What an import does with a row.
+enum RowStatus {
+    New,
+    Stored,
+    Erased,
+    Rejected(Error),
+}
+
+/// Where the rows of an import get their keys.
+#[derive(Clone, Copy, PartialEq)]
+enum KeySource {
+    /// They are generated, and follow the places in the files.
+    Place,
+    WholeRow,
+    SeveralFields,
+    OneField,
+    /// The input has keys besides its documents, or the collection has a key field. No record then needs a comparison.
+    Given,
+}
+
+/// The numbers of rows that are left out of a batch.
+#[derive(Default)]
+pub struct RemovedRows {
+    pub stored: u64,
+    pub erased: u64,
+}
 
 /// Recognises the stored rows of one import.
-#[derive(Default)]
 pub struct RowDeduplicator {
-    /// The imported files without keys, as the collection's profile lists them.
-    journal: Option<ImportJournal>,
-    differently_keyed: DifferentlyKeyedRecords,
-    reinterpreted: Option<ReinterpretedRows>,
-    renested: Option<RenestedRows>,
-    /// Whether rows can be stored already. Otherwise each batch keeps its size.
-    pub may_have_stored_rows: bool,
+    collection: Collection,
+    key_source: KeySource,
+    on_existing: OnExisting,
+    has_state_file: bool,
+    /// `None` for a pipe.
+    rows: Option<InputRows>,
+    journal: Option<JournalPlan>,
+    stored: Option<StoredRows>,
+    erased_keys: BTreeSet<String>,
+    erased_hashes: Option<ErasedRowHashes>,
+    erased_places: ErasedPlaces,
+    /// The file of the last row, and whether a record was found for one of its rows.
+    current_file: Option<(usize, bool)>,
 }
 
 impl RowDeduplicator {
-    /// Removes the items that are stored already, and returns their number.
-    pub fn remove_stored(&mut self, batch: &mut ImportBatch) -> Result<u64> {
-        let count = batch.len();
-        if let Some(journal) = self.journal.as_mut().filter(|_| self.may_have_stored_rows) {
-            journal.remove_stored(batch)?;
+    /// Whether rows can be stored already. Otherwise each batch keeps its size.
+    pub fn may_have_stored_rows(&self) -> bool {
+        self.stored.as_ref().is_some_and(|it| it.record_count > 0)
+            || self.erased_hashes.is_some()
+            || self.journal.as_ref().is_some_and(JournalPlan::has_known_files)
+    }
+
+    /// Removes the items that are stored already, or whose records were erased.
+    pub fn remove_stored(&mut self, batch: &mut ImportBatch) -> Result<RemovedRows> {
+        let mut removed = RemovedRows::default();
+        if self.key_source != KeySource::WholeRow && !self.may_have_stored_rows() {
+            return Ok(removed);
         }
-        // The comparisons count equal rows, so each has to see all items.
-        let reinterpreted =
-            self.reinterpreted.as_mut().map(|it| it.find_stored_keys(&batch.items)).transpose()?;
-        let renested_keys =
-            self.renested.as_mut().map(|it| it.find_stored_keys(&batch.items)).transpose()?;
-        self.differently_keyed.remove_from(batch);
-        for stored in reinterpreted.into_iter().chain(renested_keys) {
-            batch.items.retain(|item| item.key.as_ref().is_none_or(|key| !stored.contains(key)));
+        let statuses = self.statuses(&batch.items)?;
+        for (item, status) in std::mem::take(&mut batch.items).into_iter().zip(statuses) {
+            match status {
+                RowStatus::New => batch.items.push(item),
+                RowStatus::Stored => removed.stored += 1,
+                RowStatus::Erased => removed.erased += 1,
+                RowStatus::Rejected(error) => {
+                    batch.rejected.push(Rejection::new(item.line, &error))
+                }
+            }
         }
-        Ok((count - batch.len()) as u64)
+        if removed.erased > 0 {
+            batch.add_note("rows whose records were erased are left out".to_owned());
+        }
+        Ok(removed)
     }
 
     /// Gives keys to the rows of files that have none.
     pub fn assign_keys(&self, batch: &mut ImportBatch) {
         self.journal.iter().for_each(|journal| journal.assign_keys(batch));
     }
+
+    fn statuses(&mut self, items: &[ImportItem]) -> Result<Vec<RowStatus>> {
+        let mut statuses = match &self.journal {
+            Some(journal) => journal.statuses(&self.collection, items, &self.erased_keys)?,
+            None => items.iter().map(|_| RowStatus::New).collect(),
+        };
+        let mut records = Vec::with_capacity(items.len());
+        for (item, status) in items.iter().zip(&mut statuses) {
+            if self.current_file.is_none_or(|(file_index, _)| file_index != item.line.file_index) {
+                self.begin_file(item)?;
+            }
+            records.push(self.compare(item, status)?);
+        }
+        if self.key_source == KeySource::Place {
+            for (item, status) in items.iter().zip(&mut statuses) {
+                if matches!(status, RowStatus::New) && self.erased_places.contains(item) {
+                    *status = RowStatus::Erased;
+                }
+            }
+        } else {
+            mark_rows_between_neighbours(&records, &mut statuses);
+        }
+        Ok(statuses)
+    }
+
+    /// Compares the rows before `first`, which a state file has skipped. Their records must not answer for later rows.
+    fn begin_file(&mut self, first: &ImportItem) -> Result<()> {
+        self.current_file = Some((first.line.file_index, false));
+        let has_skipped_rows =
+            self.has_state_file && first.document_number > 1 && self.may_have_stored_rows();
+        let Some(rows) = self.rows.clone().filter(|_| has_skipped_rows) else { return Ok(()) };
+        for item in rows.of_file(first.line.file_index) {
+            if item.document_number >= first.document_number {
+                break;
+            }
+            self.compare(&item, &mut RowStatus::New)?;
+        }
+        Ok(())
+    }
+
+    /// Looks for the record of the next row by its values, and corrects the `status` that its place has shown.
+    fn compare(
+        &mut self,
+        item: &ImportItem,
+        status: &mut RowStatus,
+    ) -> Result<Option<RecordMatch>> {
+        let is_new = matches!(status, RowStatus::New);
+        if self.key_source == KeySource::Place {
+            return match is_new {
+                true => self.compare_with_unfinished_import(item, status),
+                false => Ok(None),
+            };
+        }
+        let has_row_key = self.key_source == KeySource::WholeRow;
+        let may_have_other_key = !has_row_key || item.comparison.may_have_row_number();
+        if let Some(hashes) = self.erased_hashes.as_mut().filter(|_| may_have_other_key)
+            && hashes.has_next(item)?
+        {
+            *status = RowStatus::Erased;
+            return Ok(None);
+        }
+        let Some(stored) = &mut self.stored else { return Ok(None) };
+        let Some(record) = stored.take(item)? else {
+            if has_row_key && may_have_other_key && is_new {
+                stored.add(item)?;
+            }
+            return Ok(None);
+        };
+        if is_new {
+            *status = self.status_for(item, &record)?;
+        }
+        Ok(Some(record))
+    }
+
+    fn status_for(&self, item: &ImportItem, record: &RecordMatch) -> Result<RowStatus> {
+        if self.key_source != KeySource::OneField || self.on_existing == OnExisting::Skip {
+            return Ok(RowStatus::Stored);
+        }
+        let Some(key) = item.valid_key() else { return Ok(RowStatus::New) };
+        // If the key has a record too, the usual rules for existing keys apply.
+        if self.collection.get_many(&[key])?.iter().any(Option::is_some) {
+            return Ok(RowStatus::New);
+        }
+        if record.is_equal {
+            return Ok(RowStatus::Stored);
+        }
+        Ok(RowStatus::Rejected(Error::new(
+            Code::DuplicateKey,
+            format!(
+                "a record with {key:?} in the key field has other values, and cannot be revised, because it was stored without this key; import all files into a new collection"
+            ),
+        )))
+    }
+
+    fn compare_with_unfinished_import(
+        &mut self,
+        item: &ImportItem,
+        status: &mut RowStatus,
+    ) -> Result<Option<RecordMatch>> {
+        let file_index = item.line.file_index;
+        let journal = self.journal.as_ref().filter(|it| it.files[file_index].has_earlier_versions);
+        let Some((journal, stored)) = journal.zip(self.stored.as_mut()) else { return Ok(None) };
+        let record = stored.take(item)?;
+        if let Some(record) = &record {
+            *status = RowStatus::Stored;
+            self.erased_places.add_neighbours_of(item, record);
+            self.current_file = Some((file_index, true));
+        } else if self.current_file == Some((file_index, false))
+            && journal.was_place_erased(item, &self.erased_keys)
+        {
+            // Before the first record, nothing shows that lines have moved.
+            *status = RowStatus::Erased;
+        }
+        Ok(record)
+    }
 }
 
 impl ImportRequest {
     /// Stores the decisions and the files in the profile, before the first row.
-    pub(super) fn prepare_deduplication(
+    pub(super) fn remember_import(
         &mut self,
-        collection: &Collection,
         prepared: &PreparedInput,
-    ) -> Result<RowDeduplicator> {
-        let Some(first) = &prepared.first_batch else { return Ok(RowDeduplicator::default()) };
-        // `decision` says how this import reads its input and gives keys to the rows.
-        let by_content = prepared.decision.has_hashed_content_keys;
-        let by_position = !by_content
-            && first.key_field.is_none()
-            && first.items.iter().all(|item| item.key.is_none());
-        // A state file (`state`) tracks the stored rows itself.
-        let has_journal = self.options.state.is_none()
-            && (by_position || (by_content && self.options.on_existing == OnExisting::Skip));
-        let open = |lookahead| {
-            ImportJournal::open(collection, self, &prepared.decision, lookahead, by_position)
-        };
-        let mut journal =
-            prepared.lookahead.as_ref().filter(|_| has_journal).map(open).transpose()?;
-        let differently_keyed = if by_content {
-            self.load_differently_keyed_records(collection, prepared)?
-        } else {
-            DifferentlyKeyedRecords::default()
-        };
-
+        deduplicator: &mut RowDeduplicator,
+    ) -> Result<()> {
+        if prepared.first_batch.is_none() {
+            return Ok(());
+        }
+        let has_hashed_keys = prepared.decision.has_hashed_content_keys;
+        let assigns_keys =
+            deduplicator.key_source == KeySource::Place && !deduplicator.has_state_file;
+        let journal = deduplicator.journal.as_ref().filter(|_| assigns_keys);
         let secret = self.stored_import_profile.secret.clone();
-        let updated = self.stored_import_profile.update(collection, |profile| {
+        let updated = self.stored_import_profile.update(&deduplicator.collection, |profile| {
             prepared.decision.update_profile(&self.options, profile);
             journal.iter().for_each(|journal| journal.update_profile(profile, false));
         });
         match updated {
-            Ok(()) if by_content && self.stored_import_profile.secret != secret => {
-                return Err(Error::new(
+            Ok(()) if has_hashed_keys && self.stored_import_profile.secret != secret => {
+                Err(Error::new(
                     Code::Conflict,
                     "another first import has begun at the same time; repeat this one",
-                ));
+                ))
             }
             // An earlier server or node cannot store a profile, but can store the records.
             Err(error)
-                if !by_content
+                if !has_hashed_keys
                     && matches!(
                         error.code(),
                         Code::Unsupported | Code::PreconditionFailed | Code::TooLarge
                     ) =>
             {
                 self.messages.note(&format!("the collection cannot remember this import, so a repeat does not continue it: {}", error.detail()));
-                journal = journal.filter(ImportJournal::may_have_stored_rows);
+                deduplicator.journal.take_if(|it| !it.has_known_files());
+                Ok(())
             }
-            updated => updated?,
+            updated => updated,
         }
-        let reinterpreted = self.load_reinterpreted_rows(collection, prepared)?;
-        let renested = self.load_renested_rows(collection, prepared)?;
-        let may_have_stored_rows = reinterpreted.is_some()
-            || renested.is_some()
-            || !differently_keyed.is_empty()
-            || journal.as_ref().is_some_and(ImportJournal::may_have_stored_rows);
-        Ok(RowDeduplicator {
-            journal,
-            differently_keyed,
-            reinterpreted,
-            renested,
-            may_have_stored_rows,
-        })
-    }
-
-    /// Whether rows are compared with the stored ones as a whole.
-    fn derives_keys_from_rows(&self, prepared: &PreparedInput) -> bool {
-        prepared.decision.has_hashed_content_keys
-            && self.options.key_field.is_none()
-            && self.options.on_existing == OnExisting::Skip
-    }
-
-    /// Reads the records if imports have nested their fields in different ways, and rows are compared as a whole.
-    fn load_renested_rows(
-        &self,
-        collection: &Collection,
-        prepared: &PreparedInput,
-    ) -> Result<Option<RenestedRows>> {
-        let profile = &self.stored_import_profile.profile;
-        if !profile.reading_changes.nesting || !self.derives_keys_from_rows(prepared) {
-            return Ok(None);
-        }
-        if prepared.decision.reading_changes.nesting {
-            self.messages.note(OTHER_OPTIONS_NOTE);
-        }
-        let mut ignored_columns =
-            prepared.decision.table.as_ref().map(|it| it.column_names()).unwrap_or_default();
-        let compared_column_sets = compared_columns(&profile.compared, &ignored_columns);
-        ignored_columns.retain(|name| !compared_column_sets.contains(name));
-        RenestedRows::read(collection, ignored_columns).map(Some)
-    }
-
-    /// Reads the records that were stored with other options or notations, if the rows of a table are compared as a whole.
-    fn load_reinterpreted_rows(
-        &self,
-        collection: &Collection,
-        prepared: &PreparedInput,
-    ) -> Result<Option<ReinterpretedRows>> {
-        let ImportRequest { options, stored_import_profile: stored_profile, .. } = self;
-        let decision = &prepared.decision;
-        let changes = stored_profile.profile.reading_changes;
-        // `before_seq` is the size of the log when options or notations last changed, and 0 if they never did.
-        let is_needed =
-            self.derives_keys_from_rows(prepared) && changes.before_seq > 0 && !options.expand_dots;
-        let Some(table) = decision.table.as_ref().filter(|_| is_needed) else { return Ok(None) };
-        if decision.reading_changes.numbers || decision.reading_changes.letters {
-            self.messages.note(OTHER_OPTIONS_NOTE);
-        }
-        ReinterpretedRows::read(
-            collection,
-            &stored_profile.profile,
-            table.column_names(),
-            decision.date_field.as_deref(),
-        )
-        .map(Some)
-    }
-
-    /// Reads the records that were stored before rows got keys from their values.
-    fn load_differently_keyed_records(
-        &self,
-        collection: &Collection,
-        prepared: &PreparedInput,
-    ) -> Result<DifferentlyKeyedRecords> {
-        let columns =
-            prepared.decision.table.as_ref().filter(|_| !self.options.expand_dots).map(|it| {
-                compared_columns(&self.stored_import_profile.profile.compared, &it.column_names())
-            });
-        let key_generator = ContentKeyGenerator::new(
-            KeyedHasher::new(&self.stored_import_profile.secret),
-            self.options.key_field.as_deref(),
-        )
-        .with_columns(columns);
-        let has_other_prefix = |key: &Result<String>| {
-            !key.as_ref().is_ok_and(|it| it.starts_with(&key_generator.prefix))
-        };
-        // `LogBound::Open` means no bound, so all erased keys are returned.
-        let erased: BTreeSet<String> = collection
-            .erased_keys(LogBound::Open)
-            .filter(has_other_prefix)
-            .collect::<Result<_>>()?;
-        if !erased.is_empty() {
-            self.messages.note("some erased records were imported without comparing rows, so their rows are only recognised next to their neighbours");
-        }
-        let differently_keyed = DifferentlyKeyedRecords::read(collection, key_generator, &erased)?;
-        if self.options.on_existing == OnExisting::Revise && !differently_keyed.is_empty() {
-            return Err(Error::invalid(
-                "the collection has records with other keys, which these fields cannot revise; import into a new collection",
-            ));
-        }
-        Ok(differently_keyed)
     }
 
     /// Notes that all files were read. They are complete unless something was rejected.
     pub(super) fn finish_journal(
         &mut self,
-        collection: &Collection,
         deduplicator: &RowDeduplicator,
         is_complete: bool,
     ) -> Result<()> {
-        let Some(journal) = &deduplicator.journal else { return Ok(()) };
-        journal.report_unmatched_records();
+        let Some(journal) = deduplicator.journal.as_ref().filter(|it| !it.entries.is_empty())
+        else {
+            return Ok(());
+        };
+        let has_places = deduplicator.key_source == KeySource::Place;
+        // A state file does not read rejected lines again.
+        let is_complete = is_complete || deduplicator.has_state_file;
+        if let Some(stored) = &deduplicator.stored
+            && has_places
+            && !deduplicator.has_state_file
+            && let count @ 1.. = stored.record_count.saturating_sub(stored.matched_count)
+        {
+            self.messages.note(&format!(
+                "the input has changed or removed {count} of the rows that the unfinished import has stored; their records remain"
+            ));
+        }
         if !is_complete {
             self.messages.note("correct the file or the options, and import it again; its stored rows are not stored twice");
         }
-        self.stored_import_profile
-            .update(collection, |profile| journal.update_profile(profile, is_complete))
+        if !is_complete && !has_places {
+            return Ok(());
+        }
+        self.stored_import_profile.update(&deduplicator.collection, |profile| {
+            journal.update_profile(profile, is_complete)
+        })
     }
 }
 

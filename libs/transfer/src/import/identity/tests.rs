@@ -1,5 +1,7 @@
 //! No sequence of imports stores a row twice, and no repeat brings an erased row back.
 
+mod each_row_once;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,6 +1,6 @@
 //! The values of a row in a form that does not depend on the types of its columns, which a correction can change.
 
-use blockdb::{Object, Value};
+use blockdb::{Document, Object, Result, Value};
 
 use crate::event_time::DERIVED_TIME_FIELD;
 use crate::event_time::lenient_parser::{self, DateOrder, ParsedTime};
@@ -24,6 +24,15 @@ pub enum ValueEquivalence {
     Row,
     /// Dates with the same numbers, because a spreadsheet rewrites them.
     EditedRow,
+}
+
+/// The values that a document has in the `fields` of a key.
+pub fn key_values(document: &Document, fields: &[String]) -> Result<Object> {
+    let mut values = Object::new();
+    for field in fields {
+        values.extend(document.get(field)?.map(|value| (field.as_str(), value)));
+    }
+    Ok(values)
 }
 
 /// The bytes that are hashed for these fields.

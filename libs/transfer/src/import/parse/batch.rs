@@ -3,6 +3,7 @@
 use blockdb::Document;
 
 use crate::collection_setup::CollectionSetup;
+use crate::import::identity::RowComparison;
 use crate::import::rejected::{InputLine, Rejection};
 use crate::import::row::TableRow;
 use crate::import::state_file::position::{DocumentPosition, FileProgress};
@@ -26,6 +27,8 @@ pub struct ImportItem {
     /// Whether the export may have left out earlier revisions.
     pub is_from_partial_export: bool,
     pub document: Document,
+    /// The fields by which the document is compared with records that have other keys.
+    pub comparison: RowComparison,
     /// The cells, if the input is a table that is compared with stored records.
     pub row: Option<Box<TableRow>>,
 }

@@ -9,6 +9,7 @@ use super::{InputParser, ParsedContent, ParsedText, lenient_json};
 use crate::collection_setup::CollectionSetup;
 use crate::import::dotted_names;
 use crate::import::export_formats::{self, SourceFormat, dynamodb, journald, mongodb};
+use crate::import::identity::added_fields;
 use crate::input::escape_invalid_utf8;
 
 impl InputParser {
@@ -136,6 +137,7 @@ impl InputParser {
             true => dotted_names::expand(document.try_to_object()?)?.try_into()?,
             false => document,
         };
+        let document = added_fields::add_to(document, &self.options.added_fields)?;
         let document = match &self.options.date_rewrite {
             Some(dates) => dates.apply(document)?,
             None => document,

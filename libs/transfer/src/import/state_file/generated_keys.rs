@@ -2,6 +2,7 @@
 //! follow from the number of the document in its file. So a repeated batch has the same keys.
 
 use blockdb::hosting::system::Host;
+use blockdb::{Collection, Record, Result};
 use serde::{Deserialize, Serialize};
 
 /// Bits at the end of a key. They are random, and the same for all documents of a file.
@@ -20,6 +21,23 @@ pub struct KeyGenerator {
     /// Position of the file in the import. It orders files that were begun in the same millisecond.
     file: u16,
     random: u32,
+    /// Number of consecutive files that an entry of the journal covers. Version 0.2 has not recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    files: Option<usize>,
+}
+
+/// The number of the document in a generated key. Returns `None` if the key is not a UUID.
+pub fn number_in_key(key: &str) -> Option<u64> {
+    Some(number_in_bits(parse_key(key)?))
+}
+
+fn parse_key(key: &str) -> Option<u128> {
+    let key = Some(key).filter(|it| it.len() == uuid::fmt::Hyphenated::LENGTH)?;
+    uuid::Uuid::try_parse(key).ok().map(|it| it.as_u128())
+}
+
+fn number_in_bits(bits: u128) -> u64 {
+    (bits as u64 >> RANDOM_BITS) & ((1 << NUMBER_BITS) - 1)
 }
 
 impl KeyGenerator {
@@ -28,7 +46,7 @@ impl KeyGenerator {
         let host = Host::real();
         let begun_ms = u64::try_from(host.clock.wall_us() / 1000).unwrap_or_default();
         let random = u32::from_le_bytes(host.random.random_bytes());
-        KeyGenerator { begun_ms, file: (file & 0xfff) as u16, random }
+        KeyGenerator { begun_ms, file: (file & 0xfff) as u16, random, files: None }
     }
 
     /// The keys for the file that comes `count` places later in the same import.
@@ -41,6 +59,28 @@ impl KeyGenerator {
         }
     }
 
+    /// The keys for `count` files, of which this is the first.
+    pub fn for_files(self, count: usize) -> Self {
+        KeyGenerator { files: Some(count), ..self }
+    }
+
+    pub fn is_for_several_files(&self) -> bool {
+        self.files.is_some_and(|it| it > 1)
+    }
+
+    /// Whether these are the keys of the first file of an import, whose number of files is unknown.
+    pub fn may_be_uncounted_set(&self) -> bool {
+        self.files.is_none() && self.file == 0
+    }
+
+    pub fn is_for_other_file_of(&self, other: &KeyGenerator) -> bool {
+        self.random == other.random && !self.has_same_keys(other)
+    }
+
+    pub fn has_same_keys(&self, other: &KeyGenerator) -> bool {
+        KeyGenerator { files: other.files, ..*self } == *other
+    }
+
     /// Like [`KeyGenerator::key`], but neighbours differ in their last digits, by which people tell keys apart.
     pub fn row_key(&self, number: u64) -> String {
         let random = self.random.wrapping_add((number as u32).wrapping_mul(0x9E37_79B1));
@@ -48,16 +88,33 @@ impl KeyGenerator {
     }
 
     /// The beginning of all keys.
-    pub fn prefix(&self) -> String {
+    fn prefix(&self) -> String {
         self.key(0)[..FILE_PREFIX_CHARS].to_owned()
     }
 
-    /// The number for which [`KeyGenerator::row_key`] returns `key`.
-    pub fn row_number_of(&self, key: &str) -> Option<u64> {
-        let suffix_bits =
-            u64::from_str_radix(&key.get(FILE_PREFIX_CHARS..)?.replace('-', ""), 16).ok()?;
-        Some((suffix_bits >> RANDOM_BITS) & ((1 << NUMBER_BITS) - 1))
-            .filter(|it| self.row_key(*it) == key)
+    /// The file, counted from this one, and the number for which [`KeyGenerator::row_key`] returns `key`.
+    pub fn locate(&self, key: &str) -> Option<(usize, u64)> {
+        let bits = parse_key(key)?;
+        let files_since_1970 = |begun_ms: u128, file: u128| (begun_ms << 12) | (file & 0xfff);
+        let file = files_since_1970(bits >> 80, bits >> 64)
+            .checked_sub(files_since_1970(self.begun_ms.into(), self.file.into()))?;
+        let file = usize::try_from(file).ok().filter(|it| *it < self.files.unwrap_or(1))?;
+        let number = number_in_bits(bits);
+        (self.for_later_file(file).row_key(number) == key).then_some((file, number))
+    }
+
+    /// The records with the row keys of the files from `first_file` on.
+    pub fn records(
+        self,
+        collection: &Collection,
+        first_file: usize,
+        is_reversed: bool,
+    ) -> Result<impl Iterator<Item = Result<Record>> + use<>> {
+        let start = self.for_later_file(first_file).prefix();
+        let end = self.for_later_file(self.files.unwrap_or(1)).prefix();
+        let records = collection.scan(start.as_str()..end.as_str()).reverse(is_reversed).iter()?;
+        // Other writers can have made keys in the same millisecond.
+        Ok(records.filter(move |it| !it.as_ref().is_ok_and(|it| self.locate(&it.key).is_none())))
     }
 
     /// The key of the document with this number. Keys have the order of the documents.
@@ -82,7 +139,8 @@ mod tests {
 
     #[test]
     fn keys_are_valid_and_have_the_order_of_the_documents() {
-        let keys = |file| KeyGenerator { begun_ms: 0x0190_1234_5678, file, random: 0x23 };
+        let keys =
+            |file| KeyGenerator { begun_ms: 0x0190_1234_5678, file, random: 0x23, files: None };
         assert_eq!(keys(1).key(1), "01901234-5678-7001-8000-000004000023");
         let numbers = [(1, 1), (1, 2), (1, 0xffff), (1, 1 << 30), (1, 1 << 35), (2, 1), (2, 2)];
         let keys: Vec<String> =
