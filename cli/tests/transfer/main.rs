@@ -7,6 +7,7 @@ mod bank_statements;
 // No command may write the user's files among those of a database.
 mod destinations;
 mod erased;
+mod event_times;
 mod export;
 mod export_parquet;
 mod formats;
@@ -18,4 +19,5 @@ mod import_missing;
 mod import_preview;
 // Overlapping bank statements store each payment once.
 mod overlaps;
+mod second_files;
 mod tables;
