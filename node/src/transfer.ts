@@ -48,7 +48,7 @@ export interface ImportOptions {
   /** The format of the input, if it is not detected. */
   format?: 'json' | 'csv' | 'tsv' | 'copy'
   /** For tables: the types of columns. `*` stands for all others. */
-  types?: { [column: string]: 'text' | 'int' | 'float' | 'bool' | 'timestamp' }
+  types?: { [column: string]: 'text' | 'int' | 'float' | 'debit' | 'bool' | 'timestamp' }
   /** For tables: the character between the fields. */
   separator?: string
   /** For tables: the character before the decimals of a number. */
@@ -100,6 +100,10 @@ export interface RejectedLine {
 
 /** The result of an import. */
 export interface ImportReport {
+  /** The sum of `inserted`, `revised`, `unchanged`, `leftOut` and `rejected`. */
+  read: number
+  /** Rows of tables that are not records, such as titles, empty rows and totals. */
+  leftOut: number
   /** New records. With `onExisting: 'reject'`, also the later revisions in an export. */
   inserted: number
   /** Documents that became the next revision of an existing key. */
@@ -122,6 +126,8 @@ export interface ImportReport {
 /** The documents of an input, as an import would store them. */
 export interface ImportPreview {
   documents: number
+  /** Rows of tables that are not records, such as titles, empty rows and totals. */
+  leftOut: number
   rejected: number
   /** The formats of the files, in words. */
   formats: string[]

@@ -41,6 +41,7 @@ pub(crate) enum ImportSetting {
     /// The field whose array has the documents.
     RecordsAt(String),
     Separator(u8),
+    TimeField(String),
     TimeFormat(String),
     Type(String, ColumnType),
 }
@@ -62,6 +63,7 @@ impl AmbiguityChoice {
                 ImportSetting::KeepAll => options.keep_all = true,
                 ImportSetting::RecordsAt(field) => options.records_at = Some(field),
                 ImportSetting::Separator(separator) => options.separator = Some(separator),
+                ImportSetting::TimeField(field) => options.time_field = Some(field),
                 ImportSetting::TimeFormat(format) => options.time_format = Some(format),
                 ImportSetting::Type(column, kind) => options.types.push((column, kind)),
             }
@@ -75,16 +77,12 @@ impl fmt::Display for AmbiguityChoice {
             ImportSetting::AsIs => option_names::AS_IS_OPTION.to_string(),
             ImportSetting::Columns(names) => option_names::columns_option(names),
             ImportSetting::Header(line) => option_names::HEADER_OPTION.with_value(line),
-            ImportSetting::Decimal(DecimalSeparator::Point) => {
-                option_names::DECIMAL.with_value("point")
-            }
-            ImportSetting::Decimal(DecimalSeparator::Comma) => {
-                option_names::DECIMAL.with_value("comma")
-            }
+            ImportSetting::Decimal(decimal) => option_names::DECIMAL.with_value(decimal.name()),
             ImportSetting::Encoding(encoding) => option_names::ENCODING.with_value(encoding.name()),
             ImportSetting::KeepAll => option_names::KEEP_ALL_OPTION.to_string(),
             ImportSetting::RecordsAt(field) => option_names::RECORDS_AT_OPTION.with_value(field),
             ImportSetting::Separator(byte) => option_names::SEPARATOR.with_value(char::from(*byte)),
+            ImportSetting::TimeField(field) => option_names::TIME_FIELD.with_value(field),
             ImportSetting::TimeFormat(format) => option_names::TIME_FORMAT.with_value(format),
             ImportSetting::Type(column, kind) => format_type_option(column, *kind),
         });

@@ -48,7 +48,7 @@ const LOGGER_TIME_NAMES: [&str; 8] =
 const SECONDARY_DATE_NAME_PARTS: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate \
     acquir acquisition nabycia";
 /// Parts of the names of dates on which no event was recorded, and of durations.
-const UNRELATED_NAME_PARTS: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic exdividend";
+const UNRELATED_NAME_PARTS: &str = "birth born geburt naissance due expir deadline maturity version duration hours length elapsed uptime responsetime timeout monotonic exdividend";
 
 /// A field whose values are times.
 #[derive(Clone, Debug, PartialEq)]

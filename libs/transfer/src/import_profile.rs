@@ -8,7 +8,7 @@ use blockdb::hosting::text::hex;
 use blockdb::{Code, Collection, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::import::{Conversions, JournalFileEntry, ReadingChanges};
+use crate::import::{Conversions, JournalFileEntry, KnownAccount, ReadingChanges};
 use crate::input::RememberedReadOptions;
 
 /// An attempt to change the profile fails only if another import has succeeded.
@@ -30,6 +30,10 @@ pub struct Profile {
     pub has_numeric_dates: Option<bool>,
     /// The field with the list of documents, or the table or sheet of a dump or a workbook.
     pub records_at: Option<String>,
+    /// Whether `records_at` was recognised as the list of a page. Then other objects with such a list are not unwrapped.
+    pub is_page_list: bool,
+    /// The accounts that the lines above the headers of tables have named.
+    pub accounts: Vec<KnownAccount>,
     /// The last `time_format` that an import has named.
     pub time_format: Option<String>,
     pub keep_all: bool,

@@ -78,7 +78,7 @@ impl TransferCall {
             value.as_object()?.iter().map(declared).collect::<Option<Vec<_>>>()
         };
         let expected_types =
-            r#"names of columns with "text", "int", "float", "bool" or "timestamp""#;
+            r#"names of columns with "text", "int", "float", "debit", "bool" or "timestamp""#;
         let batch =
             reader.take_u64(option_names::BATCH)?.map(|it| it.try_into().unwrap_or(usize::MAX));
         let on_existing = reader.take_choice(option_names::ON_EXISTING_OPTION, &on_existing)?;

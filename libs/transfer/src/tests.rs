@@ -1,6 +1,8 @@
 //! Tests of the public calls. The tests of the command (`cli/tests/transfer`) cover the formats, also with servers.
 #![allow(clippy::disallowed_methods, reason = "the tests write the user's files")]
 
+mod faithfulness;
+
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -59,7 +59,7 @@ class ImportOptions(TypedDict, total=False):
     """The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16."""
     format: Literal["json", "csv", "tsv", "copy"] | None
     """The format of the input, if it is not detected."""
-    types: Mapping[str, Literal["text", "int", "float", "bool", "timestamp"]] | None
+    types: Mapping[str, Literal["text", "int", "float", "debit", "bool", "timestamp"]] | None
     """For tables: the types of columns. `*` stands for all others."""
     separator: str | None
     """For tables: the character between the fields."""

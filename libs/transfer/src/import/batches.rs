@@ -2,7 +2,7 @@
 //! While the input delivers nothing, the writing thread takes the batch that is being filled. So events that arrive
 //! slowly through a pipe are stored in time, and files are still stored in full batches.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -18,6 +18,30 @@ use crate::Observer;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A batch that is not full is taken after this many intervals without a full one.
 const IDLE_POLLS_MAX: u32 = 5;
+
+/// How many rows the inputs have had so far.
+#[derive(Debug, Default)]
+pub struct InputCounts {
+    /// The documents in batches, including the rejected ones.
+    documents: AtomicU64,
+    left_out: AtomicU64,
+}
+
+impl InputCounts {
+    /// Adds rows that are in no batch, such as titles and totals.
+    pub fn add_left_out(&self, count: u64) {
+        self.left_out.fetch_add(count, Ordering::Relaxed);
+    }
+
+    pub fn left_out(&self) -> u64 {
+        self.left_out.load(Ordering::Relaxed)
+    }
+
+    /// The number of all rows.
+    pub fn read(&self) -> u64 {
+        self.documents.load(Ordering::Relaxed) + self.left_out()
+    }
+}
 
 /// The batch that the reading thread fills.
 #[derive(Debug, Default)]
@@ -75,6 +99,7 @@ pub struct BatchReceiver {
     pub yields_empty_batch_on_pause: bool,
     /// Applied to each batch that is returned.
     pub conversions: Conversions,
+    pub counts: Arc<InputCounts>,
 }
 
 impl BatchReceiver {
@@ -83,6 +108,7 @@ impl BatchReceiver {
         thread: JoinHandle<()>,
         observer: Arc<dyn Observer>,
         open_batch: Option<(Arc<Mutex<OpenBatch>>, Arc<AtomicBool>)>,
+        counts: Arc<InputCounts>,
     ) -> Self {
         BatchReceiver {
             receiver,
@@ -94,6 +120,7 @@ impl BatchReceiver {
             has_batch_since_pause: true,
             yields_empty_batch_on_pause: false,
             conversions: Conversions::default(),
+            counts,
         }
     }
 
@@ -127,6 +154,7 @@ impl BatchReceiver {
 
     fn apply_conversions(&self, batch: Result<ImportBatch>) -> Result<ImportBatch> {
         let mut batch = batch?;
+        self.counts.documents.fetch_add(batch.len() as u64, Ordering::Relaxed);
         self.conversions.apply(&mut batch);
         Ok(batch)
     }

@@ -30,6 +30,9 @@ pub struct AmountField {
     decimal: DecimalSeparator,
     /// An amount in another currency stays text, so that no sum mixes them.
     currency: Option<String>,
+    /// Whether an amount with `CR` stays text, because only `DR` next to it would show its sign.
+    #[serde(default)]
+    keeps_credits: bool,
 }
 
 impl AmountField {
@@ -63,6 +66,9 @@ impl AmountField {
             names: names.iter().map(|it| (*it).to_owned()).collect(),
             decimal,
             currency,
+            keeps_credits: !texts
+                .iter()
+                .any(|it| matches!(number::strip_debit_credit_mark(it), Some((_, "-")))),
         };
         (texts.iter().any(is_formatted) && texts.iter().all(|it| field.parse_amount(it).is_some()))
             .then_some(field)
@@ -72,10 +78,26 @@ impl AmountField {
         if text.is_empty() || is_missing_value_marker(text) {
             return Some(Value::Null);
         }
+        if self.keeps_credits && number::strip_debit_credit_mark(text).is_some() {
+            return None;
+        }
         let amount = number::strip_accounting_notation(text);
         let is_same_currency =
             amount.currency.is_none() || amount.currency == self.currency.as_deref();
         number::value_from_json(&amount.parse(self.decimal).filter(|_| is_same_currency)?.json)
+    }
+
+    /// The first text of this field that is not converted.
+    pub fn first_kept_text<'d>(&self, documents: &'d [Object]) -> Option<&'d str> {
+        let (last, outer) = self.names.split_last()?;
+        let text_in = |document: &'d Object| {
+            outer
+                .iter()
+                .try_fold(document, |it, name| it.get(name)?.as_object())?
+                .get(last)?
+                .as_str()
+        };
+        documents.iter().filter_map(text_in).find(|it| self.parse_amount(it.trim()).is_none())
     }
 
     fn convert(&self, object: &mut Object, depth: usize) {

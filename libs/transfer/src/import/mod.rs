@@ -49,6 +49,7 @@ use crate::failure::TransferResult;
 use crate::option_names::{self, STATE};
 
 pub use conversions::Conversions;
+pub use decision::KnownAccount;
 pub use existing_keys::OnExisting;
 pub use identity::{JournalFileEntry, ReadingChanges};
 pub use options::ImportOptions;
@@ -63,6 +64,10 @@ const STATE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct ImportReport {
+    /// Number of documents and rows that were read. It is the sum of `inserted`, `revised`, `unchanged`, `left_out` and `rejected`.
+    pub read: u64,
+    /// Number of rows of tables that are not records, such as titles, empty rows and totals. The header does not count.
+    pub left_out: u64,
     /// Number of new records. With [`OnExisting::Reject`], it includes the later revisions in an export.
     pub inserted: u64,
     /// Number of documents that became the next revision of an existing key.

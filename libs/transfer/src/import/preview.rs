@@ -25,6 +25,8 @@ const LEVELS_SHOWN: usize = 4;
 pub struct ImportPreview {
     /// Number of readable documents.
     pub documents: u64,
+    /// Number of rows of tables that are not records, such as titles, empty rows and totals.
+    pub left_out: u64,
     /// Number of rejected documents and files.
     pub rejected: u64,
     /// The formats of the files, in words.
@@ -88,6 +90,7 @@ impl ImportRequest {
             )?),
             _ => None,
         };
+        let counts = prepared.remaining_batches.counts.clone();
         for batch in prepared.first_batch.map(Ok).into_iter().chain(prepared.remaining_batches) {
             let mut batch = batch?;
             batch.notes.iter().for_each(|each| reporter.note(each));
@@ -116,7 +119,13 @@ impl ImportRequest {
         }
         let errors = self.messages.rejected_lines();
         let notes = self.messages.notes();
-        Ok(ImportPreview { rejected: reporter.count(), errors, notes, ..preview })
+        Ok(ImportPreview {
+            left_out: counts.left_out(),
+            rejected: reporter.count(),
+            errors,
+            notes,
+            ..preview
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use blockdb::{Code, Error, InsertMany, Result};
 
-use super::batches::{BatchReceiver, OpenBatch, lock_open_batch};
+use super::batches::{BatchReceiver, InputCounts, OpenBatch, lock_open_batch};
 use super::input_pass::{InputReader, NumberedText};
 use super::inputs::ImportInputs;
 use super::parse::{ImportBatch, InputParser, ParseOptions};
@@ -42,8 +42,16 @@ pub fn spawn(
         .filter(|_| allows_partial_batches)
         .map(|waiting| (open_batch.clone(), waiting));
     let contents = inputs.tracked_contents.take().unwrap_or_default();
-    let reader =
-        ReaderThread { inputs, parse_options, open_batch, sender, contents, progress: None };
+    let counts = Arc::<InputCounts>::default();
+    let reader = ReaderThread {
+        inputs,
+        parse_options,
+        open_batch,
+        sender,
+        contents,
+        progress: None,
+        counts: counts.clone(),
+    };
     // `Caller` is the interface whose option names appear in the advice of error messages.
     let caller = Caller::current();
     let thread = std::thread::Builder::new()
@@ -55,7 +63,7 @@ pub fn spawn(
                 format!("cannot start a thread to read the input: {error}"),
             )
         })?;
-    Ok(BatchReceiver::new(receiver, thread, observer, batch_and_waiting_flag))
+    Ok(BatchReceiver::new(receiver, thread, observer, batch_and_waiting_flag, counts))
 }
 
 /// The state of the reading thread.
@@ -69,6 +77,7 @@ struct ReaderThread {
     contents: ContentIndex,
     /// How far the current input is in batches. `None` without a state file.
     progress: Option<ContentProgress>,
+    counts: Arc<InputCounts>,
 }
 
 /// How far the content of an input is stored, or is in batches.
@@ -157,6 +166,10 @@ impl ReaderThread {
     fn read_input(&mut self, file_index: usize) -> Result<(), StopReason> {
         let shared_batch = self.open_batch.clone();
         let (mut pass, mut next) = self.open_input(file_index)?;
+        // An earlier import has counted the rows before its position.
+        if self.progress.as_ref().is_some_and(|it| it.position.documents > 0) {
+            pass.reader.take_left_out_count();
+        }
         let file_location = self.inputs.input_location(file_index);
         if pass.reader.is_detected_utf16() {
             lock_open_batch(&shared_batch)
@@ -216,6 +229,7 @@ impl ReaderThread {
         if let Some(refusal) = pass.parser.key_extractor.missing_field_error(true) {
             return Err(refusal.into());
         }
+        self.counts.add_left_out(pass.reader.take_left_out_count());
         let mut open_batch = lock_open_batch(&shared_batch);
         // After the last document, there can be a repeated header.
         if pass.reader.take_table_structure().is_none() {

@@ -206,10 +206,13 @@ impl Import {
                 info.as_ref().map(|_| request.read_profile(db)).transpose()?;
             let prepared = request.prepare_input(input, info.as_ref(), &mut reporter)?;
             request.table_options.doubts.mark_writing_begun();
+            let counts = prepared.remaining_batches.counts.clone();
             let writer = request.write(db, info.as_ref(), prepared, reporter, state)?;
             writer.reporter.finish();
             let merger = writer.merger.as_ref();
             Ok(ImportReport {
+                read: counts.read(),
+                left_out: counts.left_out(),
                 inserted: writer.inserted_count,
                 revised: merger.map_or(0, |merger| merger.revised_count),
                 unchanged: merger.map_or(0, |merger| merger.unchanged_count)
@@ -321,7 +324,9 @@ impl ImportRequest {
                 Code::Unavailable => add_nothing_stored_note(error),
                 _ => error,
             })?;
-        if let Some(ambiguity) = self.table_options.doubts.first().filter(|_| is_first_import) {
+        // With a state file, one doubtful file must not stop the later imports of its folder.
+        let may_ask = is_first_import || options.state.is_none();
+        if let Some(ambiguity) = self.table_options.doubts.first().filter(|_| may_ask) {
             return Err(add_nothing_stored_note(ambiguity.to_error()).into());
         }
         if first_batch.is_none() && options.state.is_none() && !options.mark_missing {

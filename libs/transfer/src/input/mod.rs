@@ -35,7 +35,7 @@ pub use code_page::{INVALID_BYTES_NOTE, escape_invalid_utf8};
 pub use encoding::Encoding;
 pub use reader::{DocumentReader, ReadAhead, RecordsLocation};
 pub use remembered_options::{DeclaredTableLayout, RememberedReadOptions};
-pub use table::values::{begins_with_date, has_payment_columns};
+pub use table::values::{begins_with_date, has_day_first_word, has_payment_columns};
 pub use table::{
     Column, ColumnType, DecimalSeparator, EarlierInputTables, InputFormat, RereadableFile,
     RowCells, StoredTypesRegistration, TableOptions, TableStructure, TypesByField, check_separator,

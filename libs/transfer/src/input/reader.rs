@@ -80,6 +80,8 @@ pub struct DocumentReader {
     notes: Vec<String>,
     /// The line of the last row, if it was not read because it may be incomplete.
     incomplete_row_line: Option<u64>,
+    /// The number of rows that are not documents, until the caller takes it.
+    left_out_count: u64,
     is_waiting: Arc<AtomicBool>,
 }
 
@@ -170,6 +172,7 @@ impl DocumentReader {
             structure: None,
             notes: Vec::new(),
             incomplete_row_line: None,
+            left_out_count: 0,
             is_waiting,
         })
     }

@@ -1,6 +1,6 @@
 //! How the earlier files of a collection were read. The reader uses this where the options and the file itself do not decide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,12 +13,16 @@ pub struct RememberedReadOptions {
     /// The name of the encoding of files that are not valid UTF-8.
     pub encoding: Option<String>,
     pub decimal: Option<DecimalSeparator>,
+    /// The mark with which numbers such as `1.200` were read, if no file has proven a mark since then.
+    pub unproven_decimal: Option<DecimalSeparator>,
     /// The types that the user has declared.
     pub declared: TypesByField,
     /// The types that were determined from values.
     pub inferred: TypesByField,
     /// The currency of each column of amounts.
     pub currencies: BTreeMap<String, String>,
+    /// The columns whose amounts had no marks such as `CR`.
+    pub unmarked_amounts: BTreeSet<String>,
     /// How the user has described the table, if at all.
     pub layout: Option<DeclaredTableLayout>,
 }

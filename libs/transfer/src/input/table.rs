@@ -10,6 +10,7 @@
 //! rejected alone.
 
 mod cells;
+mod currencies;
 mod decimal_mark;
 mod earlier_tables;
 mod encoder;
@@ -59,7 +60,7 @@ use pg_copy::CopyStatement;
 use repeated_header::{HeaderMatch, HeaderMatcher};
 use rows::{FieldNotation, NULL_MARKER, RowFields, RowSplitter};
 
-use crate::option_names::{AS_IS_OPTION, INPUT_FORMAT};
+use crate::option_names::{AS_IS_OPTION, INPUT_FORMAT, ON_EXISTING_OPTION};
 
 /// Maximum number of columns that the note about a table lists.
 const LISTED_COLUMNS_MAX: usize = 12;
@@ -196,7 +197,8 @@ impl TableReader {
         self.skipped_summary_count += 1;
         if self.skipped_summary_count <= NAMED_SUMMARIES_MAX {
             self.notes.push(format!(
-                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} keeps it"
+                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} with {} adds such lines",
+                ON_EXISTING_OPTION.with_value("skip")
             ));
         } else if self.skipped_summary_count == NAMED_SUMMARIES_MAX + 1 {
             self.notes.push("more totals or remarks are left out".to_owned());

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use blockdb::{Code, Error, Result};
-use calamine::{Data, ExcelDateTime, Reader, SheetType, SheetVisible, Sheets};
+use calamine::{Data, Dimensions, ExcelDateTime, Reader, SheetType, SheetVisible, Sheets};
 
-use super::{DecimalSeparator, RecordsLocation, TableOptions, number};
+use super::{DecimalSeparator, RecordsLocation, TableOptions, begins_with_date, number};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 use crate::option_names::RECORDS_AT_OPTION;
 use crate::suggestions::quoted_list;
@@ -111,12 +111,27 @@ impl Workbook {
                 choices,
             ));
         }
-        let Some(grid) = last else { return Ok(Arc::default()) };
+        let Some(mut grid) = last else { return Ok(Arc::default()) };
         notes.push(format!("the sheet {:?} of the workbook is read", grid.name));
         if let Some(row) = self.first_row_with_unevaluated_formula(&grid)? {
             notes.push(format!("formulas without a saved result are empty cells, first in row {row}; Excel or LibreOffice adds the results when it saves the file"));
         }
+        for range in self.merged_ranges(&grid.name)? {
+            grid.fill_merged_date(range)?;
+        }
         grid.to_csv(options)
+    }
+
+    fn merged_ranges(&mut self, sheet: &str) -> Result<Vec<Dimensions>> {
+        match &mut self.0 {
+            Sheets::Xlsx(workbook) => {
+                workbook.merge_cells_by_sheet_name(sheet).map_err(unreadable_error)
+            }
+            Sheets::Xls(workbook) => {
+                workbook.merge_cells_by_sheet_name(sheet).map_err(unreadable_error)
+            }
+            _ => Ok(Vec::new()),
+        }
     }
 
     /// The number of the first row with a formula that has no value. Libraries write such formulas.
@@ -170,6 +185,25 @@ impl Grid {
         let cells = &mut self.rows[row];
         cells.resize(cells.len().max(column + 1), Data::Empty);
         cells[column] = value;
+        Ok(())
+    }
+
+    /// Gives the date of merged cells to each of their rows that has values. An amount is not repeated, because sums would grow.
+    fn fill_merged_date(
+        &mut self,
+        Dimensions { start: (top, column), end: (bottom, _) }: Dimensions,
+    ) -> Result<()> {
+        let value = self.rows.get(top as usize).and_then(|row| row.get(column as usize));
+        let Some(date) =
+            value.filter(|it| begins_with_date(&cell_text(it, DecimalSeparator::Point))).cloned()
+        else {
+            return Ok(());
+        };
+        for row in top as usize + 1..self.rows.len().min(bottom as usize + 1) {
+            if !self.rows[row].is_empty() {
+                self.set(row, column as usize, date.clone())?;
+            }
+        }
         Ok(())
     }
 

@@ -40,6 +40,10 @@ class ImportReport:
     notes: list[str]
     """Sentences about guesses and conversions, such as the types of columns."""
     seconds: float
+    read: int = 0
+    """The sum of `inserted`, `revised`, `unchanged`, `left_out` and `rejected`."""
+    left_out: int = 0
+    """Rows of tables that are not records, such as titles, empty rows and totals."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +90,8 @@ class ImportPreview:
     errors: list[RejectedLine]
     """The first 100 rejected lines."""
     notes: list[str]
+    left_out: int = 0
+    """Rows of tables that are not records, such as titles, empty rows and totals."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

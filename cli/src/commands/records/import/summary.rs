@@ -18,12 +18,24 @@ impl ImportCommand {
         seconds: f64,
     ) -> std::io::Result<()> {
         // `ended` counts the records that `--mark-missing` has soft-deleted.
-        let ImportReport { inserted, revised, unchanged, ended, rejected, rounded, .. } = *report;
+        let ImportReport {
+            read,
+            left_out,
+            inserted,
+            revised,
+            unchanged,
+            ended,
+            rejected,
+            rounded,
+            ..
+        } = *report;
         let shows_comparison_counts =
             unchanged > 0 || self.on_existing.is_some_and(|it| it != OnExistingArg::Reject);
         if output.is_json() {
             let mut summary =
                 json!({ "inserted": inserted, "rejected": rejected, "seconds": seconds });
+            summary["read"] = read.into();
+            summary["left_out"] = left_out.into();
             if shows_comparison_counts {
                 summary["revised"] = revised.into();
                 summary["unchanged"] = unchanged.into();
@@ -42,8 +54,9 @@ impl ImportCommand {
         let soft_deleted_text = text_if(self.mark_missing, format!("ended {ended}, "));
         let rounded =
             text_if(self.round_decimals || rounded > 0, format!("rounded {rounded} decimals, "));
+        let left_out_text = text_if(left_out > 0, format!("left out {left_out} of {read} rows, "));
         let summary_line = format!(
-            "inserted {inserted}, {comparison_text}{soft_deleted_text}rejected {rejected}, {rounded}in {seconds:.1} s"
+            "inserted {inserted}, {comparison_text}{soft_deleted_text}rejected {rejected}, {left_out_text}{rounded}in {seconds:.1} s"
         );
         // With --acks, stdout contains only line numbers.
         match self.acks {
@@ -81,6 +94,7 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
         pair("keys", keys),
         pair("repeated keys", preview.repeated_keys.to_string()),
     ];
+    rows.extend((preview.left_out > 0).then(|| pair("left out", preview.left_out.to_string())));
     rows.extend(preview.ended.map(|ended| pair("would end", ended.to_string())));
     output.write_rows(&[], rows)?;
     output.write_line("")?;

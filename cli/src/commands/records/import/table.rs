@@ -13,10 +13,10 @@ pub struct TableArgs {
     /// Format of the input, if it is not detected
     #[arg(long, value_enum, value_name = "json|csv|tsv|copy", help_heading = TABLES_HEADING)]
     format: Option<InputFormatArg>,
-    /// Type of a column; * means all others. Can be repeated
+    /// Type of a column; * means all others. With debit, amounts with CR are negative. Can be repeated
     #[arg(
         long = "type",
-        value_name = "FIELD=text|int|float|bool|timestamp",
+        value_name = "FIELD=text|int|float|debit|bool|timestamp",
         value_parser = parse_type,
         help_heading = TABLES_HEADING
     )]

@@ -9,7 +9,7 @@ use super::time::InputSample;
 use crate::event_time::date_words;
 use crate::event_time::lenient_parser::{self, DateOrder};
 use crate::import::run::ImportRequest;
-use crate::input::{DecimalSeparator, number};
+use crate::input::{DecimalSeparator, has_day_first_word, number};
 use crate::spreadsheet::value_to_text;
 
 /// The days that a monthly bank statement spans at most.
@@ -19,8 +19,6 @@ const SORTED_DAYS_MIN: usize = 5;
 const SORTED_DAYS_CONCLUSIVE: usize = 8;
 /// Currencies of countries that write the day first.
 const DAY_FIRST_CURRENCIES: [&str; 7] = ["£", "GBP", "₹", "INR", "Rs", "AUD", "NZD"];
-/// Words in the headers of such countries. Portuguese is missing, because a large bank of Brazil has written the month first.
-const DAY_FIRST_WORDS: &str = "datum buchungstag betrag bedrag dato fecha importo libellé montant tarih tanggal narration chq дата";
 /// So many days with different payments are not those of one regular payment.
 const VARIED_DAYS_MIN: usize = 3;
 
@@ -90,6 +88,13 @@ impl DateSeries {
             && self.dates.iter().all(|it| Some(it.day()) == self.last_added.map(Date::day))
     }
 
+    /// Whether these days are likelier than the `other` reading of the same dates. Regular payments are often due on the first
+    /// day of a month.
+    fn is_likelier_than(&self, other: &DateSeries) -> bool {
+        let may_be_regular = other.dates.iter().all(|it| it.day() == 1);
+        (self.fits_one_bank_statement() && !may_be_regular) || self.is_better_sorted_than(other)
+    }
+
     /// Whether these days are sorted and close together, and the others are not.
     fn is_better_sorted_than(&self, other: &DateSeries) -> bool {
         self.dates.len() >= SORTED_DAYS_MIN
@@ -98,6 +103,32 @@ impl DateSeries {
             && other.has_decrease
             && (self.span_days() < other.span_days() || self.dates.len() >= SORTED_DAYS_CONCLUSIVE)
     }
+}
+
+/// Whether the day is first, if the distances between the days or their order show it.
+fn is_day_first_by_pattern(day_first: &DateSeries, month_first: &DateSeries) -> Option<bool> {
+    let fits_day = day_first.is_likelier_than(month_first);
+    (fits_day != month_first.is_likelier_than(day_first)).then_some(fits_day)
+}
+
+/// Whether only one order of day and month reads some of the dates.
+pub fn has_proof(values: &[Value]) -> bool {
+    values.iter().any(|it| is_day_first_by_value(it).is_some())
+}
+
+pub fn exchange_day_and_month(format: &str) -> String {
+    format.replace("%d", "%D").replace("%m", "%d").replace("%D", "%m")
+}
+
+/// Whether the dates of one file suggest the other order of day and month than `order`.
+pub fn suggests_other_order(values: &[Value], order: DateOrder) -> bool {
+    let is_day_first = order == DateOrder::DayFirst;
+    let votes: BTreeSet<bool> = values.iter().filter_map(is_day_first_by_value).collect();
+    let [day_first, month_first] =
+        [DateOrder::DayFirst, DateOrder::MonthFirst].map(|it| DateSeries::from_values(values, it));
+    let by_pattern = || is_day_first_by_pattern(&day_first, &month_first);
+    !votes.contains(&is_day_first)
+        && votes.first().copied().or_else(by_pattern) == Some(!is_day_first)
 }
 
 /// Whether dates with three short numbers span years, but less than one if the year is first.
@@ -166,7 +197,7 @@ fn is_day_first_by_country(input: &InputSample<'_>, dates: &[Value]) -> Option<b
     let has_words = input
         .columns
         .iter()
-        .any(|it| number::has_word(it, DAY_FIRST_WORDS) || it.eq_ignore_ascii_case("sort code"));
+        .any(|it| has_day_first_word(it) || it.eq_ignore_ascii_case("sort code"));
     (!has_dollars
         && (has_words
             || DAY_FIRST_CURRENCIES.iter().any(|it| country_hints.contains(it))
@@ -221,19 +252,7 @@ impl ImportRequest {
             day_first_series.add(&value, DateOrder::DayFirst);
             month_first_series.add(&value, DateOrder::MonthFirst);
         }
-        let fits_day = day_first_series.fits_one_bank_statement()
-            || day_first_series.is_better_sorted_than(&month_first_series);
-        let fits_month = month_first_series.fits_one_bank_statement()
-            || month_first_series.is_better_sorted_than(&day_first_series);
-        let by_date_pattern = (fits_day != fits_month).then_some(fits_day);
-        // Unrelated payments hardly fall on the same day of each month.
-        let is_only_one_order_monthly = day_first_series.is_monthly()
-            != month_first_series.is_monthly()
-            && day_first_series.span_days().min(month_first_series.span_days())
-                <= BANK_STATEMENT_DAYS_MAX;
-        let by_date_pattern = by_date_pattern
-            .or((is_only_one_order_monthly && has_varied_payments(input))
-                .then_some(month_first_series.is_monthly()));
+        let by_date_pattern = is_day_first_by_pattern(&day_first_series, &month_first_series);
         Ok(match (by_date_pattern, by_country) {
             (Some(one), Some(other)) if one != other => None,
             (one, other) => one.or(other),

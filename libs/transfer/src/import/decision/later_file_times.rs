@@ -3,12 +3,12 @@
 use blockdb::hosting::collections::EventTime;
 use blockdb::{Result, Value};
 
+use super::date_order::exchange_day_and_month;
 use super::time::InputSample;
 use crate::OnExisting;
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 use crate::event_time::lenient_parser::{self, DateOrder};
 use crate::event_time::{self, TimeDerivation, TimeNotation};
-use crate::import::parse::ImportItem;
 use crate::import::run::ImportRequest;
 use crate::option_names::format_configure_call;
 use crate::spreadsheet::value_to_text;
@@ -56,7 +56,7 @@ impl ImportRequest {
         ))
     }
 
-    /// Returns an ambiguity error if another notation reads the dates of a table better than that of its
+    /// Returns an ambiguity error if another notation reads the dates of a file better than that of its
     /// collection.
     pub(super) fn check_notation(
         &self,
@@ -64,7 +64,7 @@ impl ImportRequest {
         time: &EventTime,
         collection_format: Option<&String>,
     ) -> Result<()> {
-        if input.table.is_none() || input.lookahead.is_none() || self.options.as_is {
+        if input.lookahead.is_none() || self.options.as_is {
             return Ok(());
         }
         let field = time.field().as_str();
@@ -108,8 +108,7 @@ impl ImportRequest {
             return Ok(());
         }
         if let Some(collection_format) = collection_format
-            && formats[0]
-                == collection_format.replace("%d", "%D").replace("%m", "%d").replace("%D", "%m")
+            && formats[0] == exchange_day_and_month(collection_format)
             && formats[0] != *collection_format
         {
             let call = format_configure_call(
@@ -136,7 +135,7 @@ impl ImportRequest {
     }
 
     /// Reports the first document that lacks the field of the event time.
-    fn note_undated(&self, input: &InputSample<'_>, field: &str) {
+    pub(super) fn note_undated(&self, input: &InputSample<'_>, field: &str) {
         if let Some(item) = input.items.iter().find(|it| matches!(it.document.get(field), Ok(None)))
         {
             self.messages
@@ -156,7 +155,9 @@ impl ImportRequest {
             values.iter().find(|it| !value_to_text(it).trim().is_empty() && time.read(it).is_none())
         {
             self.messages.note(&format!("\"{:.40}\" in {field:?} does not fit the collection's time_format, so such records have no event time", value_to_text(value)));
-        } else if input.table.is_some() && !input.items.iter().any(ImportItem::is_exported_row) {
+        } else if (input.table.is_some() || values.is_empty())
+            && !input.items.iter().any(|it| it.is_exported_row() || it.has_revision_number)
+        {
             self.note_undated(input, field);
         }
         Ok(())

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::ambiguity::{Ambiguity, AmbiguityRecorder};
 use crate::import::batches::OpenBatch;
 use crate::import::input_pass::InputReader;
 use crate::import::parse::{ImportItem, ParseOptions};
 use crate::import::rejected::InputLine;
-use crate::input::{self, Encoding, RecordsLocation, RereadableFile, TableOptions};
+use crate::input::{self, Encoding, RecordsLocation, RereadableFile, TableOptions, TableStructure};
 
 /// The documents, and their bytes, that count as the beginning of a file.
 const DOCUMENTS_MAX: usize = 1000;
@@ -32,17 +33,17 @@ impl FileLookahead {
         }
     }
 
-    /// The documents of a file.
-    pub fn items(&self, path: &Path) -> impl Iterator<Item = ImportItem> + use<> {
+    /// Opens a file. With `is_glance`, only its beginning determines the types of a table.
+    fn open(&self, path: &Path, is_glance: bool, doubts: AmbiguityRecorder) -> Option<InputReader> {
         let table_options = TableOptions {
             whole: Some(RereadableFile {
                 path: path.to_owned(),
                 encoding: self.encoding,
                 sheet: None,
             }),
-            is_glance: true,
+            is_glance,
             known: self.table_options.known.snapshot(),
-            doubts: Default::default(),
+            doubts,
             ..self.table_options.clone()
         };
         let parse_options = ParseOptions {
@@ -53,7 +54,7 @@ impl FileLookahead {
             ..self.parse_options.clone()
         };
         let reader = input::open(path, self.encoding, |_| {});
-        let mut pass = reader
+        reader
             .and_then(|it| {
                 InputReader::new(
                     it.with_records_location(self.records_location.clone())
@@ -61,7 +62,25 @@ impl FileLookahead {
                     &parse_options,
                 )
             })
-            .ok();
+            .ok()
+    }
+
+    /// How the table in a file will be read. Returns the question instead, if there is one.
+    pub fn table(&self, path: &Path) -> Result<Option<TableStructure>, Ambiguity> {
+        let read = |is_glance| {
+            let doubts = AmbiguityRecorder::default();
+            let table = self
+                .open(path, is_glance, doubts.clone())
+                .and_then(|mut it| it.reader.take_table_structure());
+            doubts.first().map_or(Ok(table), Err)
+        };
+        // Later rows can answer a question of the first ones.
+        read(true).or_else(|_| read(false))
+    }
+
+    /// The documents of a file.
+    pub fn items(&self, path: &Path) -> impl Iterator<Item = ImportItem> + use<> {
+        let mut pass = self.open(path, true, AmbiguityRecorder::default());
         let next = move || {
             let pass = pass.as_mut()?;
             let (line_number, parsed) = pass.read().ok()??;

@@ -2,10 +2,12 @@
 //! *profile*. Options win over the file, and the file wins over the profile. The reader decides about
 //! encodings and tables (`input/`).
 
+mod accounts;
 mod changed_columns;
 mod changed_reading;
 mod date_order;
 mod later_file_times;
+mod later_files;
 mod lookahead;
 mod paginated_json;
 mod time;
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use blockdb::hosting::collections::FieldPath;
 use blockdb::{CollectionInfo, Error, InsertMany, Result, Value};
 
+pub use self::accounts::KnownAccount;
 pub use self::lookahead::FileLookahead;
 use self::paginated_json::JsonOutline;
 use self::time::{InputSample, TimeSettings};
@@ -59,6 +62,10 @@ pub struct ImportDecision {
     pub has_hashed_content_keys: bool,
     /// The list with the documents.
     records_path: Option<String>,
+    /// Whether this list was recognised as that of a page, instead of being named by the user.
+    is_page_list: bool,
+    /// The accounts that the collection knows after this import, if they have changed.
+    accounts: Option<Vec<KnownAccount>>,
     /// The top-level fields, in the order of the file.
     field_order: Vec<String>,
     /// `None` for JSON and for exports.
@@ -139,14 +146,20 @@ impl ImportRequest {
             JsonOutline::read(&first.path, self.options.encoding, location)
         };
         let mut outline = read(&inputs.records_location);
-        if inputs.records_location == RecordsLocation::AutoDetect
-            && let Some(list_path) =
-                outline.find_records_path(key_field, &self.table_options.doubts)?
-        {
-            inputs.records_location = RecordsLocation::ListOrAutoDetect(
-                list_path.split('.').map(str::to_owned).collect(),
-            );
-            outline = read(&inputs.records_location);
+        if inputs.records_location == RecordsLocation::AutoDetect {
+            let is_only_file = inputs.len() == 1;
+            if let Some(list_path) =
+                outline.find_records_path(key_field, is_only_file, &self.table_options.doubts)?
+            {
+                inputs.records_location = RecordsLocation::ListOrAutoDetect(
+                    list_path.split('.').map(str::to_owned).collect(),
+                );
+                outline = read(&inputs.records_location);
+            } else if let Some(list_path) =
+                outline.only_list_path().filter(|_| is_only_file && key_field.is_none())
+            {
+                self.note_single_document(&list_path);
+            }
         }
         Ok(outline.first_object_field_names().take(FIELDS_MAX).map(str::to_owned).collect())
     }
@@ -188,10 +201,11 @@ impl ImportRequest {
             {
                 return Err(paginated_json::list_ambiguity_error(
                     &field,
+                    None,
                     &self.table_options.doubts,
                 ));
             }
-            self.messages.note(&format!("the input is a single document with a list of objects in {field:?}; if these are the records, import them with {}", RECORDS_AT_OPTION.with_value(&field)));
+            self.note_single_document(&field);
         }
         let is_export = items.iter().any(|it| it.has_revision_number || it.is_exported_row());
         let table = first_batch.first_table.clone().filter(|_| !is_export);
@@ -246,6 +260,21 @@ impl ImportRequest {
             columns: &columns,
             lookahead,
         };
+        let is_page_list = self.check_pages(lookahead)?;
+        let accounts = self.check_account(table.as_deref())?;
+        let mut renamed_time_field = None;
+        if !is_first_import && !is_export {
+            self.check_decimal_mark(&input)?;
+            if let Some(field) = &date_field {
+                let stored_format = info.and_then(|it| it.settings.time_format.as_deref());
+                self.check_date_pattern(
+                    &input,
+                    field,
+                    stored_derived_time.map_or(stored_format, |it| it.format.as_deref()),
+                )?;
+                renamed_time_field = self.check_renamed_time_field(&input, field)?;
+            }
+        }
         let time = self.decide_time(&input, info)?;
         let new_format =
             time.settings.iter().find(|it| it.0 == "time_format").and_then(|it| it.1.as_str());
@@ -259,7 +288,12 @@ impl ImportRequest {
             time.settings.iter().find(|it| it.0 == "time_field").and_then(|it| it.1.as_str());
         let derived_source_field =
             time.derived.as_ref().and_then(|it| it.fields.first()).map(String::as_str);
-        let has_numeric_dates = match derived_source_field.or(new_field).or(date_field.as_deref()) {
+        let time_field = derived_source_field.or(new_field).or(date_field.as_deref());
+        if let Some(lookahead) = lookahead.filter(|_| !is_export) {
+            let format = self.options.time_format.as_deref().or(date_format.as_deref());
+            self.check_other_files(lookahead, table.as_deref(), time_field, format)?;
+        }
+        let has_numeric_dates = match time_field {
             Some(field) => changed_reading::has_numeric_dates(&input, field)?,
             None => None,
         };
@@ -286,13 +320,24 @@ impl ImportRequest {
                 "amounts are stored as numbers in {names}; {AS_IS_OPTION} keeps their texts"
             ));
         }
+        for field in &conversions.amounts {
+            if let Some(text) = field.first_kept_text(&documents) {
+                let name = field.names.join(".");
+                self.messages.note(&format!(
+                    "\"{text:.40}\" in {name} is not written like earlier amounts, so it stays text"
+                ));
+            }
+        }
         // The name of a rare field can be personal data, which no erasure would remove from the profile.
         let objects = &documents[..documents.len().min(SAMPLE_DOCUMENTS)];
         let is_common = |name: &String| {
             objects.iter().filter(|it| it.contains(name)).count() > (objects.len() / 2).max(1)
         };
-        let field_order =
-            columns.into_iter().chain(field_names.into_iter().filter(is_common)).collect();
+        let field_order = columns
+            .into_iter()
+            .chain(field_names.into_iter().filter(is_common))
+            .chain(renamed_time_field)
+            .collect();
         let defines_profile = lookahead.is_some() && !is_export && !first_batch.items.is_empty();
         Ok(ImportDecision {
             time_settings: time.settings,
@@ -304,10 +349,19 @@ impl ImportRequest {
             is_first_import,
             has_hashed_content_keys: first_batch.has_content_keys,
             records_path,
+            is_page_list,
+            accounts,
             field_order,
             table,
             defines_profile,
         })
+    }
+
+    fn note_single_document(&self, list_path: &str) {
+        self.messages.note(&format!(
+            "the input is a single document with a list of objects in {list_path:?}; if these are the records, import them with {}",
+            RECORDS_AT_OPTION.with_value(list_path)
+        ));
     }
 
     /// Refuses a key with a misspelt field, because different rows would get the same key.
@@ -359,6 +413,10 @@ impl ImportDecision {
             }
         }
         profile.records_at.clone_from(&self.records_path);
+        profile.is_page_list = self.is_page_list;
+        if let Some(accounts) = &self.accounts {
+            profile.accounts.clone_from(accounts);
+        }
         let reading = &mut profile.reading;
         if let Some(encoding) =
             options.encoding.map(|it| it.name()).filter(|it| !it.starts_with("utf-16"))
@@ -395,6 +453,11 @@ impl ImportDecision {
             table.columns.iter().filter(|it| it.findings.proves_decimal_mark).map(|it| it.decimal);
         let proven_decimal =
             proven_decimal.next().filter(|first| proven_decimal.all(|it| it == *first));
+        let ambiguous_column = table.columns.iter().find(|it| it.findings.has_ambiguous_number);
+        reading.unproven_decimal = ambiguous_column
+            .map(|it| it.decimal)
+            .or(reading.unproven_decimal)
+            .filter(|_| proven_decimal.is_none());
         reading.decimal = options.decimal.or(proven_decimal).or(reading.decimal);
         for column in table.columns.iter().take(FIELDS_MAX).filter(|it| it.findings.has_values) {
             let Some(name) = column.name.as_ref().filter(|it| profile.order.contains(it)) else {
@@ -402,6 +465,9 @@ impl ImportDecision {
             };
             if !column.is_declared {
                 reading.inferred.insert(name.clone(), column.kind);
+            }
+            if column.findings.has_unmarked_amounts {
+                reading.unmarked_amounts.insert(name.clone());
             }
             reading
                 .currencies

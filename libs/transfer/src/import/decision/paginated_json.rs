@@ -1,5 +1,6 @@
-//! Looks at the first objects of a JSON file: whether they are pages of a web API with the records in a list,
-//! and in which order they have their fields.
+//! Looks at the first objects of a JSON file: whether they are pages of a web API with the records in a list, and in which
+//! order they have their fields. The fields around the list are not stored, so an object is only taken for a page if each of
+//! them is one that pages have.
 
 use std::fmt;
 use std::path::Path;
@@ -11,60 +12,107 @@ use serde_json::value::RawValue;
 use crate::ambiguity::{AmbiguityChoice, AmbiguityRecorder, ImportSetting};
 use crate::event_time::TimeFieldCandidates;
 use crate::input::{self, Encoding, RecordsLocation};
+use crate::suggestions::quoted_list;
 
 /// Number of objects that are compared.
 const SAMPLE_OBJECTS: usize = 3;
 /// A document rarely has more parts, such as the lines of an order.
 const DOCUMENT_PARTS_MAX: usize = 20;
-/// A longer object is not searched for nested lists.
-const SEARCHED_BYTES_MAX: usize = 4 << 20;
+/// Lists are looked for in so many levels of objects.
+const LEVELS_MAX: usize = 4;
+/// Number of fields that a message names.
+const NAMED_FIELDS_MAX: usize = 5;
 /// Usual names of the list in a page.
 const LIST_FIELD_NAMES: &str = "items data results records value values events entries logs logevents transactions hits rows content booked pending activities payments movements operations trades";
 /// Parts of names that only pages have.
-const PAGING_NAME_PARTS: &str = "nextpage nexttoken nextlink nextcursor nextforward nextrecords hasmore odata totalcount totalpages totalresults totalsize pagination paging perpage pagesize";
+const PAGING_NAME_PARTS: &str = "nextpage nexttoken nextlink nextcursor nextforward nextbackward nextrecords hasmore odata totalcount totalpages totalresults totalsize pagination paging perpage pagesize";
 /// Other fields of pages.
 const ENVELOPE_FIELD_NAMES: &str = "kind apiversion metadata meta links next previous count page offset limit cursor etag object ok success";
 
-/// A top-level field of an object.
-struct TopLevelField {
+/// A field of an object.
+struct Field {
     name: String,
-    /// Whether it is an array of objects, or an empty one.
-    is_object_list: bool,
-    is_nonempty_object_list: bool,
+    shape: Shape,
+}
+
+/// What matters about a value.
+enum Shape {
+    /// Null, or an empty list or object.
+    Empty,
+    Flag,
+    /// An integer without a sign.
+    Count(usize),
+    Link,
+    Object(Vec<Field>),
+    /// A list of objects: its length, and its first items.
+    List(usize, Vec<Object>),
+    Other,
+}
+
+/// A list of objects, and the names that lead to it.
+struct ListPlace<'o> {
+    path: String,
+    field: &'o Field,
+    /// Whether an object around it has an id.
+    is_in_document: bool,
 }
 
 /// The fields of the first objects of a file, in their order.
 #[derive(Default)]
 pub struct JsonOutline {
-    objects: Vec<Vec<TopLevelField>>,
-    /// The object, if the file has only one.
-    only_object: Option<Object>,
+    objects: Vec<Vec<Field>>,
 }
 
-struct MembersVisitor;
+/// Reads the fields of an object, and those of the objects in so many further levels.
+struct FieldsVisitor(usize);
 
-impl<'t> Visitor<'t> for MembersVisitor {
-    type Value = Vec<TopLevelField>;
+impl<'t> Visitor<'t> for FieldsVisitor {
+    type Value = Vec<Field>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'t>>(self, mut map: A) -> Result<Vec<TopLevelField>, A::Error> {
-        let mut members = Vec::new();
+    fn visit_map<A: MapAccess<'t>>(self, mut map: A) -> Result<Vec<Field>, A::Error> {
+        let mut fields = Vec::new();
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
-            let first = value.get().strip_prefix('[').and_then(|it| it.trim_start().chars().next());
-            members.push(TopLevelField {
-                name,
-                is_object_list: matches!(first, Some('{' | ']')),
-                is_nonempty_object_list: first == Some('{'),
-            });
+            fields.push(Field { name, shape: Shape::of(value.get(), self.0) });
         }
-        Ok(members)
+        Ok(fields)
     }
 }
 
-impl TopLevelField {
+fn parse_fields(text: &str, levels: usize) -> serde_json::Result<Vec<Field>> {
+    let mut json = serde_json::Deserializer::from_str(text);
+    json.deserialize_map(FieldsVisitor(levels)).and_then(|it| json.end().map(|()| it))
+}
+
+impl Shape {
+    fn of(json: &str, levels: usize) -> Shape {
+        let mut characters = json.chars().filter(|it| !it.is_whitespace());
+        match (characters.next(), characters.next()) {
+            (Some('n'), _) | (Some('['), Some(']')) | (Some('{'), Some('}')) => Shape::Empty,
+            (Some('t' | 'f'), _) => Shape::Flag,
+            (Some('"'), _) if json.starts_with("\"/") || json.starts_with("\"http") => Shape::Link,
+            (Some('{'), _) if levels > 0 => {
+                parse_fields(json, levels - 1).map_or(Shape::Other, Shape::Object)
+            }
+            (Some('['), Some('{')) if levels > 0 => {
+                let items: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
+                let to_object = |it: &&RawValue| {
+                    Some(Document::from_json_rounded(it.get().as_bytes()).ok()?.0.to_object())
+                };
+                Shape::List(
+                    items.len(),
+                    items.iter().take(DOCUMENT_PARTS_MAX).filter_map(to_object).collect(),
+                )
+            }
+            _ => json.parse().map_or(Shape::Other, Shape::Count),
+        }
+    }
+}
+
+impl Field {
     fn normalized_name(&self) -> String {
         self.name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "")
     }
@@ -73,6 +121,78 @@ impl TopLevelField {
         let normalized_name = self.normalized_name();
         names.split(' ').any(|it| it == normalized_name)
     }
+
+    /// Whether only a page has this field, or one of its own.
+    fn is_paging(&self) -> bool {
+        let name = self.normalized_name();
+        PAGING_NAME_PARTS.split(' ').any(|part| name.contains(part))
+            || matches!(&self.shape, Shape::Object(fields) if fields.iter().any(Field::is_paging) && !fields.iter().any(Field::is_list))
+    }
+
+    fn is_list(&self) -> bool {
+        matches!(self.shape, Shape::List(..))
+    }
+
+    fn has_usual_list_name(&self) -> bool {
+        LIST_FIELD_NAMES.split(' ').any(|it| self.name.to_lowercase().ends_with(it))
+    }
+
+    /// Whether this field only describes the page around `list`. `has_paging` is true if a field shows that there are pages.
+    fn describes_page(&self, list: &Field, has_paging: bool) -> bool {
+        let is_envelope = self.is_one_of(ENVELOPE_FIELD_NAMES);
+        match self.shape {
+            Shape::Empty => true,
+            _ if self.is_paging() => true,
+            Shape::Count(_) if self.normalized_name().ends_with("id") => false,
+            Shape::Count(count)
+                if self.is_one_of("total")
+                    && matches!(list.shape, Shape::List(length, _) if length == count) =>
+            {
+                true
+            }
+            Shape::Flag | Shape::Count(_) | Shape::Link => is_envelope || has_paging,
+            // A resource of Kubernetes has its name in `metadata`.
+            Shape::Object(_) | Shape::List(..) => {
+                is_envelope && (has_paging || list.has_usual_list_name())
+            }
+            Shape::Other => is_envelope,
+        }
+    }
+}
+
+/// The lists of objects in `fields`, at any level.
+fn find_lists(fields: &[Field]) -> Vec<ListPlace<'_>> {
+    let has_id = fields.iter().any(|it| it.is_one_of("id key uuid"));
+    let mut lists = Vec::new();
+    for field in fields.iter().filter(|it| !it.name.contains('.')) {
+        match &field.shape {
+            Shape::List(..) => {
+                lists.push(ListPlace { path: field.name.clone(), field, is_in_document: has_id })
+            }
+            Shape::Object(inner) => {
+                lists.extend(find_lists(inner).into_iter().map(|it| ListPlace {
+                    path: format!("{}.{}", field.name, it.path),
+                    is_in_document: it.is_in_document || has_id,
+                    ..it
+                }))
+            }
+            _ => {}
+        }
+    }
+    lists
+}
+
+/// The fields around the list at `path`, and the list. Returns `None` if the object has no such list.
+fn split_at_list<'o>(fields: &'o [Field], path: &str) -> Option<(Vec<&'o Field>, &'o Field)> {
+    let (name, rest) = path.split_once('.').map_or((path, None), |(name, rest)| (name, Some(rest)));
+    let field = fields.iter().find(|it| it.name == name)?;
+    let (mut others, list) = match (&field.shape, rest) {
+        (Shape::List(..) | Shape::Empty, None) => (Vec::new(), field),
+        (Shape::Object(inner), Some(rest)) => split_at_list(inner, rest)?,
+        _ => return None,
+    };
+    others.extend(fields.iter().filter(|it| it.name != name));
+    Some((others, list))
 }
 
 impl JsonOutline {
@@ -90,45 +210,52 @@ impl JsonOutline {
         if !matches!(input.begins_with_json(), Ok(true)) {
             return JsonOutline::default();
         }
-        let mut last_object_text = Vec::new();
-        let mut parse_members = |text: &[u8]| {
-            last_object_text =
-                if text.len() <= SEARCHED_BYTES_MAX { text.to_vec() } else { Vec::new() };
-            let text = String::from_utf8_lossy(text);
-            let mut json = serde_json::Deserializer::from_str(&text);
-            let members =
-                json.deserialize_map(MembersVisitor).and_then(|it| json.end().map(|()| it));
-            members.map_err(|error| Error::invalid(error.to_string()))
+        let mut parse = |text: &[u8]| {
+            parse_fields(&String::from_utf8_lossy(text), LEVELS_MAX)
+                .map_err(|error| Error::invalid(error.to_string()))
         };
         let mut objects = Vec::new();
-        let mut has_array_items = false;
         while objects.len() < SAMPLE_OBJECTS
-            && let Ok(Some((_, object))) = input.next(&mut parse_members)
+            && let Ok(Some((_, object))) = input.next(&mut parse)
         {
-            let mut object = object.unwrap_or_default();
+            let mut fields = object.unwrap_or_default();
             // The items of a list are records already.
-            object
-                .iter_mut()
-                .for_each(|member| member.is_nonempty_object_list &= !input.is_in_array());
-            has_array_items |= input.is_in_array();
-            objects.push(object);
+            if input.is_in_array() {
+                fields.iter_mut().for_each(|it| it.shape = Shape::Other);
+            }
+            objects.push(fields);
         }
-        let only = (objects.len() == 1 && !has_array_items)
-            .then(|| Document::from_json_rounded(&last_object_text).ok())
-            .flatten();
-        JsonOutline { objects, only_object: only.map(|it| it.0.to_object()) }
+        JsonOutline { objects }
     }
 
     /// The names of the first object's fields.
     pub fn first_object_field_names(&self) -> impl Iterator<Item = &str> {
-        self.objects.iter().take(1).flatten().map(|member| member.name.as_str())
+        self.objects.iter().take(1).flatten().map(|field| field.name.as_str())
     }
 
-    /// The list with the records, if the objects are pages. Returns an ambiguity error if they could also be
-    /// records.
+    /// Lists the fields that would be lost if the items at `path` were the records. Returns `None` if there are none.
+    pub fn lost_fields(&self, path: &str) -> Option<String> {
+        self.objects.iter().find_map(|object| {
+            let (others, list) = split_at_list(object, path)?;
+            let has_paging = others.iter().any(|it| it.is_paging());
+            let lost: Vec<&Field> =
+                others.into_iter().filter(|it| !it.describes_page(list, has_paging)).collect();
+            (!lost.is_empty())
+                .then(|| quoted_list(lost.iter().take(NAMED_FIELDS_MAX).map(|it| it.name.as_str())))
+        })
+    }
+
+    /// The path of the only list of objects, if the file is a single object.
+    pub fn only_list_path(&self) -> Option<String> {
+        let [object] = &self.objects[..] else { return None };
+        <[ListPlace<'_>; 1]>::try_from(find_lists(object)).ok().map(|[it]| it.path)
+    }
+
+    /// The list with the records, if the objects are pages. Returns an ambiguity error if they could also be records.
     pub fn find_records_path(
         &self,
         key_field: Option<&str>,
+        is_only_file: bool,
         ambiguities: &AmbiguityRecorder,
     ) -> Result<Option<String>> {
         let Some(first) = self.objects.first() else { return Ok(None) };
@@ -136,17 +263,40 @@ impl JsonOutline {
         if first.iter().any(|it| Some(it.name.as_str()) == key || it.is_one_of("id key uuid")) {
             return Ok(None);
         }
+        let is_single = self.objects.len() == 1;
         // A single line of a log has its own time.
-        let is_event = first.iter().any(|it| it.is_one_of("time timestamp ts eventtime"));
-        match &self
-            .only_object
-            .as_ref()
-            .filter(|_| !is_event)
-            .map(event_list_paths)
-            .unwrap_or_default()[..]
-        {
-            [] => {}
-            [only] => return Ok(Some(only.clone())),
+        let may_be_export =
+            is_single && !first.iter().any(|it| it.is_one_of("time timestamp ts eventtime"));
+        let mut doubtful_paths = Vec::new();
+        for ListPlace { path, field, is_in_document } in find_lists(first) {
+            let is_in_each_object =
+                self.objects.iter().all(|it| split_at_list(it, &path).is_some());
+            let (Some((others, _)), Shape::List(length, items), true) =
+                (split_at_list(first, &path), &field.shape, is_in_each_object)
+            else {
+                continue;
+            };
+            let is_nested = path != field.name;
+            let has_paging = others.iter().any(|it| it.is_paging());
+            let is_usual = field.is_one_of(LIST_FIELD_NAMES);
+            let has_events = may_be_export && field.has_usual_list_name() && has_times(items);
+            let is_expected = has_paging || has_events || (!is_nested && (is_single || is_usual));
+            if is_expected && self.lost_fields(&path).is_none() {
+                return Ok(Some(path));
+            }
+            let may_be_page =
+                is_single || others.iter().any(|it| it.is_one_of("next page cursor offset"));
+            let may_have_records =
+                may_be_export && is_only_file && (*length > DOCUMENT_PARTS_MAX || has_times(items));
+            let has_sign =
+                (!is_nested && (has_paging || (may_be_page && is_usual))) || may_have_records;
+            if has_events || (has_sign && !is_in_document) {
+                doubtful_paths.push(path);
+            }
+        }
+        match &doubtful_paths[..] {
+            [] => Ok(None),
+            [path] => Err(list_ambiguity_error(path, self.lost_fields(path), ambiguities)),
             several => {
                 let lists = several.iter().map(|it| {
                     AmbiguityChoice::new(
@@ -154,90 +304,44 @@ impl JsonOutline {
                         [ImportSetting::RecordsAt(it.clone())],
                     )
                 });
-                // `AsIs` stores the documents unchanged.
-                let single_record_choice = AmbiguityChoice::new(
-                    "the object around them is one record",
-                    [ImportSetting::AsIs],
-                );
-                return Err(ambiguities.record_and_make_error(
+                Err(ambiguities.record_and_make_error(
                     "the input has several lists of events".to_owned(),
-                    Vec::from_iter(lists.chain([single_record_choice])),
-                ));
+                    Vec::from_iter(lists.chain([whole_object_choice()])),
+                ))
             }
         }
-        let mut lists: Vec<&TopLevelField> = first
-            .iter()
-            .filter(|it| it.is_nonempty_object_list && !it.name.contains('.'))
-            .collect();
-        if lists.len() > 1 {
-            lists.retain(|it| it.is_one_of(LIST_FIELD_NAMES));
-        }
-        let [list] = lists[..] else { return Ok(None) };
-        let name = &list.name;
-        if !self
-            .objects
-            .iter()
-            .all(|object| object.iter().any(|it| it.is_object_list && it.name == *name))
-        {
-            return Ok(None);
-        }
-        let is_paging = |it: &TopLevelField| {
-            PAGING_NAME_PARTS.split(' ').any(|part| it.normalized_name().contains(part))
-        };
-        let is_single = self.objects.len() == 1;
-        let has_only_envelope_fields =
-            first.iter().all(|it| it.name == *name || it.is_one_of(ENVELOPE_FIELD_NAMES));
-        if first.iter().any(is_paging)
-            || (has_only_envelope_fields && (is_single || list.is_one_of(LIST_FIELD_NAMES)))
-        {
-            return Ok(Some(name.clone()));
-        }
-        let may_be_page =
-            is_single || first.iter().any(|it| it.is_one_of("next page cursor offset"));
-        if may_be_page && list.is_one_of(LIST_FIELD_NAMES) {
-            Err(list_ambiguity_error(name, ambiguities))
-        } else {
-            Ok(None)
-        }
     }
-}
-
-/// The paths of the lists that have a usual name, and items with times.
-fn event_list_paths(object: &Object) -> Vec<String> {
-    let mut paths = Vec::new();
-    for (name, value) in object.iter().filter(|(name, _)| !name.contains('.')) {
-        if let Value::Object(inner) = value {
-            paths.extend(event_list_paths(inner).iter().map(|path| format!("{name}.{path}")));
-        } else if LIST_FIELD_NAMES.split(' ').any(|it| name.to_lowercase().ends_with(it))
-            && has_times(&first_items(Some(value)))
-        {
-            paths.push(name.to_owned());
-        }
-    }
-    paths
-}
-
-fn first_items(list: Option<&Value>) -> Vec<Object> {
-    let items = list.and_then(Value::as_array).into_iter().flatten();
-    items.filter_map(Value::as_object).take(DOCUMENT_PARTS_MAX + 1).cloned().collect()
 }
 
 fn has_times(documents: &[Object]) -> bool {
     TimeFieldCandidates::from_documents(documents).likely_time_fields(&[], None).next().is_some()
 }
 
-/// The error that asks whether the items of the list `name` are the records.
-pub fn list_ambiguity_error(name: &str, ambiguities: &AmbiguityRecorder) -> Error {
+fn whole_object_choice() -> AmbiguityChoice {
+    AmbiguityChoice::new("the object around them is one record", [ImportSetting::AsIs])
+}
+
+/// The error that asks whether the items of the list at `path` are the records.
+pub fn list_ambiguity_error(
+    path: &str,
+    lost_fields: Option<String>,
+    ambiguities: &AmbiguityRecorder,
+) -> Error {
+    let loss = lost_fields.map(|it| format!(", without {it}")).unwrap_or_default();
     let choices = [
-        AmbiguityChoice::new("each item is a record", [ImportSetting::RecordsAt(name.to_owned())]),
-        AmbiguityChoice::new("the object around them is one record", [ImportSetting::AsIs]),
+        AmbiguityChoice::new(
+            format!("each item is a record{loss}"),
+            [ImportSetting::RecordsAt(path.to_owned())],
+        ),
+        whole_object_choice(),
     ];
     ambiguities
-        .record_and_make_error(format!("the input has a list of objects in {name:?}"), choices)
+        .record_and_make_error(format!("the input has a list of objects in {path:?}"), choices)
 }
 
 /// Whether a list rather has records than the parts of one: it is long, or its items have their own times.
 pub fn looks_like_record_list(list: Option<&Value>) -> bool {
-    let items = first_items(list);
+    let items = list.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object);
+    let items: Vec<Object> = items.take(DOCUMENT_PARTS_MAX + 1).cloned().collect();
     items.len() > DOCUMENT_PARTS_MAX || has_times(&items)
 }

@@ -135,6 +135,14 @@ impl ImportRequest {
             }
             self.messages.note("the dates are rewritten in the notation of the stored records");
         }
+        // Naming the collection's field confirms it for a file that lacks it.
+        if let Some(field) = options.time_field.as_deref()
+            && stored_settings.is_some_and(|it| it.time_field.as_deref() == Some(field))
+            && input.values(field)?.is_empty()
+        {
+            self.note_undated(input, field);
+            return Ok(TimeDecision::default());
+        }
         if !options.has_time_options()
             && let Some(time) = stored_settings.map(|it| it.event_time()).transpose()?.flatten()
         {

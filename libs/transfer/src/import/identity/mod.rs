@@ -262,7 +262,7 @@ impl KeyedHasher {
     }
 
     /// 64 bits of the hash as text. They are enough to tell the files of one collection apart.
-    fn short_hash(&self, bytes: &[u8]) -> String {
+    pub fn short_hash(&self, bytes: &[u8]) -> String {
         format!("{:016x}", self.hash(bytes) >> 64)
     }
 }

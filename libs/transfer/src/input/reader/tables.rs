@@ -91,6 +91,11 @@ impl DocumentReader {
         self.incomplete_row_line
     }
 
+    /// Takes the number of rows that were left out since the last call. The header does not count.
+    pub fn take_left_out_count(&mut self) -> u64 {
+        std::mem::take(&mut self.left_out_count)
+    }
+
     /// Takes the cells of the row that was read last. Returns `None` if the row is malformed.
     pub fn take_cells(&mut self) -> Option<crate::input::RowCells> {
         self.table.as_mut()?.take_cells()
@@ -263,7 +268,14 @@ impl DocumentReader {
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());
         self.current_line += table.dialect().count_lines(&text[..length]);
+        let count_rows = |text| {
+            TableSample { text, is_whole_table: true, ..sample }.rows(table.dialect()).count()
+                as u64
+        };
+        let has_header = table.structure.heading.as_ref().is_none_or(|it| !it.is_empty());
+        self.left_out_count += count_rows(&text[..length]).saturating_sub(has_header.into());
         if let Some(end) = table.structure.end.filter(|_| self.has_input_ended) {
+            self.left_out_count += count_rows(text.get(end.max(length)..).unwrap_or_default());
             self.buffer.truncate(self.unread_offset + end.max(length));
         }
         self.unread_offset += length;
@@ -397,6 +409,7 @@ impl DocumentReader {
             if let Some(item) = item {
                 return Ok(Some((line_number, item)));
             }
+            self.left_out_count += 1;
         }
     }
 

@@ -8,8 +8,8 @@ use super::number;
 use super::number::DecimalSeparator::{self, Comma, Point};
 use super::options::TableOptions;
 use super::rows::{Dialect, FieldNotation};
-use super::type_evidence::CENT_DIGITS;
 use super::types::ColumnType;
+use super::values::has_day_first_word;
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 
 /// Names of sums of money in languages that write points between thousands.
@@ -40,8 +40,10 @@ fn decimal_verdict<'e>(column: &CandidateColumn<'e>, dialect: Dialect) -> Decima
     match (unambiguous_example(Point), unambiguous_example(Comma), &evidence.ambiguous_example) {
         (Some(_), None, _) => DecimalVerdict::Proven(Point),
         (None, Some(example), _) => {
-            let has_cents = evidence.number_stats(Comma).fixed_decimals() == Some(CENT_DIGITS);
-            match dialect.separator != b',' || has_cents || column.has_amounts(Comma) {
+            match dialect.separator != b','
+                || evidence.has_evident_cents
+                || column.has_amounts(Comma)
+            {
                 true => DecimalVerdict::Proven(Comma),
                 false => DecimalVerdict::MayBeList(&example.text),
             }
@@ -51,6 +53,15 @@ fn decimal_verdict<'e>(column: &CandidateColumn<'e>, dialect: Dialect) -> Decima
         }
         _ => DecimalVerdict::Irrelevant,
     }
+}
+
+/// Whether a table shows a sign that a point before three digits separates thousands, as in `45.990`.
+fn may_have_thousands(column: &CandidateColumn<'_>, table: &[CandidateColumn<'_>]) -> bool {
+    // A program that writes the zero of 45.990 would also write 990 with three decimals.
+    let is_uneven =
+        column.evidence.has_whole_number || table.iter().any(|it| has_day_first_word(it.name));
+    number::is_money_field_name(column.name)
+        || (column.evidence.number_stats(Point).has_trailing_zero && is_uneven)
 }
 
 /// The decimal mark of each column. Returns an ambiguity error if numbers can be read in two ways.
@@ -77,6 +88,11 @@ pub fn find_decimal_marks(
         (true, true) => None,
         (false, false) => remembered.or(preamble_decimal),
     };
+    let proves_point = |(column, verdict): (&CandidateColumn<'_>, &DecimalVerdict<'_>)| {
+        *verdict == DecimalVerdict::Proven(Point) && column.has_amounts(Point)
+    };
+    let amounts_have_point = remembered.or(preamble_decimal) == Some(Point)
+        || columns.iter().zip(&verdicts).any(proves_point);
     let decide = |(column, verdict): (&CandidateColumn<'_>, DecimalVerdict<'_>)| match verdict {
         DecimalVerdict::Irrelevant => Ok(table_decimal.unwrap_or(Point)),
         DecimalVerdict::Proven(decimal) => Ok(decimal),
@@ -88,8 +104,18 @@ pub fn find_decimal_marks(
             match table_decimal {
                 // Rates are often written with a point, even next to amounts with a comma.
                 Some(Comma) if is_bare_point && !column.has_amounts(Comma) => None,
+                // The points of versions and rates say nothing about sums of money.
+                Some(Point)
+                    if is_bare_point
+                        && number::is_money_field_name(column.name)
+                        && !amounts_have_point =>
+                {
+                    None
+                }
                 // Programs write a point between commas, but a spreadsheet writes €1.200 as it is shown.
-                None if is_bare_point && dialect.separator == b',' && !has_comma => Some(Point),
+                None if is_bare_point && dialect.separator == b',' && !has_comma => {
+                    (!may_have_thousands(column, columns)).then_some(Point)
+                }
                 // Sums of money do not have three decimals, but prices and quantities can.
                 None if !has_comma
                     && value.contains(',')
@@ -115,7 +141,7 @@ pub fn find_decimal_marks(
 fn ambiguous_number_error(
     column: &CandidateColumn<'_>,
     value: &str,
-    may_have_thousands: bool,
+    offers_thousands: bool,
     options: &TableOptions,
 ) -> Error {
     let name = column.name;
@@ -124,7 +150,7 @@ fn ambiguous_number_error(
         AmbiguityChoice::new(format!("it means {number}"), [ImportSetting::Decimal(decimal)])
     };
     let mut choices = vec![make_choice(value.replace(',', "."), value_mark)];
-    if may_have_thousands {
+    if offers_thousands {
         choices.insert(0, make_choice(value.replace(['.', ','], ""), value_mark.other_mark()));
     }
     choices.push(AmbiguityChoice::new(

@@ -5,18 +5,15 @@
 
 use blockdb::Result;
 
-use super::decimal_mark;
 use super::known_types::TypesByField;
 use super::number::{self, DecimalSeparator};
 use super::options::TableOptions;
 use super::rows::{Dialect, FieldNotation};
+use super::summary_rows::is_balance_column_name;
 use super::type_evidence::{CENT_DIGITS, ColumnEvidence, ExampleValue};
 use super::types::{Column, ColumnFindings, ColumnType, DecimalPlaces, format_type_option};
+use super::{currencies, decimal_mark};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
-
-/// The ends of the names of columns with currencies.
-const CURRENCY_NAMES: [&str; 10] =
-    ["currency", "ccy", "währung", "devise", "moneda", "moeda", "waluta", "měna", "валюта", "币种"];
 
 /// A column whose type is being determined.
 pub struct CandidateColumn<'e> {
@@ -26,13 +23,29 @@ pub struct CandidateColumn<'e> {
     fixed_type: Option<ColumnType>,
     is_declared: bool,
     reads_amounts: bool,
-    /// Whether another column names the currency of each row.
-    has_currency_column: bool,
+    /// Whether the name shows codes or lists, and some values would lose a part as numbers.
+    has_codes: bool,
     options: &'e TableOptions,
 }
 
 fn is_number(kind: ColumnType) -> bool {
-    matches!(kind, ColumnType::Int | ColumnType::Float | ColumnType::Number)
+    matches!(kind, ColumnType::Int | ColumnType::Float | ColumnType::Debit | ColumnType::Number)
+}
+
+/// Whether a column is named like codes, and has values such as the account `4000.10` or the list `10,20`.
+fn has_codes(name: &str, evidence: &ColumnEvidence) -> bool {
+    let Some(word) = number::last_code_word(name) else { return false };
+    let [point, comma] =
+        [DecimalSeparator::Point, DecimalSeparator::Comma].map(|it| evidence.number_stats(it));
+    let has_comma = comma
+        .unambiguous_example
+        .iter()
+        .chain(&evidence.ambiguous_example)
+        .any(|it| it.text.contains(','));
+    let has_lists = word.ends_with('s') && has_comma;
+    let has_trailing_zero =
+        [point, comma].iter().any(|it| it.has_trailing_zero && !it.has_amount_notation());
+    evidence.currencies.is_empty() && (has_lists || has_trailing_zero)
 }
 
 impl CandidateColumn<'_> {
@@ -89,32 +102,62 @@ impl CandidateColumn<'_> {
 
     /// Whether the column has numbers, or the user may want it to.
     pub fn may_be_numbers(&self, decimal: DecimalSeparator) -> bool {
-        self.fixed_type.map_or_else(
-            || self.has_only_numbers(decimal) || self.non_amount_example(decimal).is_some(),
-            is_number,
-        )
+        !self.has_codes
+            && self.fixed_type.map_or_else(
+                || self.has_only_numbers(decimal) || self.non_amount_example(decimal).is_some(),
+                is_number,
+            )
+    }
+
+    /// Whether codes such as `02134` appear in a column that had numbers in earlier files.
+    fn has_new_codes(&self, decimal: DecimalSeparator) -> bool {
+        let numbers = self.evidence.number_stats(decimal);
+        let has_other_code = numbers
+            .non_number_example
+            .as_ref()
+            .is_some_and(|it| it.text.contains(|it: char| it.is_ascii_digit()))
+            && self.reads_amounts
+            && !numbers.has_decimals()
+            && !self.has_amounts(decimal);
+        self.fixed_type == Some(ColumnType::Number)
+            && !self.is_declared
+            && (self.has_codes || has_other_code)
+    }
+
+    fn currency_loss(&self) -> Option<String> {
+        currencies::conflict(self.name, self.evidence, self.options)
+            .filter(|_| !self.evidence.has_currency_column)
+    }
+
+    /// Whether `CR` could mark the payments among the charges of a card. Next to `DR`, it means a positive amount.
+    fn has_doubtful_credits(&self, decimal: DecimalSeparator) -> bool {
+        let ColumnEvidence { credit_count, debit_count, .. } = *self.evidence;
+        let may_have_charges = match self.fixed_type {
+            _ if credit_count < self.evidence.number_stats(decimal).count => true,
+            Some(_) => self.options.remembered.unmarked_amounts.contains(self.name),
+            None => {
+                !is_balance_column_name(self.name) && !number::has_word(self.name, "credit credits")
+            }
+        };
+        credit_count > 0
+            && debit_count == 0
+            && may_have_charges
+            && self.fixed_type != Some(ColumnType::Debit)
     }
 
     /// Why numbers alone would not have the meaning of the amounts.
     fn information_loss(&self, decimal: DecimalSeparator) -> Option<String> {
-        let ColumnEvidence { credit_count: credits, debit_count: debits, .. } = *self.evidence;
-        let mut currencies: Vec<&str> = self.evidence.currencies.iter().copied().collect();
-        let remembered_currency =
-            self.options.remembered.currencies.get(self.name).map(String::as_str);
-        currencies.extend(remembered_currency.filter(|it| !self.evidence.currencies.contains(it)));
-        if currencies.iter().any(|it| !number::is_same_currency(it, currencies[0]))
-            && !self.has_currency_column
-        {
-            return Some(format!("several currencies ({})", currencies.join(", ")));
-        }
-        (credits > 0 && debits == 0 && credits < self.evidence.number_stats(decimal).count)
-            .then(|| "amounts with CR and without a sign".to_owned())
+        self.currency_loss().or_else(|| {
+            self.has_doubtful_credits(decimal)
+                .then(|| "amounts with CR, but none with DR".to_owned())
+        })
     }
 
     /// The type, unless the column is ambiguous.
     fn likely_type(&self, decimal: DecimalSeparator) -> ColumnType {
         match self.fixed_type {
             Some(kind) => kind,
+            None if self.has_codes => ColumnType::Text,
             None if self.has_only_numbers(decimal) || self.mixes_decimal_marks() => {
                 ColumnType::Number
             }
@@ -142,17 +185,38 @@ impl CandidateColumn<'_> {
                 .information_loss(decimal)
                 .map(|loss| format!("the column {name:?} has {loss}"));
         }
-        let ExampleValue { line, text } =
-            self.non_amount_example(decimal).filter(|_| self.fixed_type.is_none())?;
+        let ExampleValue { line, text } = self
+            .non_amount_example(decimal)
+            .filter(|_| self.fixed_type.is_none() && !self.has_codes)?;
         Some(format!("the column {name:?} has amounts, but {text:?} in line {line}"))
     }
 
-    /// The type. In a pipe, which cannot be read again, an ambiguous new column is text.
+    /// Whether the user has to choose the type. Otherwise an ambiguous new column is text, which loses nothing.
+    fn needs_answer(&self, decimal: DecimalSeparator) -> bool {
+        let has_several_currencies =
+            is_number(self.likely_type(decimal)) && self.currency_loss().is_some();
+        // A pipe cannot be read again with the answer.
+        !self.is_declared
+            && (self.fixed_type.is_some()
+                || (self.options.whole.is_some() && !has_several_currencies))
+    }
+
+    /// The type, after all questions are answered.
     fn decide_type(&self, decimal: DecimalSeparator, notes: &mut Vec<String>) -> ColumnType {
+        let name = self.name;
+        let advice = || format!("{} stores numbers", format_type_option(name, ColumnType::Float));
+        if self.has_new_codes(decimal) {
+            notes.push(format!("the column {name:?} has numbers in this collection, but its codes that would lose a part are stored as text"));
+        } else if self.has_codes && self.fixed_type.is_none() && self.evidence.is_numeric() {
+            notes.push(format!(
+                "the column {name:?} seems to have codes, so it is stored as text; {}",
+                advice()
+            ));
+        }
         let Some(cause) = self.ambiguity_cause(decimal) else { return self.likely_type(decimal) };
         notes.push(match self.fixed_type {
             Some(_) => format!("{cause}, but only the numbers are stored"),
-            None => format!("{cause}, so it is stored as text"),
+            None => format!("{cause}, so it is stored as text; {}", advice()),
         });
         self.fixed_type.unwrap_or(ColumnType::Text)
     }
@@ -168,14 +232,23 @@ fn check_amounts(
     let mut causes = Vec::new();
     let mut names = Vec::new();
     let mut has_non_amount_values = false;
-    for (column, decimal) in columns.iter().zip(decimal_marks).filter(|(it, _)| !it.is_declared) {
+    let mut credits_as_negative = Vec::new();
+    for (column, decimal) in
+        columns.iter().zip(decimal_marks).filter(|(it, decimal)| it.needs_answer(**decimal))
+    {
         let Some(cause) = column.ambiguity_cause(*decimal) else { continue };
         causes.push(cause);
         names.push(column.name);
+        let kind = if column.has_doubtful_credits(*decimal) {
+            ColumnType::Debit
+        } else {
+            ColumnType::Float
+        };
+        credits_as_negative.push(ImportSetting::Type(column.name.to_owned(), kind));
         has_non_amount_values |=
             column.non_amount_example(*decimal).is_some() && !options.keeps_all;
     }
-    if causes.is_empty() || options.whole.is_none() {
+    if causes.is_empty() {
         return Ok(());
     }
     let declare =
@@ -190,6 +263,11 @@ fn check_amounts(
         ],
         false => vec![AmbiguityChoice::new("store only the numbers", declare(ColumnType::Float))],
     };
+    if credits_as_negative.iter().any(|it| matches!(it, ImportSetting::Type(_, ColumnType::Debit)))
+    {
+        choices[0].meaning += "; CR is positive";
+        choices.push(AmbiguityChoice::new("CR is negative", credits_as_negative));
+    }
     choices.push(AmbiguityChoice::new("store the amounts as text", declare(ColumnType::Text)));
     Err(options.doubts.record_and_make_error(causes.join("; "), choices))
 }
@@ -206,12 +284,8 @@ pub fn infer_column_types(
     notes: &mut Vec<String>,
 ) -> Result<Vec<Column>> {
     let known = options.known.types();
-    let reads_amounts = options.recognises_amounts() && dialect.notation != FieldNotation::Escaped;
-    let has_currency_column = names.iter().zip(evidence).any(|(name, evidence)| {
-        let name = name.as_deref().unwrap_or_default().to_lowercase();
-        let is_named = CURRENCY_NAMES.iter().any(|it| name.ends_with(it));
-        is_named && !evidence.is_empty() && evidence.currencies.is_empty()
-    });
+    let is_dump = dialect.notation == FieldNotation::Escaped;
+    let reads_amounts = options.recognises_amounts() && !is_dump;
     let mut candidates = Vec::new();
     for (name, evidence) in names.iter().zip(evidence) {
         let name = name.as_deref().unwrap_or_default();
@@ -224,8 +298,10 @@ pub fn infer_column_types(
             evidence,
             fixed_type: kind,
             is_declared,
-            reads_amounts,
-            has_currency_column,
+            // A column keeps its type also if the table is taken literally.
+            reads_amounts: reads_amounts
+                || (options.is_plain && !is_dump && kind.is_some_and(is_number)),
+            has_codes: !is_declared && !options.is_export && has_codes(name, evidence),
             options,
         });
     }
@@ -235,7 +311,7 @@ pub fn infer_column_types(
     let mut columns = Vec::new();
     let mut amount_examples = Vec::new();
     for ((candidate, decimal), name) in candidates.iter().zip(decimal_marks).zip(&names) {
-        let CandidateColumn { name: field, evidence, is_declared, .. } = *candidate;
+        let CandidateColumn { name: field, evidence, is_declared, reads_amounts, .. } = *candidate;
         let kind = candidate.decide_type(decimal, notes);
         let numbers = evidence.number_stats(decimal);
         // A column without values says nothing about later files.
@@ -243,7 +319,11 @@ pub fn infer_column_types(
             has_values: evidence.value_count > evidence.placeholder_count,
             ..ColumnFindings::default()
         };
-        if is_number(kind) {
+        let keeps_codes = candidate.has_new_codes(decimal);
+        if is_number(kind) && !keeps_codes {
+            findings.has_ambiguous_number = evidence.ambiguous_example.is_some();
+            findings.has_unmarked_amounts =
+                numbers.has_decimals() && evidence.credit_count + evidence.debit_count == 0;
             findings.proves_decimal_mark =
                 numbers.unambiguous_example.is_some() && !candidate.mixes_decimal_marks();
             findings.fixed_decimal_places = numbers.fixed_decimals();
@@ -254,6 +334,7 @@ pub fn infer_column_types(
         } else if kind == ColumnType::Text
             && candidate.fixed_type.is_some()
             && !is_declared
+            && !candidate.has_codes
             && candidate.has_only_numbers(decimal)
             && let Some(example) = numbers.formatted_example.as_ref().or(numbers
                 .unambiguous_example
@@ -291,12 +372,16 @@ pub fn infer_column_types(
             // A lenient column also reads amounts, words for a missing value, or marks between thousands.
             is_lenient: is_declared || options.decimal.is_some(),
             reads_amounts: reads_amounts && is_number(kind),
+            keeps_codes,
             findings,
         });
     }
     for (candidate, column) in candidates.iter().zip(&columns) {
         if candidate.fixed_type.is_none() && column.findings.has_values {
             options.known.add_if_unknown(candidate.name, column.kind);
+        }
+        if let Some(currency) = column.findings.currency {
+            options.known.add_currency_if_unknown(candidate.name, currency);
         }
     }
     if !amount_examples.is_empty() {
@@ -308,137 +393,4 @@ pub fn infer_column_types(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The columns, and the notes about them.
-    type Inferred = (Vec<Column>, Vec<String>);
-
-    fn infer_columns(
-        columns: &[&[&str]],
-        separator: u8,
-        options: &TableOptions,
-    ) -> Result<Inferred> {
-        let names = (0..columns.len()).map(|index| Some(format!("c{index}"))).collect();
-        let evidence: Vec<ColumnEvidence> = columns
-            .iter()
-            .map(|values| {
-                let mut evidence = ColumnEvidence::default();
-                for (line, value) in (2..).zip(*values) {
-                    evidence.add(line, value);
-                }
-                evidence
-            })
-            .collect();
-        let notation = FieldNotation::Quoted;
-        let dialect = Dialect { separator, line_end: b'\n', notation, skips_space: false };
-        let mut notes = Vec::new();
-        Ok((infer_column_types(names, &evidence, dialect, None, options, None, &mut notes)?, notes))
-    }
-
-    fn kinds(columns: &[&[&str]]) -> Vec<ColumnType> {
-        let (columns, _) = infer_columns(columns, b';', &TableOptions::default()).unwrap();
-        columns.iter().map(|column| column.kind).collect()
-    }
-
-    #[test]
-    fn all_values_of_a_column_decide() {
-        let cases: [(&[&str], ColumnType); 12] = [
-            (&["1", "-2", ""], ColumnType::Number),
-            (&["12.50", "1200.00", "7.00", "5"], ColumnType::Number),
-            (&["12.5", "0.125"], ColumnType::Number),
-            (&["1.9", "1.10"], ColumnType::Text),
-            (&["123", "007"], ColumnType::Text),
-            (&["49301234", "+49301234"], ColumnType::Text),
-            (&["1", "99999999999999999999"], ColumnType::Text),
-            (&["true", "FALSE"], ColumnType::Bool),
-            (&["true", "1"], ColumnType::Text),
-            (&["12", "12a"], ColumnType::Text),
-            (&["", " "], ColumnType::Text),
-            (&["2026-03-04T09:30:00Z"], ColumnType::Text),
-        ];
-        for (values, expected) in cases {
-            assert_eq!(kinds(&[values]), [expected], "{values:?}");
-        }
-        assert_eq!(kinds(&[&["2,5", "1,234"], &["a"]]), [ColumnType::Number, ColumnType::Text]);
-    }
-
-    #[test]
-    fn numbers_that_can_be_read_in_two_ways_are_refused() {
-        let options = TableOptions::default();
-        let tables: [(&[&[&str]], u8); 5] = [
-            (&[&["1,234", "5"]], b';'),
-            (&[&["1,234", "5"]], b','),
-            (&[&["1.234", "5"]], b';'),
-            (&[&["2,5"], &["1.234", "12.345"]], b';'),
-            (&[&["3,5", "7,12"]], b','),
-        ];
-        for (columns, separator) in tables {
-            let error = infer_columns(columns, separator, &options).err().unwrap();
-            assert!(error.detail().contains("--decimal"), "{error}");
-        }
-        // A declared column can also have other values.
-        let types = vec![("c0".to_owned(), ColumnType::Float)];
-        let options = TableOptions { types, ..TableOptions::default() };
-        assert!(infer_columns(&[&["1,234", "n/a"]], b';', &options).is_err());
-        let (columns, _) = infer_columns(&[&["1.234.567,89", "n/a"]], b';', &options).unwrap();
-        assert_eq!(columns[0].decimal, DecimalSeparator::Comma);
-        for decimal in [DecimalSeparator::Point, DecimalSeparator::Comma] {
-            let options = TableOptions { decimal: Some(decimal), ..TableOptions::default() };
-            let kind = infer_columns(&[&["1,234", "5"]], b';', &options).unwrap().0[0].kind;
-            assert_eq!(kind, ColumnType::Number);
-        }
-        // Decimal points elsewhere decide.
-        assert_eq!(kinds(&[&["2.5"], &["1,234"]]), [ColumnType::Number, ColumnType::Number]);
-        assert_eq!(kinds(&[&["0.125", "1.234"]]), [ColumnType::Number]);
-        let (columns, _) = infer_columns(&[&["1.234"]], b',', &TableOptions::default()).unwrap();
-        assert_eq!(columns[0].kind, ColumnType::Number);
-    }
-
-    #[test]
-    fn a_column_keeps_its_type_in_later_files() {
-        let options = TableOptions::default();
-        let kind =
-            |values: &[&str]| infer_columns(&[values], b',', &options.clone()).unwrap().0[0].kind;
-        assert_eq!(kind(&[""]), ColumnType::Text);
-        assert_eq!(kind(&["01234", "12345"]), ColumnType::Text);
-        assert_eq!(kind(&["12345"]), ColumnType::Text);
-        let _types = options
-            .known
-            .set_stored_types_loader(|| [("c1".to_owned(), ColumnType::Number)].into());
-        let two_columns = infer_columns(&[&["1"], &["n/a"]], b',', &options).unwrap();
-        assert_eq!(two_columns.0[1].kind, ColumnType::Number);
-    }
-
-    #[test]
-    fn amounts_are_numbers_but_codes_are_not() {
-        for amounts in [
-            "12.50|1,200.00",
-            "$5|--",
-            "1'200.00",
-            "7,5|1 200,00",
-            "(4.50)|+3",
-            "-1.5|2.50",
-            "5.00 DR|1,23,456.00 CR",
-        ] {
-            assert_eq!(
-                kinds(&[&Vec::from_iter(amounts.split('|'))]),
-                [ColumnType::Number],
-                "{amounts}"
-            );
-        }
-        for codes in [
-            "192.168.100.200",
-            "123 456 789",
-            "01.02|11.02",
-            "(12)",
-            "12E5",
-            "5%",
-            "-",
-            "$5|€5",
-            "18+",
-        ] {
-            assert_eq!(kinds(&[&Vec::from_iter(codes.split('|'))]), [ColumnType::Text], "{codes}");
-        }
-    }
-}
+mod tests;

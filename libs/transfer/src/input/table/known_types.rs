@@ -13,6 +13,8 @@ pub type TypesByField = BTreeMap<String, ColumnType>;
 #[derive(Default)]
 struct KnownTypesState {
     types: TypesByField,
+    /// The currency of each column of amounts in the earlier files of this import.
+    currencies: BTreeMap<String, &'static str>,
     /// Reads the types of stored records. It runs when the first table begins, because other inputs do not need them.
     load_stored_types: Option<Box<dyn FnOnce() -> TypesByField + Send>>,
 }
@@ -42,8 +44,11 @@ impl KnownTypes {
 
     /// The types so far, without those that are learned later.
     pub fn snapshot(&self) -> KnownTypes {
+        let types = self.types();
+        let currencies = self.lock().currencies.clone();
         KnownTypes(Arc::new(Mutex::new(KnownTypesState {
-            types: self.types(),
+            types,
+            currencies,
             load_stored_types: None,
         })))
     }
@@ -51,6 +56,15 @@ impl KnownTypes {
     /// Adds the type of a column, which later files will use.
     pub fn add_if_unknown(&self, name: &str, column_type: ColumnType) {
         self.lock().types.entry(name.to_owned()).or_insert(column_type);
+    }
+
+    /// The currency that a column has had in an earlier file of this import.
+    pub fn currency(&self, name: &str) -> Option<&'static str> {
+        self.lock().currencies.get(name).copied()
+    }
+
+    pub fn add_currency_if_unknown(&self, name: &str, currency: &'static str) {
+        self.lock().currencies.entry(name.to_owned()).or_insert(currency);
     }
 
     fn lock(&self) -> MutexGuard<'_, KnownTypesState> {

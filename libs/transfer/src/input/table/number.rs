@@ -10,8 +10,8 @@ use blockdb::{Document, Value};
 use serde::{Deserialize, Serialize};
 
 pub use self::cents::parse_cents;
-pub use self::currency::is_same_currency;
 use self::currency::{YEN_IN_SHIFT_JIS, without_currency};
+pub use self::currency::{is_currency_code, is_same_currency, may_be_sign_of};
 
 /// Significant digits that every 64-bit float preserves (IEEE 754, DBL_DIG).
 const F64_EXACT_DIGITS: usize = 15;
@@ -31,6 +31,8 @@ const MONEY_WORDS: &str = "amount amt money balance debit debits credit credits 
 const MONEY_SUBSTRINGS: &str = "金额 金額 余额 残高 入金 出金 支出 收入 금액 잔액 입금 출금";
 /// Words in the names of other columns whose numbers are not versions or codes.
 const QUANTITY_WORDS: &str = "price total cost fee fees gross quantity preis valor";
+/// Words that only show codes at the end of a name.
+const OTHER_CODE_WORDS: &str = "version invoice ref reference ids codes ports";
 
 /// Whether a name has one of these words, which have spaces between them.
 pub fn has_word(name: &str, words: &str) -> bool {
@@ -42,6 +44,14 @@ pub fn has_word(name: &str, words: &str) -> bool {
 /// Whether the numbers in a field with this name identify something.
 pub fn is_code_field_name(name: &str) -> bool {
     name == "#" || has_word(name, "account card id no number code konto")
+}
+
+/// The last word of a name, if it is that of codes, as in `Role IDs`. `Account balance` has none.
+pub fn last_code_word(name: &str) -> Option<String> {
+    let name = name.to_lowercase();
+    let word = name.split(|it: char| !it.is_alphabetic()).rfind(|it| !it.is_empty())?;
+    let is_code = (is_code_field_name(word) && word != "card") || has_word(word, OTHER_CODE_WORDS);
+    is_code.then(|| word.to_owned())
 }
 
 /// Whether a field with this name has sums of money.
@@ -71,6 +81,14 @@ impl DecimalSeparator {
         match self {
             DecimalSeparator::Point => '.',
             DecimalSeparator::Comma => ',',
+        }
+    }
+
+    /// The name in options and messages.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            DecimalSeparator::Point => "point",
+            DecimalSeparator::Comma => "comma",
         }
     }
 

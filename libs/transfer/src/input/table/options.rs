@@ -131,7 +131,7 @@ impl TableOptions {
 
 /// Parses `FIELD=TYPE`.
 pub fn parse_type(text: &str) -> Result<(String, ColumnType), String> {
-    let expected = || "expected FIELD=text|int|float|bool|timestamp".to_owned();
+    let expected = || "expected FIELD=text|int|float|debit|bool|timestamp".to_owned();
     let (field, kind) = text.rsplit_once('=').ok_or_else(expected)?;
     Ok((field.to_owned(), declarable_type_by_name(kind).ok_or_else(expected)?))
 }
@@ -142,6 +142,7 @@ pub fn declarable_type_by_name(name: &str) -> Option<ColumnType> {
         ColumnType::Text,
         ColumnType::Int,
         ColumnType::Float,
+        ColumnType::Debit,
         ColumnType::Bool,
         ColumnType::Timestamp,
     ];

@@ -64,6 +64,9 @@ pub struct TableStructure {
     /// Whether dates begin with the day, if any row shows it.
     #[serde(skip)]
     pub is_day_first: Option<bool>,
+    /// The account that the lines above the header name.
+    #[serde(skip)]
+    pub account: Option<String>,
     /// Whether an earlier import has read the same table with other options.
     #[serde(skip)]
     pub has_other_options: bool,
@@ -174,19 +177,21 @@ impl TableStructure {
         };
         let SurveyResult { evidence, summaries, is_day_first: is_day_first_by_rows } =
             survey_columns(rows, &table, options)?;
-        notes.extend(summaries.stored_balances.iter().take(super::NAMED_SUMMARIES_MAX).map(|line| {
-            format!("line {line} could be an opening balance, but is stored as a payment, so sums include it")
-        }));
+        notes.extend(summaries.stored_balances.iter().take(super::NAMED_SUMMARIES_MAX).map(
+            |line| {
+                format!(
+                    "line {line} could be a balance, but is stored as a payment, so sums include it"
+                )
+            },
+        ));
         name_first_column_and_check_names(
             &mut names,
             &evidence,
             header_line.filter(|_| options.columns.is_empty()),
         )?;
         let types = statement.map(|statement| &statement.types);
-        let preamble_decimal = super::preamble::detect_decimal_mark(
-            TableSample { text: &sample.text[..start], ..sample },
-            dialect,
-        );
+        let preamble = TableSample { text: &sample.text[..start], ..sample };
+        let preamble_decimal = super::preamble::detect_decimal_mark(preamble, dialect);
         let columns =
             infer_column_types(names, &evidence, dialect, preamble_decimal, options, types, notes)?;
         let has_only_text_columns = columns.iter().all(|column| column.kind == ColumnType::Text);
@@ -248,6 +253,8 @@ impl TableStructure {
             summaries,
             escapes: true,
             is_day_first,
+            account: header_line
+                .and_then(|line| super::preamble::find_account(preamble, dialect, line)),
             has_other_options: !earlier.is_empty(),
         }))
     }

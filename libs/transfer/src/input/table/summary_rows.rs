@@ -4,11 +4,14 @@
 
 mod balances;
 mod opening_balance;
+mod subtotals;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::balances::DailyBalance;
+pub use self::balances::is_balance_column_name;
+use self::subtotals::SubtotalColumns;
 use super::header::SAMPLE_ROW_COUNT;
 use super::number::{self, DecimalSeparator};
 use super::rows::{Dialect, QuoteError, RawRow, RowFields, RowSplitter, TableSample, TextRow};
@@ -19,6 +22,8 @@ use crate::event_time::date_words::is_date_name;
 
 /// Number of rows at the end of a table that can be its footer.
 pub const FOOTER_ROWS_MAX: usize = 64;
+/// The entries of a journal have at most so many rows on average.
+const JOURNAL_ENTRY_ROWS_MAX: usize = 10;
 /// Words for a total in common languages.
 const TOTAL_WORDS: &str = "total totals subtotal sum gesamt gesamtsumme gesamtbetrag summe zwischensumme somme totale somma suma summa \
     totaal totalt totaux razem celkem итого 合計 合计 总计 合计金额 합계";
@@ -42,7 +47,9 @@ pub struct SummaryRows {
     /// How to recognise the rows that only state the balance at the end of a day.
     #[serde(default)]
     daily_balance: Option<DailyBalance>,
-    /// The lines that are labelled as an opening balance, but are stored.
+    #[serde(default)]
+    subtotals: SubtotalColumns,
+    /// The lines that are labelled as a balance, but are stored.
     #[serde(skip)]
     pub stored_balances: Vec<u64>,
     /// The order of day and month, if the date of an opening balance that is left out shows it.
@@ -69,6 +76,11 @@ fn is_summary_label(label: &str, lists: &[&str]) -> bool {
 pub fn begins_like_summary(text: &str) -> bool {
     let beginning: Vec<String> = lowercase_words(text).take(2).collect();
     is_summary_label(&beginning.join(" "), &[TOTAL_WORDS, BALANCE_WORDS, "amount"])
+}
+
+/// Whether two amounts differ by less than half a cent.
+fn is_same_amount(one: f64, other: f64) -> bool {
+    (one - other).abs() < 0.005
 }
 
 fn nonempty_cells(cells: &[String]) -> Vec<&str> {
@@ -123,8 +135,17 @@ impl SummaryRows {
                 })
                 .map(|_| 0)
         };
+        // In a journal, only the first row of each entry has the date.
+        let journal_date_column = || {
+            first_date_column(JOURNAL_ENTRY_ROWS_MAX).filter(|it| {
+                rows_with_date_in(*it).next().map(|row| row.line)
+                    == complete_rows.first().map(|row| row.line)
+                    && has_payment_columns(table.names.iter().flatten())
+            })
+        };
+        let date_column = first_date_column(2).or_else(|| first_date_column(3));
         let Some(date_column) =
-            first_date_column(2).or_else(|| first_date_column(3)).or_else(date_column_by_name)
+            date_column.or_else(date_column_by_name).or_else(journal_date_column)
         else {
             return SummaryRows::default();
         };
@@ -165,7 +186,8 @@ impl SummaryRows {
             date_column: Some(date_column),
             footer,
             balance_columns,
-            daily_balance: DailyBalance::find(&first_rows),
+            daily_balance: DailyBalance::find(&first_rows, date_column, &table.column_names()),
+            subtotals: SubtotalColumns::find(&first_rows, date_column),
             stored_balances: Vec::new(),
             is_day_first: None,
         }
@@ -222,6 +244,7 @@ impl SummaryRows {
             .any(|it| is_summary_label(it, &lists) && is_clearly_label(it))
             || filled_cells.first() == Some(&"Summary");
         cells.iter().enumerate().all(is_balance)
+            || self.subtotals.matches_row(&cells)
             || (is_labelled && !filled_cells.iter().any(|it| begins_with_date(it)))
     }
 
@@ -357,17 +380,23 @@ fn has_sum(cells: &[String], line: u64, table: TableSample<'_>, dialect: Dialect
         let parse_number = |cell: &String| {
             number::strip_accounting_notation(cell).parse(decimal)?.json.parse::<f64>().ok()
         };
-        let mut sums = vec![0.0; cells.len()];
+        let mut addends = vec![Vec::new(); cells.len()];
         let mut row_count = 0;
         for row in table.text_rows(dialect).take_while(|row| row.line < line) {
-            sums.iter_mut()
+            addends
+                .iter_mut()
                 .zip(&row.cells)
-                .for_each(|(sum, cell)| *sum += parse_number(cell).unwrap_or(0.0));
+                .for_each(|(column, cell)| column.extend(parse_number(cell)));
             row_count += 1;
         }
-        row_count > 1
-            && cells.iter().zip(sums).any(|(cell, sum)| {
-                parse_number(cell).is_some_and(|it| it != 0.0 && (it - sum).abs() < 0.005)
-            })
+        let is_sum = |(column_index, (cell, addends)): (usize, (&String, Vec<f64>))| {
+            // A code can occur a second time, and the number of the third row is 1 + 2.
+            let is_chance = (addends.len() == 1 && !cell.contains(['.', ',']))
+                || (column_index == 0 && addends == [1.0, 2.0]);
+            !is_chance
+                && parse_number(cell)
+                    .is_some_and(|it| it != 0.0 && is_same_amount(it, addends.iter().sum()))
+        };
+        row_count > 1 && cells.iter().zip(addends).enumerate().any(is_sum)
     })
 }

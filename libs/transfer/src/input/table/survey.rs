@@ -9,6 +9,7 @@ use blockdb::hosting::system::{Host, Workers};
 use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
+use super::currencies;
 use super::full_scan::for_each_row_chunk;
 use super::options::TableOptions;
 use super::pg_copy;
@@ -132,12 +133,29 @@ pub fn survey_columns(
     {
         return Err(table.field_count_error(mismatch));
     }
-    let evidence = columns.into_iter().map(|column| column.evidence).collect();
+    let mut evidence: Vec<ColumnEvidence> =
+        columns.into_iter().map(|column| column.evidence).collect();
+    for (column_index, name) in table.column_names().into_iter().enumerate() {
+        evidence[column_index].has_currency_column =
+            currencies::conflict(name, &evidence[column_index], options).is_some()
+                && currencies::is_named_in_each_row(
+                    column_index,
+                    sample,
+                    table,
+                    &summaries,
+                    options,
+                );
+    }
     let is_day_first = counts.is_day_first.or(summaries.is_day_first);
     Ok(SurveyResult { evidence, summaries, is_day_first })
 }
 
 impl TableShape<'_> {
+    /// The name of each column. It is empty if the column has none.
+    pub fn column_names(&self) -> Vec<&str> {
+        self.names.iter().map(|it| it.as_deref().unwrap_or_default()).collect()
+    }
+
     /// Splits `rows`, and keeps the cells that `surveys` need.
     fn split_rows(
         &self,

@@ -27,6 +27,15 @@ pub struct ColumnEvidence {
     /// Number of dashes and words for a missing value, such as NULL.
     pub placeholder_count: u64,
     pub currencies: BTreeSet<&'static str>,
+    /// Numbers of amounts with a code such as `EUR`, and of those other than zero without any currency.
+    pub currency_code_count: u64,
+    pub without_currency_count: u64,
+    /// Whether another column names the currency of each amount. This is only examined if there are several.
+    pub has_currency_column: bool,
+    /// Whether a value such as `12,05` or `2375,50` has cents that hardly are the second number of a list.
+    pub has_evident_cents: bool,
+    /// Whether a number other than zero has neither a point nor a comma.
+    pub has_whole_number: bool,
     /// Numbers of values that end with `CR` and with `DR`.
     pub credit_count: u64,
     pub debit_count: u64,
@@ -49,7 +58,7 @@ pub struct NumberStats {
     /// Whether the numbers of decimals differ.
     has_varying_decimals: bool,
     /// Whether a number ends with a zero after the decimal point.
-    has_trailing_zero: bool,
+    pub has_trailing_zero: bool,
     pub has_digit_groups: bool,
     has_amount: bool,
     /// A number that can only be read with this character.
@@ -75,8 +84,11 @@ impl ColumnEvidence {
         }
         self.value_count += 1;
         if let Some(cents) = number::parse_cents(value) {
+            self.has_evident_cents |=
+                matches!(value.as_bytes(), [.., b'0', _]) || cents.value >= 1000.0;
             let bit = 1 << cents.notation_id;
             if self.seen_cent_forms & bit != 0 {
+                self.without_currency_count += u64::from(!cents.has_currency && cents.value != 0.0);
                 match cents.decimal_mark {
                     DecimalSeparator::Point => self.point_stats.count += 1,
                     DecimalSeparator::Comma => self.comma_stats.count += 1,
@@ -130,6 +142,11 @@ impl ColumnEvidence {
                 return;
             }
         }
+        let is_zero = !value.contains(|it| matches!(it, '1'..='9'));
+        let currency = amount.as_ref().and_then(|it| it.currency);
+        self.has_whole_number |= !has_mark && !is_zero;
+        self.without_currency_count += u64::from(currency.is_none() && !is_zero);
+        self.currency_code_count += u64::from(currency.is_some_and(number::is_currency_code));
         if let Some(amount) = amount {
             self.currencies.extend(amount.currency);
             let side = number::strip_debit_credit_mark(value).map(|(_, sign)| sign);
@@ -157,6 +174,11 @@ impl ColumnEvidence {
             && self.ambiguous_example.is_none()
             && has_amounts(&self.point_stats)
             && has_amounts(&self.comma_stats)
+    }
+
+    /// Whether each value is a number with one of the two characters, or is missing.
+    pub fn is_numeric(&self) -> bool {
+        self.word_count == 0
     }
 
     /// Whether the column has no value.
@@ -205,6 +227,10 @@ impl NumberStats {
     /// Whether the notation of some numbers shows that they are quantities.
     pub fn has_amount_notation(&self) -> bool {
         self.has_amount || (self.has_digit_groups && self.first_decimal_places.is_some())
+    }
+
+    pub fn has_decimals(&self) -> bool {
+        self.first_decimal_places.is_some()
     }
 
     /// The number of decimals, if all numbers with decimals have the same.

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::number::{self, DecimalSeparator};
 use crate::input::time;
-use crate::option_names::column_type_option;
+use crate::option_names::{KEEP_ALL_OPTION, column_type_option};
 
 /// Number of characters of a value that messages show.
 const SHOWN_CHARS: usize = 40;
@@ -33,6 +33,8 @@ pub enum ColumnType {
     Timestamp,
     /// Integers and floats. A value with decimals is a float, as in JSON. This is the type of numbers if none is declared.
     Number,
+    /// Floats for the amounts of a card statement: charges are positive, and amounts with `CR` are negative.
+    Debit,
 }
 
 impl ColumnType {
@@ -45,6 +47,7 @@ impl ColumnType {
             ColumnType::Bool => "bool",
             ColumnType::Timestamp => "timestamp",
             ColumnType::Number => "number",
+            ColumnType::Debit => "debit",
         }
     }
 }
@@ -81,6 +84,9 @@ pub struct Column {
     /// Whether a number can also have the other character before its decimals.
     #[serde(default)]
     pub mixes_decimals: bool,
+    /// Whether a cell is stored as text unless its number prints the same again.
+    #[serde(default)]
+    pub keeps_codes: bool,
     #[serde(skip)]
     pub findings: ColumnFindings,
 }
@@ -91,6 +97,10 @@ pub struct ColumnFindings {
     pub has_values: bool,
     /// Whether a number can only be read with the column's character before decimals.
     pub proves_decimal_mark: bool,
+    /// Whether a number could also be read with the other character.
+    pub has_ambiguous_number: bool,
+    /// Whether the column has numbers with decimals, and none of them has a mark such as `CR`.
+    pub has_unmarked_amounts: bool,
     /// The number of decimals, if all numbers with decimals have the same.
     pub fixed_decimal_places: Option<usize>,
     pub currency: Option<&'static str>,
@@ -111,11 +121,14 @@ impl Column {
         let json = match self.kind {
             ColumnType::Text => None,
             ColumnType::Int => self.parse_any_number(value).and_then(to_int).map(Cow::Owned),
-            ColumnType::Float => self.parse_any_number(value).map(to_float).map(Cow::Owned),
+            ColumnType::Float | ColumnType::Debit => {
+                self.parse_any_number(value).map(to_float).map(Cow::Owned)
+            }
             ColumnType::Number => self.parse_number(value),
             ColumnType::Bool => parse_bool(value, self.is_declared).map(Cow::Borrowed),
             ColumnType::Timestamp => Some(Cow::Owned(self.timestamp_json(value)?)),
         };
+        let json = json.or_else(|| self.keeps_codes.then(|| json!(value).to_string().into()));
         let json = json.ok_or_else(|| self.type_mismatch_error(value))?;
         out.extend_from_slice(json.as_bytes());
         Ok(true)
@@ -129,13 +142,14 @@ impl Column {
             ColumnType::Text => return Some(FlatValue::Text(cell)),
             _ if self.lacks_value(trimmed) => return Some(FlatValue::Missing),
             ColumnType::Int => number::value_from_json(&to_int(self.parse_any_number(trimmed)?)?)?,
-            ColumnType::Float => {
+            ColumnType::Float | ColumnType::Debit => {
                 let json = to_float(self.parse_any_number(trimmed)?);
                 number::value_from_json(&json)
                     .filter(|_| number::is_exactly_representable(&json))?
             }
             ColumnType::Number => match number::parse_cents(trimmed).filter(|it| {
                 self.reads_amounts
+                    && !self.keeps_codes
                     && it.decimal_mark == self.decimal
                     && self.places == DecimalPlaces::Any
             }) {
@@ -158,12 +172,20 @@ impl Column {
     /// A number in any notation.
     fn parse_any_number(&self, value: &str) -> Option<String> {
         let amount = || self.is_lenient.then(|| number::strip_accounting_notation(value).number);
-        number::parse_any_notation(value, self.decimal)
-            .or_else(|| number::parse_any_notation(&amount()?, self.decimal))
+        let json = number::parse_any_notation(value, self.decimal)
+            .or_else(|| number::parse_any_notation(&amount()?, self.decimal))?;
+        if self.kind == ColumnType::Debit && number::strip_debit_credit_mark(value).is_some() {
+            return Some(json.strip_prefix('-').map_or_else(|| format!("-{json}"), str::to_owned));
+        }
+        Some(json)
     }
 
     /// A number or an amount, but not a code.
     fn parse_number<'a>(&self, value: &'a str) -> Option<Cow<'a, str>> {
+        if self.keeps_codes {
+            let plain = number::parse_plain(value, DecimalSeparator::Point);
+            return plain.filter(|it| !it.has_trailing_zero).map(|_| value.into());
+        }
         self.parse_plain_number(value).or_else(|| {
             if self.reads_amounts {
                 let amount = number::strip_accounting_notation(value);
@@ -211,18 +233,15 @@ impl Column {
             ColumnType::Bool => "only true and false",
             _ => "numbers",
         };
-        let is_amount = number::parse_any_notation(
-            &number::strip_accounting_notation(value).number,
-            self.decimal,
-        )
-        .is_some();
+        // A float would drop the leading zero of a code.
+        let is_amount = number::strip_accounting_notation(value).parse(self.decimal).is_some();
         let float_advice =
             match self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
                 true => format!("{} reads it, and ", format_type_option(name, ColumnType::Float)),
                 false => String::new(),
             };
         Error::invalid(format!(
-            "the column {name:?} has {expected}, but this value is {:?}; correct it, or change the type for all later files: {float_advice}with {}, all values are text",
+            "the column {name:?} has {expected}, but this value is {:?}; correct it, store it as text with {KEEP_ALL_OPTION}, or change the type for all later files: {float_advice}with {}, all values are text",
             truncate_for_message(value),
             format_type_option(name, ColumnType::Text)
         ))
@@ -294,6 +313,7 @@ mod tests {
             is_lenient,
             reads_amounts: false,
             mixes_decimals: false,
+            keeps_codes: false,
             findings: ColumnFindings::default(),
         };
         let mut out = Vec::new();

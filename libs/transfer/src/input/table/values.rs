@@ -23,6 +23,8 @@ const MONTHS: [&str; 12] = [
 
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+/// Words in the headers of countries that write the day first. Portuguese is missing, because a large bank of Brazil has written the month first.
+const DAY_FIRST_WORDS: &str = "datum buchungstag betrag bedrag dato fecha importo libellé montant tarih tanggal narration chq дата";
 /// Marks after a number: percent, and credit and debit in the statements of banks.
 const NUMBER_SUFFIXES: [&str; 3] = ["%", "CR", "DR"];
 
@@ -42,6 +44,11 @@ pub fn is_data_value(text: &str) -> bool {
         || begins_with_date(text)
         || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first_word))
         || is_network_address(first_word)
+}
+
+/// Whether the name of a column is in the language of a country that writes the day first. Most of them write a decimal comma.
+pub fn has_day_first_word(name: &str) -> bool {
+    number::has_word(name, DAY_FIRST_WORDS)
 }
 
 /// Whether some columns include a date and a sum of money.

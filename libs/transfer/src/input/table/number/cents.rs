@@ -2,10 +2,14 @@
 
 use super::{DecimalSeparator, F64_EXACT_DIGITS, GROUP_DIGITS};
 
+/// The last one fits each amount.
+const CURRENCY_SIGNS: [&str; 4] = ["$", "€", "£", ""];
+
 /// An amount with two decimals.
 pub struct CentAmount {
     pub value: f64,
     pub decimal_mark: DecimalSeparator,
+    pub has_currency: bool,
     /// A number below 64. Amounts with the same one show the same about their column.
     pub notation_id: u32,
 }
@@ -21,7 +25,7 @@ pub fn parse_cents(text: &str) -> Option<CentAmount> {
         if *mark == b'.' { DecimalSeparator::Point } else { DecimalSeparator::Comma };
     let is_negative = integer_part.starts_with(b"-");
     let integer_part = &integer_part[usize::from(is_negative)..];
-    let mut currencies = (0..).zip(["$", "€", "£", ""]);
+    let mut currencies = (0..).zip(CURRENCY_SIGNS);
     let (currency_index, integer_part) = currencies
         .find_map(|(number, sign)| Some((number, integer_part.strip_prefix(sign.as_bytes())?)))?;
     if !matches!(integer_part, [b'0'] | [b'1'..=b'9', ..])
@@ -50,7 +54,12 @@ pub fn parse_cents(text: &str) -> Option<CentAmount> {
     let notation_id = notation_flags
         .into_iter()
         .fold(currency_index, |notation_id, it| notation_id * 2 + u32::from(it));
-    Some(CentAmount { value: if is_negative { -value } else { value }, decimal_mark, notation_id })
+    Some(CentAmount {
+        value: if is_negative { -value } else { value },
+        decimal_mark,
+        has_currency: currency_index < CURRENCY_SIGNS.len() as u32 - 1,
+        notation_id,
+    })
 }
 
 #[cfg(test)]

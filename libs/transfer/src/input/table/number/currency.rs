@@ -40,6 +40,21 @@ pub fn is_same_currency(one: &str, other: &str) -> bool {
     one == other || CURRENCIES.iter().any(|it| it.contains(&one) && it.contains(&other))
 }
 
+/// Whether a text is a code of ISO 4217, or has the form of one.
+pub fn is_currency_code(text: &str) -> bool {
+    text.len() == "EUR".len() && text.bytes().all(|it| it.is_ascii_uppercase())
+}
+
+/// Whether `sign` can mean the currency `code`. A sign without a code of its own, such as `$`, can mean many.
+pub fn may_be_sign_of(sign: &str, code: &str) -> bool {
+    let has_own_code = is_currency_code(sign)
+        || CURRENCIES
+            .iter()
+            .any(|it| it.contains(&sign) && it.iter().any(|it| is_currency_code(it)));
+    let code = code.to_uppercase();
+    is_same_currency(sign, &code) || (!has_own_code && find_currency(&code).is_some())
+}
+
 fn find_currency(symbol: &str) -> Option<&'static str> {
     // Many ids begin with one letter, and no currency is such a letter.
     if matches!(symbol.as_bytes(), [] | [b'A'..=b'Z' | b'a'..=b'z']) {

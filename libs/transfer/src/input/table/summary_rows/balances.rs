@@ -1,22 +1,28 @@
-//! Recognises balances that have a date, like the payments around them. Only the first and the last rows of a table are searched.
+//! Recognises balances that have a date, like the payments around them. A label alone never suffices: the position
+//! of the row or of its figure, or arithmetic, has to confirm it. Only the first and the last rows of a table are searched.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{BALANCE_WORDS, QUALIFIER_WORDS, SummaryRows, is_in_word_lists, lowercase_words};
+use super::opening_balance::names_party;
+use super::{
+    BALANCE_WORDS, QUALIFIER_WORDS, SummaryRows, is_in_word_lists, is_same_amount, lowercase_words,
+};
 use crate::input::table::header::SAMPLE_ROW_COUNT;
 use crate::input::table::number::{self, DecimalSeparator};
 use crate::input::table::rows::{RawRow, RowFields, RowSplitter, TableSample, TextRow};
 use crate::input::table::survey::TableShape;
 use crate::input::table::values::{begins_with_date, is_month};
 
-/// Words for the balance at the end of a period.
-const CLOSING_WORDS: &str = "closing ending end final finale neuer nouveau total carried atual akhir końcowe konečný utgående \
+/// Words for the balance at the end of a period. A `Final balance` can also be the rest of a bill.
+const CLOSING_WORDS: &str = "closing ending end neuer nouveau carried atual akhir końcowe konečný utgående \
     endsaldo schlusssaldo eindsaldo endbestand";
 /// Words for the balance of each day.
 const DAILY_WORDS: &str = "dia día day daily tagessaldo";
 /// Other words in the label of a balance.
-const FILLER_WORDS: &str = "as of on at per am vom au al em do del de z b c f statement ledger ancien précédent awal początkowe počáteční ingående przeniesienia";
+const FILLER_WORDS: &str = "total as of on at per am vom au al em do del de z b c f statement ledger ancien précédent awal początkowe počáteční ingående przeniesienia";
 /// Parts of labels that lack a word for a balance.
 const CARRY_OVER_LABELS: [&str; 7] = [
     "brought forward",
@@ -81,15 +87,73 @@ pub fn parse_number(cell: &str) -> Option<f64> {
         .ok()
 }
 
+pub fn balance_label(cells: &[String]) -> Option<&String> {
+    cells.iter().find(|it| is_balance_label(it))
+}
+
+/// Whether a table lists balances, which are then its records.
+pub fn has_only_balances(table: &[&[String]]) -> bool {
+    table.iter().all(|row| balance_label(row).is_some() && !names_party(row, table))
+}
+
+/// The sums of money in a row, with the indexes of their columns.
+fn figures(cells: &[String], names: &[&str]) -> impl Iterator<Item = (usize, f64)> {
+    let is_money = |(_, (cell, name)): &(usize, (&String, &&str))| {
+        (number::is_amount_field_name(name) || cell.contains(['.', ','])) && !begins_with_date(cell)
+    };
+    let cells = cells.iter().zip(names).enumerate().filter(is_money);
+    cells.filter_map(|(column_index, (cell, _))| Some((column_index, parse_number(cell)?)))
+}
+
+/// Whether the figures of the first and the last row differ by the payments between them. These can have one column, or two
+/// for debits and credits.
+fn ends_differ_by_payments(rows: &[&[String]], names: &[&str]) -> bool {
+    let [first, payments @ .., last] = rows else { return false };
+    let mut sums = BTreeMap::<usize, f64>::new();
+    for (column_index, figure) in payments.iter().flat_map(|row| figures(row, names)) {
+        *sums.entry(column_index).or_default() += figure;
+    }
+    let sums: Vec<f64> = sums.into_values().chain([0.0]).collect();
+    let is_net_sum = |difference: f64| {
+        let mut pairs =
+            sums.iter().flat_map(|one| sums.iter().map(move |other| one.abs() - other.abs()));
+        (payments.is_empty() || difference != 0.0)
+            && pairs.any(|net| is_same_amount(net, difference))
+    };
+    figures(first, names)
+        .any(|(_, one)| figures(last, names).any(|(_, other)| is_net_sum(one - other)))
+}
+
 impl DailyBalance {
-    /// Looks for the label in the `first_rows` rows. A table of balances alone keeps them.
-    pub fn find(first_rows: &[TextRow]) -> Option<Self> {
-        let mut cells = first_rows.iter().flat_map(|row| row.cells.iter().enumerate());
-        let (column_index, label) =
+    /// Looks for the label in the `first_rows`. A table of balances alone keeps them.
+    pub fn find(first_rows: &[TextRow], date_column: usize, names: &[&str]) -> Option<Self> {
+        let rows: Vec<&[String]> = first_rows.iter().map(|row| &row.cells[..]).collect();
+        let mut cells = rows.iter().flat_map(|row| row.iter().enumerate());
+        let (place, label) =
             cells.find(|(_, it)| has_word_of_list(it, DAILY_WORDS) && is_balance_label(it))?;
-        let has_payments =
-            first_rows.iter().any(|row| !row.cells.iter().any(|it| is_balance_label(it)));
-        has_payments.then(|| DailyBalance { place: column_index, label: label.clone() })
+        rows.iter().find(|row| balance_label(row).is_none())?;
+        let labelled: Vec<usize> =
+            (0..rows.len()).filter(|it| rows[*it].get(place) == Some(label)).collect();
+
+        let adds_up = labelled.windows(2).any(|it| it[1] > it[0] + 1)
+            && labelled.windows(2).all(|it| ends_differ_by_payments(&rows[it[0]..=it[1]], names));
+        let is_in_position = |row_index: &usize| {
+            let row = rows[*row_index];
+            let has_same_date = |other: Option<usize>| {
+                other
+                    .and_then(|it| rows.get(it))
+                    .is_some_and(|it| it.get(date_column) == row.get(date_column))
+            };
+            // The newest day can be first, so the balance is at either end of its day.
+            let ends_day =
+                has_same_date(row_index.checked_sub(1)) != has_same_date(Some(row_index + 1));
+            let is_in_balance_column = figures(row, names)
+                .all(|(it, figure)| figure == 0.0 || is_balance_column_name(names[it]));
+            figures(row, names).next().is_some()
+                && (is_in_balance_column || (ends_day && !names_party(row, &rows)))
+        };
+        (adds_up || labelled.iter().all(is_in_position))
+            .then(|| DailyBalance { place, label: label.clone() })
     }
 
     pub fn matches_row(&self, row: &RowFields) -> bool {
@@ -124,14 +188,23 @@ impl SummaryRows {
                 dated.push(DatedRow { line: row.line, hash: xxh3_64(row.text), cells });
             }
         }
-        let names: Vec<&str> =
-            table.names.iter().map(|it| it.as_deref().unwrap_or_default()).collect();
+        let names = table.column_names();
         self.footer.extend(balances_by_row_type(&dated));
         self.footer.extend(match names.iter().any(|it| is_balance_column_name(it)) {
             true => balances_in_own_column(&dated, &names),
-            false => balances_among_amounts(&dated),
+            false => balances_among_amounts(&dated, &names),
         });
         self.find_opening_balances(&dated, &names);
+        let is_doubtful = |row: &&DatedRow| {
+            !self.footer.contains(&row.hash)
+                && balance_label(&row.cells).is_some_and(|label| {
+                    self.daily_balance.as_ref().is_none_or(|it| it.label != *label)
+                })
+                && figures(&row.cells, &names).next().is_some()
+        };
+        if !has_only_balances(&Vec::from_iter(dated.iter().map(|row| &row.cells[..]))) {
+            self.stored_balances = dated.iter().filter(is_doubtful).map(|row| row.line).collect();
+        }
     }
 }
 
@@ -176,24 +249,37 @@ fn balances_in_own_column(rows: &[DatedRow], names: &[&str]) -> Vec<u64> {
 }
 
 /// The hashes of the balances at both ends, if one of them closes the period. `opening_balance.rs` decides about an opening balance alone.
-fn balances_among_amounts(rows: &[DatedRow]) -> Vec<u64> {
-    let mut hashes = Vec::new();
-    let mut has_closing = false;
-    for (row_index, row) in rows
-        .iter()
-        .enumerate()
-        .filter(|(row_index, _)| *row_index < EDGE_ROWS || row_index + EDGE_ROWS >= rows.len())
-    {
-        if let Some(label) = row.cells.iter().find(|it| is_balance_label(it)) {
-            let follows_opening =
-                row_index + 1 == rows.len() && hashes == [rows[0].hash] && row_index > 1;
-            has_closing |= has_word_of_list(label, CLOSING_WORDS)
-                || has_word_of_list(label, DAILY_WORDS)
-                || follows_opening;
-            hashes.push(row.hash);
-        }
+fn balances_among_amounts(rows: &[DatedRow], names: &[&str]) -> Vec<u64> {
+    let table: Vec<&[String]> = rows.iter().map(|row| &row.cells[..]).collect();
+    let is_labelled = |row: &&DatedRow| balance_label(&row.cells).is_some();
+    let may_be_balance = |row: &&DatedRow| is_labelled(row) && !names_party(&row.cells, &table);
+    let leading: Vec<&DatedRow> = rows.iter().take(EDGE_ROWS).take_while(may_be_balance).collect();
+    let trailing: Vec<&DatedRow> =
+        rows.iter().rev().take(EDGE_ROWS).take_while(may_be_balance).collect();
+    let has_amounts = table.iter().any(|row| figures(row, names).next().is_some());
+    if !has_amounts || (rows.len() > EDGE_ROWS && has_only_balances(&table)) {
+        return Vec::new();
     }
-    let has_only_balances = rows.len() > EDGE_ROWS
-        && rows.iter().all(|row| row.cells.iter().any(|it| is_balance_label(it)));
-    if has_closing && !has_only_balances { hashes } else { Vec::new() }
+
+    let mut balances: Vec<&DatedRow> = leading.iter().chain(&trailing).copied().collect();
+    let mut labels = balances.iter().filter_map(|row| balance_label(&row.cells));
+    let encloses_payments = rows.len() > EDGE_ROWS
+        && leading
+            .first()
+            .zip(trailing.first())
+            .is_some_and(|(first, last)| balance_label(&first.cells) != balance_label(&last.cells));
+    if !encloses_payments
+        && !labels
+            .any(|it| has_word_of_list(it, CLOSING_WORDS) || has_word_of_list(it, DAILY_WORDS))
+    {
+        balances.clear();
+    }
+    if let [first, _, .., last] = rows
+        && is_labelled(&first)
+        && is_labelled(&last)
+        && ends_differ_by_payments(&table, names)
+    {
+        balances.extend([first, last]);
+    }
+    balances.iter().map(|row| row.hash).collect()
 }

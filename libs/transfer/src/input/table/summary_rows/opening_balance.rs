@@ -2,7 +2,8 @@
 //! statement would add the previous balance to the sum again. A row that could be a payment stays, and is reported.
 
 use super::balances::{
-    DatedRow, has_word_of_list, is_balance_column_name, is_balance_label, parse_number,
+    DatedRow, balance_label, has_only_balances, has_word_of_list, is_balance_column_name,
+    is_balance_label, parse_number,
 };
 use super::{BALANCE_WORDS, SummaryRows, is_in_word_lists, lowercase_words};
 use crate::input::table::number;
@@ -16,6 +17,8 @@ const PREVIOUS_BALANCE_WORDS: &str =
 /// Words for the balance at the beginning of a period, or of an account.
 const OPENING_WORDS: &str = "opening beginning starting start initial inicial iniziale awal początkowe počáteční ingående \
     anfangssaldo eröffnungssaldo anfangsbestand beginsaldo startsaldo";
+/// The label of an opening balance without the word for it.
+const BROUGHT_FORWARD: &str = "brought forward";
 /// Words for the direction of an amount.
 const DIRECTION_WORDS: &str = "credit debit haben soll";
 /// A text of this length is a code, such as `EUR` or `CR`.
@@ -28,7 +31,7 @@ fn is_previous_balance_label(label: &str) -> bool {
 /// The cell of a row that names an opening balance and nothing else. `Opening balance fee` is a payment.
 fn opening_balance_label(row: &DatedRow) -> Option<&String> {
     row.cells.iter().find(|it| {
-        it.eq_ignore_ascii_case("brought forward")
+        it.eq_ignore_ascii_case(BROUGHT_FORWARD)
             || ((is_previous_balance_label(it) || has_word_of_list(it, OPENING_WORDS))
                 && is_balance_label(it))
     })
@@ -44,13 +47,8 @@ fn absolute_numbers(row: &DatedRow, column_names: &[&str], in_balance_columns: b
     cells.filter_map(|(_, cell)| parse_number(cell)).map(f64::abs).collect()
 }
 
-/// Whether a row with this `label` could be a transaction like the `payments` of its table.
-fn may_be_payment(
-    row: &DatedRow,
-    label: &str,
-    column_names: &[&str],
-    payments: &[&DatedRow],
-) -> bool {
+/// Whether a row with this `label` could be a transaction like the other rows of its `table`.
+fn may_be_payment(row: &DatedRow, label: &str, column_names: &[&str], table: &[&[String]]) -> bool {
     // Budgeting programs begin each account with this transaction, and write it only once.
     let is_budget_app_entry = label.eq_ignore_ascii_case("starting balance")
         && column_names.iter().any(|it| has_word_of_list(it, "payee category"));
@@ -61,12 +59,22 @@ fn may_be_payment(
         .iter()
         .any(|balance| !is_previous_balance_label(label) || !amounts.contains(balance));
 
-    // The label can be the memo of a payment to a named party. A text that most rows have is the account or a status.
-    let names_party = |(column_index, cell): (usize, &String)| {
+    is_budget_app_entry || is_booked || names_party(&row.cells, table)
+}
+
+/// Whether a row has a text of its own next to its label, which could then be the memo of a payment to a named party. A text that
+/// most payments of the `table` have is the account or a status.
+pub fn names_party(row: &[String], table: &[&[String]]) -> bool {
+    let mut payments: Vec<&[String]> =
+        table.iter().copied().filter(|it| balance_label(it).is_none()).collect();
+    if payments.is_empty() {
+        payments.extend(table.iter().filter(|it| **it != row));
+    }
+    row.iter().enumerate().any(|(column_index, cell)| {
         let equal_cell_count =
-            payments.iter().filter(|it| it.cells.get(column_index) == Some(cell)).count();
+            payments.iter().filter(|it| it.get(column_index) == Some(cell)).count();
         cell.len() > CODE_BYTES_MAX
-            && cell != label
+            && !cell.eq_ignore_ascii_case(BROUGHT_FORWARD)
             && !is_data_value(cell)
             && !is_missing_value_marker(cell)
             && !is_balance_label(cell)
@@ -74,23 +82,20 @@ fn may_be_payment(
             && !lowercase_words(cell)
                 .all(|it| is_in_word_lists(&[BALANCE_WORDS, OPENING_WORDS, DIRECTION_WORDS], &it))
             && equal_cell_count * 2 <= payments.len()
-    };
-    is_budget_app_entry || is_booked || row.cells.iter().enumerate().any(names_party)
+    })
 }
 
 impl SummaryRows {
     /// Leaves out the opening balances before the first of the dated `rows`, or after the last one if the newest is first.
     pub(super) fn find_opening_balances(&mut self, rows: &[DatedRow], column_names: &[&str]) {
-        let payments: Vec<&DatedRow> =
-            rows.iter().filter(|row| !row.cells.iter().any(|it| is_balance_label(it))).collect();
-        // In a table of balances, these are the records.
-        if payments.is_empty() && rows.len() > 1 {
+        let table: Vec<&[String]> = rows.iter().map(|row| &row.cells[..]).collect();
+        if rows.len() > 1 && has_only_balances(&table) {
             return;
         }
         let leading = rows.iter().take_while(|row| opening_balance_label(row).is_some()).count();
         let trailing =
             rows.iter().rev().take_while(|row| opening_balance_label(row).is_some()).count();
-        // `footer` has the hashes of the rows that are left out, and `stored_balances` the lines that are reported.
+        // `footer` has the hashes of the rows that are left out.
         for (row_index, row) in rows.iter().enumerate() {
             let Some(label) = opening_balance_label(row) else { continue };
             if self.footer.contains(&row.hash)
@@ -99,13 +104,11 @@ impl SummaryRows {
                 continue;
             }
             let is_at_edge = row_index < leading || row_index + trailing >= rows.len();
-            if is_at_edge && !may_be_payment(row, label, column_names, &payments) {
+            if is_at_edge && !may_be_payment(row, label, column_names, &table) {
                 self.footer.push(row.hash);
                 let date = self.date_column.and_then(|column_index| row.cells.get(column_index));
                 self.is_day_first =
                     self.is_day_first.or(date.and_then(|it| is_day_first(it.as_bytes())));
-            } else {
-                self.stored_balances.push(row.line);
             }
         }
     }
