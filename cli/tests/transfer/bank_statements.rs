@@ -51,6 +51,17 @@ fn statements_of_many_banks_need_no_option() {
 }
 
 #[test]
+fn the_summary_accounts_for_the_rows_that_are_left_out() {
+    let shell = Shell::new();
+    shell.write("march.csv", MARCH_STATEMENT);
+    let summary = shell.run_ok("blockdb import a march.csv");
+    assert!(summary.starts_with("inserted 3, rejected 0, left out 2 of 5 rows, in "), "{summary}");
+    let report = &shell.run_json("import b march.csv", 0)[0];
+    assert_eq!(json!([report["read"], report["left_out"]]), json!([5, 2]));
+    assert_eq!(shell.run_json("import b march.csv --dry-run", 0)[0]["left_out"], 2);
+}
+
+#[test]
 fn the_first_amount_with_a_separator_is_read_in_a_later_month() {
     let shell = Shell::with_server();
     shell.write(
@@ -73,7 +84,7 @@ fn the_printed_command_decides_and_the_next_file_needs_no_option() {
         (b"a,b\n\"1,200\",x\n", json!(1200)),
         (b"a,b\n03/04/2026,x\n", json!("03/04/2026")),
         (b"a,b\nPe\xF1a,x\nNi\xF1o,y\n", json!("Peña")),
-        ("a,b\n$1.50,x\n€2.50,y\n".as_bytes(), json!(1.5)),
+        (b"a,b\n1.50,x\n2.50 CR,y\n", json!(1.5)),
         (
             br#"{"shop":1,"the list":[{"a":1,"at":"2026-03-04"},{"a":2,"at":"2026-03-05"}]}"#,
             json!(1),
@@ -215,7 +226,7 @@ fn only_the_payments_of_a_statement_become_records() {
         "Date,Text,Code,Amount\n2026-03-14,a,x,5.00\n2026-03-15,b,y,-1.50\n,,,\n1,Rates can change,,\n",
         "Account,,Date,Amount\nx,10,2026-03-01,1.00\nx,20,2026-03-14,5.00\nx,20,2026-03-15,-1.50\nx,82,2026-03-31,3.50\nx,86,2026-03-31,4.50\n",
         "Date,Text,Amount\n2026-03-14,a,â‚¬5.00\n2026-03-15,b,-€1.50\n",
-        r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
+        r#"{"page":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
     ];
     for (number, text) in files.into_iter().enumerate() {
         shell.write("file.csv", text);
@@ -229,10 +240,10 @@ fn only_the_payments_of_a_statement_become_records() {
 }
 
 #[test]
-fn one_answer_decides_all_columns_with_several_currencies() {
+fn one_option_converts_all_columns_with_several_currencies() {
     let shell = Shell::new();
     shell.write("a.csv", "Price,Value,Fees\n$1.50,$3.00,$0.10\n6.00 PLN,12.00 PLN,0.40 PLN\n");
-    import_with_choice(&shell, "c a.csv", 0);
+    shell.run_ok("blockdb import c a.csv --type '*=float'");
     assert_eq!(
         stored_documents(&shell, "c")[1],
         json!({ "Price": 6.0, "Value": 12.0, "Fees": 0.4 })
@@ -250,7 +261,7 @@ fn a_balance_above_the_table_or_the_language_shows_that_a_point_separates_thousa
 }
 
 #[test]
-fn different_payments_show_the_order_of_a_date_but_a_regular_one_does_not() {
+fn different_payments_only_show_that_the_year_is_first() {
     let shell = Shell::new();
     for (number, notation) in ["0N/03/2026", "03/0N/2026", "26-03-1N"].into_iter().enumerate() {
         let table = |texts: [&str; 3]| {
@@ -263,7 +274,8 @@ fn different_payments_show_the_order_of_a_date_but_a_regular_one_does_not() {
         shell.write("a.csv", table(["Rent January", "Rent February", "Rent March"]));
         import_with_choice(&shell, &format!("regular{number} a.csv"), 0);
         shell.write("a.csv", table(["Tea", "Bus", "Rent"]));
-        shell.run_ok(&format!("blockdb import c{number} a.csv"));
+        let option = ["--time-format %d/%m/%Y", "--time-format %m/%d/%Y", ""][number];
+        shell.run_ok(&format!("blockdb import c{number} a.csv {option}"));
         assert_eq!(
             shell.run_ok(&format!("blockdb aggregate c{number} --per month")),
             "time,count\n2026-03,3\n"

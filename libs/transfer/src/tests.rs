@@ -1,6 +1,7 @@
 //! Tests of the public calls. The tests of the command (`cli/tests/transfer`) cover the formats, also with servers.
 #![allow(clippy::disallowed_methods, reason = "the tests write the user's files")]
 
+mod doubts;
 mod faithfulness;
 
 use std::io::Write;
@@ -374,7 +375,7 @@ fn a_payment_that_resembles_an_opening_balance_stays() {
             "Date,Payee,Memo,Amount,Balance\n2026-03-01,{row}\n2026-03-14,Shop,Tea,-4.50,915.50\n"
         );
         let report = import_table(&text, Default::default());
-        let has_note = report.notes.concat().contains("line 2 could be an opening balance");
+        let has_note = report.notes.concat().contains("line 2 could be a balance");
         assert_eq!((report.inserted, has_note), (2, is_reported), "{row}");
     }
 }

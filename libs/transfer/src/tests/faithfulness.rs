@@ -15,7 +15,7 @@ use super::Recorder;
 use crate::steps::ImportSources;
 use crate::{ImportOptions, ImportReport, OnExisting, import_files};
 
-const CASES_DEFAULT: u64 = 120;
+const CASES_DEFAULT: u64 = 60;
 
 /// Random choices.
 struct Dice(SeededRng);

@@ -75,6 +75,7 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
             // Errors and notes were printed on stderr.
             fields.retain(|name, value| match name.as_str() {
                 "errors" | "notes" => false,
+                "left_out" => *value != 0,
                 "ended" => !value.is_null(),
                 _ => true,
             });

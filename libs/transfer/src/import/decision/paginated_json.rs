@@ -267,6 +267,9 @@ impl JsonOutline {
         // A single line of a log has its own time.
         let may_be_export =
             is_single && !first.iter().any(|it| it.is_one_of("time timestamp ts eventtime"));
+        // An order has the ids of itself or of its customer next to its lines.
+        let refers_to_id =
+            first.iter().any(|it| it.name.ends_with("_id") || it.name.ends_with("Id"));
         let mut doubtful_paths = Vec::new();
         for ListPlace { path, field, is_in_document } in find_lists(first) {
             let is_in_each_object =
@@ -286,8 +289,10 @@ impl JsonOutline {
             }
             let may_be_page =
                 is_single || others.iter().any(|it| it.is_one_of("next page cursor offset"));
-            let may_have_records =
-                may_be_export && is_only_file && (*length > DOCUMENT_PARTS_MAX || has_times(items));
+            let may_have_records = may_be_export
+                && !refers_to_id
+                && is_only_file
+                && (*length > DOCUMENT_PARTS_MAX || has_times(items));
             let has_sign =
                 (!is_nested && (has_paging || (may_be_page && is_usual))) || may_have_records;
             if has_events || (has_sign && !is_in_document) {
