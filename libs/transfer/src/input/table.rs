@@ -60,7 +60,7 @@ use pg_copy::CopyStatement;
 use repeated_header::{HeaderMatch, HeaderMatcher};
 use rows::{FieldNotation, NULL_MARKER, RowFields, RowSplitter};
 
-use crate::option_names::{AS_IS_OPTION, INPUT_FORMAT, ON_EXISTING_OPTION};
+use crate::option_names::{AS_IS_OPTION, INPUT_FORMAT};
 
 /// Maximum number of columns that the note about a table lists.
 const LISTED_COLUMNS_MAX: usize = 12;
@@ -197,8 +197,7 @@ impl TableReader {
         self.skipped_summary_count += 1;
         if self.skipped_summary_count <= NAMED_SUMMARIES_MAX {
             self.notes.push(format!(
-                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} with {} adds such lines",
-                ON_EXISTING_OPTION.with_value("skip")
+                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} adds such lines"
             ));
         } else if self.skipped_summary_count == NAMED_SUMMARIES_MAX + 1 {
             self.notes.push("more totals or remarks are left out".to_owned());
