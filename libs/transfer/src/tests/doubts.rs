@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Fixture;
 use crate::steps::{Ambiguity, ImportSources};
-use crate::{ImportOptions, ImportReport, OnExisting, import_files};
+use crate::{ImportOptions, ImportReport, import_files};
 
 impl Fixture {
     fn import_with(&self, text: &str, options: &ImportOptions) -> ImportReport {
@@ -95,10 +95,7 @@ fn a_repeat_adds_a_row_that_was_left_out() {
     let fixture = Fixture::new();
     let text = "Date,Text,Amount\n2026-01-05,Deposit,$5.00\n2026-01-15,Deposit,$3.00\n2026-01-25,Closing balance,$9.00\n";
     assert_eq!(fixture.import(text).left_out, 1);
-    fixture.import_with(
-        text,
-        &ImportOptions { as_is: true, on_existing: OnExisting::Skip, ..Default::default() },
-    );
+    fixture.import_with(text, &ImportOptions { as_is: true, ..Default::default() });
     assert_eq!(fixture.values("Amount"), json!([5.0, 3.0, 9.0]));
 }
 
@@ -231,7 +228,8 @@ fn another_account_is_a_question_but_another_period_is_not() {
     fixture.import(&statement("Checking 111", 31));
     fixture.answer(&statement("Main 111", 31), "same account");
     fixture.import(&statement("Main 111", 31));
-    assert!(fixture.question(&statement("Savings 222", 31)).cause.contains("Savings 222"));
+    fixture.answer(&statement("Savings 222", 31), "in each record");
+    assert_eq!(fixture.values("Account"), json!([null, null, null, null, "Savings 222"]));
 }
 
 #[test]

@@ -186,7 +186,7 @@ impl ImportRequest {
     ) -> Result<()> {
         let first_account = first_table
             .and_then(|it| it.account.as_ref())
-            .filter(|_| self.options.header.is_none());
+            .filter(|_| self.options.add_fields.is_empty());
         let has_date_order = time_format.and_then(DateOrder::from_format).is_some();
         let mut undated_paths = Vec::new();
         for path in lookahead.paths.iter().skip(1) {

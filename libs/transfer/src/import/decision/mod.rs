@@ -5,6 +5,7 @@
 mod accounts;
 mod changed_columns;
 mod changed_reading;
+mod copied_time;
 mod date_order;
 mod later_file_times;
 mod later_files;
@@ -252,6 +253,10 @@ impl ImportRequest {
                 "none of the first documents has a JSON object in {field:?}; {UNPACK_OPTION} leaves lists and other values unchanged"
             ));
         }
+        let accounts = self.check_account(table.as_deref())?;
+        if !is_export {
+            self.check_has_added_fields(&documents)?;
+        }
         let input = InputSample {
             items,
             documents: &documents,
@@ -261,7 +266,6 @@ impl ImportRequest {
             lookahead,
         };
         let is_page_list = self.check_pages(lookahead)?;
-        let accounts = self.check_account(table.as_deref())?;
         let mut renamed_time_field = None;
         if !is_first_import && !is_export {
             self.check_decimal_mark(&input)?;
@@ -386,6 +390,11 @@ impl ImportDecision {
         if self.has_hashed_content_keys {
             profile.key_fields.clone_from(&options.key_field);
             profile.derives_keys_from_rows |= options.on_existing == OnExisting::Skip;
+        }
+        for (name, _) in options.add_fields.iter().filter(|(_, value)| !value.is_empty()) {
+            if !profile.added_fields.contains(name) {
+                profile.added_fields.push(name.clone());
+            }
         }
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);
