@@ -211,11 +211,14 @@ impl Import {
                 .plan_deduplication(&collection, info.as_ref(), &prepared, is_resumed)
                 .map_err(|it| it.note("0 records were stored"))?;
             request.table_options.doubts.mark_writing_begun();
+            let counts = prepared.remaining_batches.counts.clone();
             let writer =
                 request.write(db, info.as_ref(), prepared, deduplicator, reporter, state)?;
             writer.reporter.finish();
             let merger = writer.merger.as_ref();
             Ok(ImportReport {
+                read: counts.read(),
+                left_out: counts.left_out(),
                 inserted: writer.inserted_count,
                 revised: merger.map_or(0, |merger| merger.revised_count),
                 unchanged: merger.map_or(0, |merger| merger.unchanged_count)
@@ -332,7 +335,9 @@ impl ImportRequest {
                 Code::Unavailable => add_nothing_stored_note(error),
                 _ => error,
             })?;
-        if let Some(ambiguity) = self.table_options.doubts.first().filter(|_| is_first_import) {
+        // With a state file, one doubtful file must not stop the later imports of its folder.
+        let may_ask = is_first_import || options.state.is_none();
+        if let Some(ambiguity) = self.table_options.doubts.first().filter(|_| may_ask) {
             return Err(add_nothing_stored_note(ambiguity.to_error()).into());
         }
         if first_batch.is_none() && options.state.is_none() && !options.mark_missing {

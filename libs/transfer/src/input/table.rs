@@ -10,6 +10,7 @@
 //! rejected alone.
 
 mod cells;
+mod currencies;
 mod decimal_mark;
 mod earlier_tables;
 mod encoder;
@@ -196,7 +197,7 @@ impl TableReader {
         self.skipped_summary_count += 1;
         if self.skipped_summary_count <= NAMED_SUMMARIES_MAX {
             self.notes.push(format!(
-                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} keeps it"
+                "line {line} is a total or a remark, and is left out; {AS_IS_OPTION} adds such lines"
             ));
         } else if self.skipped_summary_count == NAMED_SUMMARIES_MAX + 1 {
             self.notes.push("more totals or remarks are left out".to_owned());
