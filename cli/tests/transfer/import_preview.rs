@@ -119,7 +119,7 @@ fn a_misspelt_collection_or_field_is_noticed_on_a_terminal() {
     let (status, screen) = run_on_terminal(&shell, "blockdb import log lines", "");
     assert!(status == 4 && screen.contains("no collection \"log\", but \"events\""), "{screen}");
     assert_eq!(names(), ["events"]);
-    let (status, screen) = run_on_terminal(&shell, "blockdb import events lines", "");
+    let (status, screen) = run_on_terminal(&shell, "blockdb import events lines", "2");
     assert!(status == 0 && !screen.contains("[y/N]"), "{screen}");
     let (status, screen) = run_on_terminal(&shell, import, "y");
     assert_eq!((status, names().len()), (0, 2), "{screen}");

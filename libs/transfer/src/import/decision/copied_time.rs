@@ -5,7 +5,9 @@ use blockdb::hosting::collections::EventTime;
 use blockdb::{Result, Value};
 
 use super::time::InputSample;
-use crate::event_time::{TimeFieldCandidates, TimeFieldGuess, TimeNotation};
+use crate::event_time::{
+    DERIVED_TIME_FIELD, TimeFieldCandidates, TimeFieldGuess, TimeNotation, guess_for_field,
+};
 use crate::spreadsheet::headings::EVENT_TIME_COLUMN;
 
 /// The length of `2026-03-04 09:30:00`, and of an offset such as `+01:00`.
@@ -15,7 +17,7 @@ const OFFSET_BYTES: usize = 6;
 /// The event time of an exported collection.
 pub struct CopiedTime {
     pub guess: TimeFieldGuess,
-    /// An offset of its zone, if the field has local times and the zone is not UTC.
+    /// An offset of its zone, unless that is UTC.
     pub offset: Option<String>,
 }
 
@@ -30,12 +32,15 @@ pub fn find(
     if rows.is_empty() {
         return Ok(None);
     }
+    let mut offsets = rows.iter().filter_map(|(_, cell)| Some(split_offset(cell)?.1));
+    let offset = offsets.find(|it| *it != "+00:00").map(str::to_owned);
     let iso = EventTime::new("time", None, None)?;
-    for (field, values) in &candidates.fields {
+    // The field that an import has computed can have the same times as its source.
+    let derived = candidates.fields.get_key_value(DERIVED_TIME_FIELD);
+    for (field, values) in derived.into_iter().chain(&candidates.fields) {
         let values: Vec<Value> = values.iter().map(|it| (*it).clone()).collect();
-        let Ok(Some(guess)) = crate::event_time::guess_for_field(field, &values, None) else {
-            continue;
-        };
+        // An error means that the name cannot be that of an event time.
+        let Ok(Some(guess)) = guess_for_field(field, &values, None) else { continue };
         let formats = match guess.notation.clone() {
             TimeNotation::Default => vec![None],
             TimeNotation::Format(format) => vec![Some(format)],
@@ -45,15 +50,10 @@ pub fn find(
         };
         for format in formats {
             let time = EventTime::new(field, format.as_deref(), None)?;
-            let mut offset = None;
             let is_copied = rows.iter().all(|(item, cell)| {
                 let own = item.document.get(field).ok().flatten().and_then(|it| time.read(&it));
                 let is_time = |text: &str| own.is_some() && own == iso.read(&text.into());
-                is_time(cell)
-                    || split_offset(cell).is_some_and(|(local, cell_offset)| {
-                        offset = Some(cell_offset.to_owned());
-                        is_time(local)
-                    })
+                is_time(cell) || split_offset(cell).is_some_and(|(local, _)| is_time(local))
             });
             if is_copied {
                 let notation = format.map_or(TimeNotation::Default, TimeNotation::Format);

@@ -217,7 +217,7 @@ impl ImportRequest {
             let call =
                 format_configure_call(&self.collection_name, &[("time_zone", "ZONE".into())]);
             self.messages.note(&format!(
-                "the exported collection has read its times in a zone with the offset {offset}, whose name the file lacks; to set it: {call}"
+                "the exported collection has a time zone with the offset {offset}, whose name the file lacks; to set it: {call}"
             ));
         }
         let guess = match &time_fields[..] {

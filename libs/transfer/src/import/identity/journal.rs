@@ -69,6 +69,8 @@ pub struct JournalFile {
     pub has_earlier_versions: bool,
     /// Whether an import of the same bytes was complete.
     pub was_complete: bool,
+    /// Whether it continues an unfinished import of the same bytes. The records of equal files then do not count.
+    pub is_resumed: bool,
     keys: KeyGenerator,
     /// The keys of the earlier imports of the same bytes.
     earlier_keys: Vec<KeyGenerator>,
@@ -138,6 +140,7 @@ impl<'r> ImportJournal<'r> {
             status: FileStatus::Unrelated,
             has_earlier_versions: false,
             was_complete: false,
+            is_resumed: false,
             keys: new_keys,
             earlier_keys: Vec::new(),
             version_keys: Vec::new(),
@@ -227,7 +230,10 @@ impl<'r> ImportJournal<'r> {
         }
         let Some(entry) = continued.filter(|_| may_continue) else { return Ok(false) };
         plan.add(entry.clone(), file_indices);
-        file_indices.iter().for_each(|it| plan.files[*it].status = FileStatus::SameBytes);
+        for file_index in file_indices {
+            plan.files[*file_index].status = FileStatus::SameBytes;
+            plan.files[*file_index].is_resumed = !entry.is_complete;
+        }
         Ok(true)
     }
 
@@ -401,7 +407,10 @@ impl JournalPlan {
         let mut lookups = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let file = Some(&self.files[item.line.file_index]).filter(|it| is_wanted(it));
-            let generators = file.into_iter().flat_map(|it| &it.earlier_keys);
+            let generators = file.into_iter().flat_map(|it| match it.is_resumed {
+                true => std::slice::from_ref(&it.keys),
+                false => &it.earlier_keys,
+            });
             lookups.extend(generators.map(|it| (index, it.row_key(item.stable_position))));
         }
         let mut has_record = vec![false; items.len()];

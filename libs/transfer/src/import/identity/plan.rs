@@ -176,7 +176,7 @@ impl Planner<'_> {
         } else {
             for (file_index, file) in continued {
                 let name = rows.file_name(file_index);
-                self.request.messages.note(&match file.was_complete {
+                self.request.messages.note(&match file.was_complete && !file.is_resumed {
                     true => format!("{name} was imported before, so only the rows that were left out are added"),
                     false => format!("the unfinished import of {name} is continued, so its stored rows are left out"),
                 });

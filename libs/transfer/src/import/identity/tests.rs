@@ -240,3 +240,21 @@ fn an_option_that_changes_values_does_not_let_an_overlap_store_a_row_again() {
         }
     }
 }
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the input is a real file")]
+fn an_interruption_does_not_merge_equal_files() {
+    let bank = BankImportFixture::new();
+    let paths = ["a", "b", "c"].map(|name| bank.folder.path().join(name));
+    let write = |second: &str| {
+        for (path, text) in paths.iter().zip([r#"{"text":"a"}"#, second, r#"{"text":"a"}"#]) {
+            std::fs::write(path, text).unwrap();
+        }
+    };
+    let options = ImportOptions { batch: 1, ..Default::default() };
+    write("{broken");
+    import_files(&bank.db, "bank", &paths, &options).unwrap_err();
+    write(r#"{"text":"b"}"#);
+    import_files(&bank.db, "bank", &paths, &options).unwrap();
+    assert_eq!(bank.texts(), ["a", "a", "b"]);
+}
