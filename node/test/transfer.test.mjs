@@ -56,6 +56,7 @@ for (const [place, open] of Object.entries(places)) {
 
     const report = await db.importFiles('copy', file)
     assert.deepEqual([report.inserted, report.rejected], [2, 0])
+    assert.deepEqual([report.read, report.leftOut], [2, 0])
     assert.match(report.notes[0], /asIs: true stores the lines unchanged/)
     const documents = async name =>
       (await db.collection(name).history('ada')).map(record => record.document)

@@ -41,6 +41,21 @@ def test_a_sheet_is_chosen_and_read_like_a_statement(tmp_path: Path) -> None:
     ]
 
 
+def test_each_row_gets_a_merged_date_but_not_a_merged_amount(tmp_path: Path) -> None:
+    book = openpyxl.Workbook()
+    sheet = book.active
+    sheet.append(["Date", "Text", "Amount"])
+    sheet.append([date(2026, 1, 15), "a", 5.5])
+    sheet.append([None, "b"])
+    sheet.merge_cells("A2:A3")
+    sheet.merge_cells("C2:C3")
+    book.save(tmp_path / "a.xlsx")
+    assert imported(tmp_path / "a.xlsx") == [
+        {"Date": "2026-01-15", "Text": "a", "Amount": 5.5},
+        {"Date": "2026-01-15", "Text": "b"},
+    ]
+
+
 @pytest.mark.parametrize("compression", ["snappy", "gzip", "zstd"])
 def test_parquet_keeps_its_values(tmp_path: Path, compression: Any) -> None:
     row = {

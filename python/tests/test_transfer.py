@@ -89,6 +89,7 @@ def test_an_edited_table_changes_only_its_edited_cells(
     table.write_bytes(table.read_bytes().replace(b"12.5", b"13.5"))
     report = anywhere.import_files("sales", [table], on_existing="revise")
     assert (report.inserted, report.revised, report.unchanged) == (0, 1, 1)
+    assert (report.read, report.left_out) == (2 + report.rejected, 0)
     assert anywhere["sales"]["a"].document == {"id": "a", "amount": 13.5, "zip": "01067"}
 
 

@@ -73,6 +73,14 @@ fn headings_and_subtotals_of_a_ledger_and_a_journal_are_left_out() {
 }
 
 #[test]
+fn a_name_that_begins_like_a_subtotal_is_stored() {
+    let text = "Date,Text,Amount\n2026-01-15,a,5.00\n,Total Rent,5.00\n,Total Energies,8.00\n2026-01-16,b,5.00\n";
+    let fixture = Fixture::new();
+    fixture.import(text);
+    assert_eq!(fixture.values("Text"), json!(["a", "Total Energies", "b"]));
+}
+
+#[test]
 fn words_alone_drop_no_dated_row() {
     for text in [
         "Time,User,Report\n2026-01-10,ada,Sales\n2026-01-10,bob,Daily balance\n2026-01-11,ada,Closing balance\n",
@@ -116,8 +124,9 @@ fn a_point_before_three_digits_of_money_is_a_question_and_a_contradiction_is_ano
 #[test]
 fn lists_and_codes_keep_their_digits() {
     let fixture = Fixture::new();
-    fixture.import("Role IDs,Ports,Account,Rate\n\"10,20\",\"80,443\",4000.10,1.50\n");
-    let values = ["Role IDs", "Ports", "Account", "Rate"].map(|it| fixture.values(it)[0].clone());
+    fixture.import("Role IDs,Ports,AccountCode,Rate\n\"10,20\",\"80,443\",4000.10,1.50\n");
+    let values =
+        ["Role IDs", "Ports", "AccountCode", "Rate"].map(|it| fixture.values(it)[0].clone());
     assert_eq!(json!(values), json!(["10,20", "80,443", "4000.10", 1.5]));
     let fixture = Fixture::new();
     fixture.answer("User,Roles\nada,\"10,20\"\n", "text");
@@ -130,7 +139,8 @@ fn a_later_code_stays_text_and_the_other_cells_keep_their_type() {
     fixture.import("Name,Zip\na,94105\n");
     let report = fixture.import("Name,Zip\nb,02134\nc,94105\nd,INV-7\n");
     assert!(report.notes.concat().contains("stored as text"), "{report:?}");
-    assert_eq!(fixture.values("Zip"), json!([94105, "02134", 94105, "INV-7"]));
+    fixture.import("Name,Zip\ne,+4930124\n");
+    assert_eq!(fixture.values("Zip"), json!([94105, "02134", 94105, "INV-7", "+4930124"]));
 }
 
 #[test]

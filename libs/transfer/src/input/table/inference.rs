@@ -15,6 +15,9 @@ use super::types::{Column, ColumnFindings, ColumnType, DecimalPlaces, format_typ
 use super::{currencies, decimal_mark};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 
+/// With fewer digits after a plus, a value is more likely a change than a telephone number.
+const TELEPHONE_DIGITS_MIN: usize = 7;
+
 /// A column whose type is being determined.
 pub struct CandidateColumn<'e> {
     pub name: &'e str,
@@ -112,10 +115,11 @@ impl CandidateColumn<'_> {
     /// Whether codes such as `02134` appear in a column that had numbers in earlier files.
     fn has_new_codes(&self, decimal: DecimalSeparator) -> bool {
         let numbers = self.evidence.number_stats(decimal);
-        let has_other_code = numbers
-            .non_number_example
-            .as_ref()
-            .is_some_and(|it| it.text.contains(|it: char| it.is_ascii_digit()))
+        let has_digit = |it: &ExampleValue| it.text.contains(|it: char| it.is_ascii_digit());
+        let is_telephone_number =
+            |it: &ExampleValue| it.text.starts_with('+') && it.text.len() > TELEPHONE_DIGITS_MIN;
+        let has_other_code = (numbers.non_number_example.as_ref().is_some_and(has_digit)
+            || numbers.formatted_example.as_ref().is_some_and(is_telephone_number))
             && self.reads_amounts
             && !numbers.has_decimals()
             && !self.has_amounts(decimal);

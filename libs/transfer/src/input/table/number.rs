@@ -32,7 +32,7 @@ const MONEY_SUBSTRINGS: &str = "金额 金額 余额 残高 入金 出金 支出
 /// Words in the names of other columns whose numbers are not versions or codes.
 const QUANTITY_WORDS: &str = "price total cost fee fees gross quantity preis valor";
 /// Words that only show codes at the end of a name.
-const OTHER_CODE_WORDS: &str = "version invoice ref reference ids codes ports";
+const OTHER_CODE_WORDS: &str = "version invoice sku ref reference ids codes ports";
 
 /// Whether a name has one of these words, which have spaces between them.
 pub fn has_word(name: &str, words: &str) -> bool {
@@ -48,10 +48,16 @@ pub fn is_code_field_name(name: &str) -> bool {
 
 /// The last word of a name, if it is that of codes, as in `Role IDs`. `Account balance` has none.
 pub fn last_code_word(name: &str) -> Option<String> {
-    let name = name.to_lowercase();
-    let word = name.split(|it: char| !it.is_alphabetic()).rfind(|it| !it.is_empty())?;
-    let is_code = (is_code_field_name(word) && word != "card") || has_word(word, OTHER_CODE_WORDS);
-    is_code.then(|| word.to_owned())
+    let letters = name.split(|it: char| !it.is_alphabetic()).rfind(|it| !it.is_empty())?;
+    // In `AccountCode`, a capital begins the word.
+    let starts_word = |(offset, letter): &(usize, char)| {
+        letter.is_uppercase() && letters[..*offset].ends_with(char::is_lowercase)
+    };
+    let start = letters.char_indices().rfind(starts_word).map_or(0, |(offset, _)| offset);
+    let word = letters[start..].to_lowercase();
+    let is_code =
+        (is_code_field_name(&word) && word != "card") || has_word(&word, OTHER_CODE_WORDS);
+    is_code.then_some(word)
 }
 
 /// Whether a field with this name has sums of money.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::balances::parse_number;
 use super::{TOTAL_WORDS, is_in_word_lists, is_same_amount, lowercase_words};
@@ -16,8 +17,10 @@ use crate::input::table::values::begins_with_date;
 pub struct SubtotalColumns {
     /// The columns before the date in which no dated row has a value.
     headings: BTreeSet<usize>,
-    /// The columns in which a label such as `Total Rent` was next to the sum of the rows above it.
+    /// The columns in which a label such as `Total for Rent` was next to the sum of the rows above it.
     labels: BTreeSet<usize>,
+    /// The hashes of these labels. One such as `Total Energies` could be a name, so it does not count without its own sum.
+    label_hashes: BTreeSet<u64>,
     /// The columns of the rows that only had such sums.
     bare_sums: BTreeSet<usize>,
 }
@@ -81,8 +84,13 @@ impl SubtotalColumns {
                 Some(SparseRow { text_column: None, figure_columns, .. }) => {
                     columns.bare_sums.extend(figure_columns)
                 }
-                Some(SparseRow { text_column, begins_with_total: true, .. }) => {
-                    columns.labels.extend(text_column)
+                Some(SparseRow {
+                    text_column: Some(column_index),
+                    begins_with_total: true,
+                    ..
+                }) => {
+                    columns.labels.insert(column_index);
+                    columns.label_hashes.insert(xxh3_64(row.cells[column_index].as_bytes()));
                 }
                 _ => {}
             }
@@ -101,7 +109,14 @@ impl SubtotalColumns {
             Some(column_index) if self.headings.contains(&column_index) => {
                 row.begins_with_total || (row.figure_columns.is_empty() && cells.len() > 3)
             }
-            Some(column_index) => row.begins_with_total && self.labels.contains(&column_index),
+            Some(column_index) => {
+                let label = &cells[column_index];
+                let may_be_name =
+                    label.split(' ').nth(1).is_some_and(|it| it.starts_with(char::is_uppercase));
+                row.begins_with_total
+                    && self.labels.contains(&column_index)
+                    && (!may_be_name || self.label_hashes.contains(&xxh3_64(label.as_bytes())))
+            }
         }
     }
 }
