@@ -13,7 +13,7 @@ const W3C_DIRECTIVES: [&str; 4] = ["#Software:", "#Version:", "#Date:", "#Fields
 /// Length of the text that is searched.
 const SEARCHED_BYTES: usize = 4096;
 
-// The commands that convert a log to a format with fields and a time. `jc` is a package of PyPI and of Linux distributions.
+// The commands that convert a log to a format with fields and a time.
 const ACCESS_LOG_CONVERTER: &str = "jc --clf-s < FILE";
 const SYSLOG_CONVERTER: &str = "jc --syslog-s < FILE";
 /// The times of RFC 3164 have no year.
@@ -41,9 +41,14 @@ pub fn unstructured_text_error(kind: &str) -> Error {
 }
 
 fn log_error(kind: &str, converter: &str) -> Error {
+    let remark = match converter {
+        BSD_SYSLOG_CONVERTER => " (pip install jc; replace YEAR, which these times lack)",
+        ACCESS_LOG_CONVERTER | SYSLOG_CONVERTER => " (pip install jc)",
+        _ => "",
+    };
     Error::invalid(format!(
         "the input is neither JSON nor a table, but seems to be {kind}; convert it, and import the result: \
-         {converter} > NEW_FILE; if it is a table, add {}",
+         {converter} > NEW_FILE{remark}; if it is a table, add {}",
         INPUT_FORMAT.with_value("csv")
     ))
 }
