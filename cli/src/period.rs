@@ -52,7 +52,7 @@ pub struct EventPeriodArgs {
     /// The field that the period has limited. `None` means the commit time.
     #[arg(skip)]
     used: OnceLock<Option<String>>,
-    /// Number of records that match the filter, but lack this field.
+    /// Number of records that match the filter, but lack the event time.
     #[arg(skip)]
     undated_count: OnceLock<u64>,
 }
@@ -63,6 +63,7 @@ impl EventPeriodArgs {
         let period = self.period.for_collection(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
         if let Some(field) = period.field().filter(|it| *it != followed::TIME)
+            && self.time.is_none()
             && !period.is_unbounded()
             && let Some(count) = count_undated(collection, field, &filter)
         {

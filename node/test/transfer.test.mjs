@@ -67,6 +67,14 @@ for (const [place, open] of Object.entries(places)) {
     assert.equal(await readFile(`${file}.new`, 'utf8'), '{"height":2}\n')
   })
 
+  test(`an added field keeps equal rows apart, with ${place}`, async t => {
+    const db = await open(t)
+    const file = await written(t, 'a.csv', 'text,amount\nfee,5\n')
+    const load = async account =>
+      (await db.importFiles('c', file, { onExisting: 'skip', addFields: { account } })).inserted
+    assert.deepEqual([await load('a'), await load('b'), await load('a')], [1, 1, 0])
+  })
+
   test(`a refused file creates no collection and the advice works, with ${place}`, async t => {
     const db = await open(t)
     const file = await written(t, 'a.json', '{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}')
@@ -137,7 +145,7 @@ test('an export takes filters and times, and writes tables', async t => {
 test('an invalid option is named as in JavaScript', async t => {
   const db = await database(t, blockdb)
   for (const [options, text] of [
-    [{ key_field: 'id' }, 'there is no option "key_field"; options are asIs, batch'],
+    [{ key_field: 'id' }, 'there is no option "key_field"; options are addFields, asIs'],
     [{ types: { n: Number } }, '"bool" or "timestamp", got {"n":"class Number"}'],
     [{ missingMax: 1.5 }, 'missingMax must be a whole number from 0, got 1.5'],
     [{ markMissing: true }, 'markMissing: true needs onExisting: "revise"'],

@@ -93,6 +93,13 @@ def test_an_edited_table_changes_only_its_edited_cells(
     assert anywhere["sales"]["a"].document == {"id": "a", "amount": 13.5, "zip": "01067"}
 
 
+def test_an_added_field_keeps_equal_rows_apart(anywhere: blockdb.Database, folder: Path) -> None:
+    source = written(folder / "in.csv", "text,amount\nfee,5\n")
+    for account in ["a", "b", "a"]:
+        anywhere.import_files("bank", source, on_existing="skip", add_fields={"account": account})
+    assert [record["account"] for record in anywhere["bank"].changes()] == ["a", "b"]
+
+
 def test_an_export_takes_filters_and_times_and_reports_likely_mistakes(
     db: blockdb.Database, events: blockdb.Collection, folder: Path
 ) -> None:
@@ -202,7 +209,7 @@ def test_a_preview_describes_the_documents_and_stores_nothing(
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"keyfield": "id"}, 'there is no option "keyfield"; options are as_is, batch'),
+        ({"keyfield": "id"}, 'there is no option "keyfield"; options are add_fields, as_is'),
         ({"on_existing": "replace"}, 'must be one of "reject", "skip", "revise", got "replace"'),
         ({"header": -1}, "header must be a whole number from 0, got -1"),
         ({"as_is": "no"}, 'as_is must be True or False, got "no"'),

@@ -12,6 +12,7 @@ mod later_files;
 mod lookahead;
 mod paginated_json;
 mod time;
+mod time_advice;
 
 use std::sync::Arc;
 

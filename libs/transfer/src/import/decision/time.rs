@@ -20,10 +20,7 @@ use crate::option_names::{
 };
 use crate::period::COMMIT_TIME_FIELD;
 use crate::spreadsheet::value_to_text;
-use crate::suggestions::quoted_list;
 
-/// Number of other candidates for the event time that a note names.
-const NAMED_ALTERNATIVES_MAX: usize = 5;
 const UNKNOWN_NOTATION: &str =
     "has an unknown notation; if it has year, month and day, describe it as for strftime";
 
@@ -312,40 +309,6 @@ impl ImportRequest {
         Ok(decision)
     }
 
-    /// Names the other fields with times, and the call that chooses the likeliest of them.
-    fn note_alternatives(
-        &self,
-        others: &[TimeFieldGuess],
-        chosen: &TimeDerivation,
-        is_derived: bool,
-    ) {
-        let Some(next) = others.first() else { return };
-        let format = match &next.notation {
-            _ if next.needs_lenient_parsing => None,
-            TimeNotation::Default => Some(None),
-            TimeNotation::Format(format) => Some(Some(format)),
-            TimeNotation::Ambiguous { day_first, month_first } => [day_first, month_first]
-                .into_iter()
-                .find(|it| chosen.format.as_ref() == Some(it))
-                .map(Some),
-        };
-        let advice = match format {
-            Some(format) => {
-                let mut settings = vec![("time_field", next.field.as_str().into())];
-                // Every collection also reads ISO 8601.
-                let new_format =
-                    format.filter(|it| is_derived || chosen.format.as_ref() != Some(it));
-                settings.extend(new_format.map(|it| ("time_format", it.as_str().into())));
-                let call = format_configure_call(&self.collection_name, &settings);
-                format!("to use {:?} as the event time instead: {call}", next.field)
-            }
-            None => format!("{TIME_FIELD} chooses the event time of a new collection"),
-        };
-        let names =
-            quoted_list(others.iter().take(NAMED_ALTERNATIVES_MAX).map(|it| it.field.as_str()));
-        self.messages.note(&format!("other times are in {names}; {advice}"));
-    }
-
     /// The notation of a guess, with the order of its numbers if the input shows it. For a table, an unknown
     /// order is an ambiguity error.
     fn resolve_date_order(
@@ -471,16 +434,6 @@ impl ImportRequest {
             .map(|((name, new), _)| (name.to_owned(), new.map_or(Value::Null, Value::from)))
             .collect();
         Ok(TimeDecision { settings, derived: is_derived.then_some(source) })
-    }
-
-    /// Reports the call that makes a field the event time.
-    fn suggest_time_field(&self, field: &str, format: Option<&str>, explanation: &str) {
-        let mut settings = vec![("time_field", field.into())];
-        settings.extend(format.map(|format| ("time_format", format.into())));
-        self.messages.note(&format!(
-            "queries use the time of the import. {field:?} {explanation}: {}",
-            format_configure_call(&self.collection_name, &settings)
-        ));
     }
 }
 
