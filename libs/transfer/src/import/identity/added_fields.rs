@@ -54,7 +54,7 @@ impl ImportRequest {
         let is_missing = |name: &&String| !documents.iter().any(|it| it.contains(name));
         match self.omitted_added_fields().find(is_missing).filter(|_| !documents.is_empty()) {
             Some(name) => Err(Error::invalid(format!(
-                "earlier imports have added the field {name:?}; give its value for this input with {}, or store the input without it with {}",
+                "earlier imports have added the field {name:?}; add {} for this input, or if it continues records without this field, add {}",
                 added_field_option(name, "VALUE"),
                 added_field_option(name, "")
             ))),

@@ -109,9 +109,16 @@ impl Planner<'_> {
         };
         if deduplicator.key_source == KeySource::Place {
             if self.record_count > 0 && (known.has_skipped_rows || self.end_seq > limit) {
+                let rows = match known.has_skipped_rows {
+                    true => format!("{} rows of the input", known.compared_count),
+                    false => "the input".to_owned(),
+                };
+                let records = match self.end_seq > limit {
+                    true => format!("the newest {} records", stored.record_count),
+                    false => "the records".to_owned(),
+                };
                 messages.note(&format!(
-                    "the search for known rows has compared only {} rows with the newest {} records; {skip} compares all",
-                    known.compared_count, stored.record_count
+                    "the search for known rows has only compared {rows} with {records}; {skip} compares all"
                 ));
             }
             if known.equal.count > 0 {
