@@ -192,12 +192,13 @@ function shown(types: unknown): unknown {
 /** @internal Unlike `readInfo`, it leaves the names in documents as they are. */
 export function readPreview(answer: Reader): ImportPreview {
   const preview = JSON.parse(answer.value() as string)
-  const { key_field, has_keys, repeated_keys, has_more_fields, ...others } = preview
+  const { key_field, has_keys, repeated_keys, has_more_fields, left_out, ...others } = preview
   return {
     ...others,
     keyField: key_field,
     hasKeys: has_keys,
     repeatedKeys: repeated_keys,
     hasMoreFields: has_more_fields,
+    leftOut: left_out,
   }
 }

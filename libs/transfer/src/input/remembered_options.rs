@@ -21,6 +21,8 @@ pub struct RememberedReadOptions {
     pub inferred: TypesByField,
     /// The currency of each column of amounts.
     pub currencies: BTreeMap<String, String>,
+    /// The columns that are named like codes, and have only got numbers that print the same again.
+    pub exact_codes: BTreeSet<String>,
     /// The columns whose amounts had no marks such as `CR`.
     pub unmarked_amounts: BTreeSet<String>,
     /// How the user has described the table, if at all.

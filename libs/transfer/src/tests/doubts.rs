@@ -144,6 +144,19 @@ fn a_later_code_stays_text_and_the_other_cells_keep_their_type() {
 }
 
 #[test]
+fn a_code_with_a_last_zero_stays_a_number_only_if_stored_ones_may_have_lost_theirs() {
+    let exact = Fixture::new();
+    exact.import("Name,Account\na,4000.25\n");
+    let earlier = Fixture::new();
+    let collection = earlier.db.create_collection("c", Default::default()).unwrap();
+    collection.insert(blockdb::doc! { "Account": 4000.1 }).unwrap();
+    for (fixture, expected) in [(exact, json!("4000.10")), (earlier, json!(4000.1))] {
+        assert!(fixture.import("Name,Account\nb,4000.10\n").notes.concat().contains("codes"));
+        assert_eq!(fixture.values("Account")[1], expected);
+    }
+}
+
+#[test]
 fn several_currencies_become_numbers_only_if_another_column_agrees() {
     for (rows, expected) in [
         ("USD,120.00 EUR\nUSD,5000 JPY\n", json!(["120.00 EUR", "5000 JPY"])),

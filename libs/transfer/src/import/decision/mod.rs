@@ -475,6 +475,9 @@ impl ImportDecision {
             if !column.is_declared {
                 reading.inferred.insert(name.clone(), column.kind);
             }
+            if column.findings.begins_codes {
+                reading.exact_codes.insert(name.clone());
+            }
             if column.findings.has_unmarked_amounts {
                 reading.unmarked_amounts.insert(name.clone());
             }

@@ -118,7 +118,8 @@ impl DocumentReader {
             self.open_sheet(*workbook)?;
         }
         let declared_format = self.table_options.format;
-        if self.first_byte()? == Some(b'`') {
+        // A header can begin with a comma or a tab, which is skipped between documents.
+        if self.first_byte()? == Some(b'`') && !self.skip_markdown_fence()? {
             self.skip_separators()?;
         }
         let Some(first) = self.first_byte()? else { return Ok(()) };

@@ -297,6 +297,17 @@ pub fn infer_column_types(
         let ddl_type = ddl_types.and_then(|ddl_types| ddl_types.get(name)).copied();
         let kind = declared.or_else(|| known.get(name).copied()).or(ddl_type);
         let is_declared = declared.or(ddl_type).is_some();
+        // If stored records could have 4000.1 for the code 4000.10, a text would be a second value for it.
+        let has_only_exact_codes = kind.is_none()
+            || options.known.is_new(name)
+            || options.remembered.exact_codes.contains(name);
+        let has_codes = !is_declared && !options.is_export && has_codes(name, evidence);
+        if has_codes && !has_only_exact_codes && kind.is_some_and(is_number) {
+            notes.push(format!(
+                "the column {name:?} has numbers in this collection, so its codes lose their last zeros and commas; {} keeps them",
+                format_type_option(name, ColumnType::Text)
+            ));
+        }
         candidates.push(CandidateColumn {
             name,
             evidence,
@@ -305,7 +316,7 @@ pub fn infer_column_types(
             // A column keeps its type also if the table is taken literally.
             reads_amounts: reads_amounts
                 || (options.is_plain && !is_dump && kind.is_some_and(is_number)),
-            has_codes: !is_declared && !options.is_export && has_codes(name, evidence),
+            has_codes: has_codes && has_only_exact_codes,
             options,
         });
     }
@@ -325,6 +336,8 @@ pub fn infer_column_types(
         };
         let keeps_codes = candidate.has_new_codes(decimal);
         if is_number(kind) && !keeps_codes {
+            findings.begins_codes =
+                candidate.fixed_type.is_none() && number::last_code_word(field).is_some();
             findings.has_ambiguous_number = evidence.ambiguous_example.is_some();
             findings.has_unmarked_amounts =
                 numbers.has_decimals() && evidence.credit_count + evidence.debit_count == 0;

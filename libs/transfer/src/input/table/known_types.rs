@@ -1,7 +1,7 @@
 //! Types of columns that are known before a table is read: from earlier files of the same import, and from records that
 //! are stored. So a column has the same type in all files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,6 +13,8 @@ pub type TypesByField = BTreeMap<String, ColumnType>;
 #[derive(Default)]
 struct KnownTypesState {
     types: TypesByField,
+    /// The columns whose types this import has determined.
+    new_columns: BTreeSet<String>,
     /// The currency of each column of amounts in the earlier files of this import.
     currencies: BTreeMap<String, &'static str>,
     /// Reads the types of stored records. It runs when the first table begins, because other inputs do not need them.
@@ -45,9 +47,12 @@ impl KnownTypes {
     /// The types so far, without those that are learned later.
     pub fn snapshot(&self) -> KnownTypes {
         let types = self.types();
-        let currencies = self.lock().currencies.clone();
+        let state = self.lock();
+        let new_columns = state.new_columns.clone();
+        let currencies = state.currencies.clone();
         KnownTypes(Arc::new(Mutex::new(KnownTypesState {
             types,
+            new_columns,
             currencies,
             load_stored_types: None,
         })))
@@ -55,7 +60,14 @@ impl KnownTypes {
 
     /// Adds the type of a column, which later files will use.
     pub fn add_if_unknown(&self, name: &str, column_type: ColumnType) {
-        self.lock().types.entry(name.to_owned()).or_insert(column_type);
+        let mut state = self.lock();
+        state.types.entry(name.to_owned()).or_insert(column_type);
+        state.new_columns.insert(name.to_owned());
+    }
+
+    /// Whether this import has determined the type of a column.
+    pub fn is_new(&self, name: &str) -> bool {
+        self.lock().new_columns.contains(name)
     }
 
     /// The currency that a column has had in an earlier file of this import.

@@ -132,6 +132,7 @@ fn a_table_gives_the_same_documents_in_every_layout() {
 fn a_table_can_be_copied_with_its_code_block_from_markdown() {
     let expected = [json!({ "id": "a", "n": 1 }), json!({ "id": "b", "n": 2 })];
     assert_eq!(read_documents("```csv\nid,n\na,1\nb,2\n```\n"), expected);
+    assert_eq!(read_documents("```csv\n,id,n\n,a,1\n,b,2\n```\n"), expected);
 }
 
 #[test]

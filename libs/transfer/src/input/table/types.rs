@@ -97,6 +97,8 @@ pub struct ColumnFindings {
     pub has_values: bool,
     /// Whether a number can only be read with the column's character before decimals.
     pub proves_decimal_mark: bool,
+    /// Whether the column is new, is named like codes, and has numbers.
+    pub begins_codes: bool,
     /// Whether a number could also be read with the other character.
     pub has_ambiguous_number: bool,
     /// Whether the column has numbers with decimals, and none of them has a mark such as `CR`.
