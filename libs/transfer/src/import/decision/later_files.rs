@@ -7,7 +7,7 @@ use blockdb::{Code, Error, Result, Value};
 
 use super::paginated_json::{JsonOutline, list_ambiguity_error};
 use super::time::InputSample;
-use super::{FileLookahead, SAMPLE_DOCUMENTS, date_order};
+use super::{FileLookahead, date_order};
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
 use crate::event_time::TimeFieldCandidates;
 use crate::event_time::lenient_parser::DateOrder;
@@ -16,6 +16,8 @@ use crate::input::{DecimalSeparator, RecordsLocation, TableStructure};
 
 /// Numbers with so many decimals could have had thousands.
 const AMBIGUOUS_DECIMALS: usize = 3;
+/// Number of dates that are examined in each further file of an import.
+const COMPARED_DATES_MAX: usize = 200;
 
 /// The notation with day and month exchanged, if `dates` suggest it.
 fn suggested_format(dates: &[Value], format: Option<&str>) -> Option<String> {
@@ -187,7 +189,7 @@ impl ImportRequest {
         let first_account = first_table
             .and_then(|it| it.account.as_ref())
             .filter(|_| self.options.add_fields.is_empty());
-        let has_date_order = time_format.and_then(DateOrder::from_format).is_some();
+        let order = time_format.and_then(DateOrder::from_format);
         let mut undated_paths = Vec::new();
         for path in lookahead.paths.iter().skip(1) {
             self.check_not_cancelled()?;
@@ -203,8 +205,9 @@ impl ImportRequest {
                         .record_and_make_error(cause, question.choices));
                 }
             };
-            if let Some((first, account)) = first_account.zip(table.and_then(|it| it.account))
-                && *first != account
+            if let Some((first, account)) =
+                first_account.zip(table.as_ref().and_then(|it| it.account.as_ref()))
+                && first != account
             {
                 return Err(separate_import_error(
                     path,
@@ -212,11 +215,20 @@ impl ImportRequest {
                 ));
             }
             let Some(field) = time_field else { continue };
-            let items = if has_date_order {
-                lookahead.first_items(path)
-            } else {
-                lookahead.items(path).take(SAMPLE_DOCUMENTS).collect()
+            // Opening a table has shown its columns, and often its order of day and month.
+            let is_settled = |table: &TableStructure| {
+                let is_day_first = order.map(|it| it == DateOrder::DayFirst);
+                table.column_names().iter().any(|it| it == field)
+                    && (order.is_none() || table.is_day_first == is_day_first)
             };
+            if table.as_ref().is_some_and(is_settled) {
+                continue;
+            }
+            let items = Vec::from_iter(lookahead.items(path).take(if order.is_some() {
+                COMPARED_DATES_MAX
+            } else {
+                1
+            }));
             let dates: Vec<Value> = items
                 .iter()
                 .filter_map(|it| it.document.get(field).transpose())

@@ -138,8 +138,10 @@ impl CandidateColumn<'_> {
         let ColumnEvidence { credit_count, debit_count, .. } = *self.evidence;
         let may_have_charges = match self.fixed_type {
             _ if credit_count < self.evidence.number_stats(decimal).count => true,
-            Some(_) => self.options.remembered.unmarked_amounts.contains(self.name),
-            None => {
+            Some(_) if !self.options.known.is_new(self.name) => {
+                self.options.remembered.unmarked_amounts.contains(self.name)
+            }
+            _ => {
                 !is_balance_column_name(self.name) && !number::has_word(self.name, "credit credits")
             }
         };
