@@ -73,6 +73,16 @@ fn headings_and_subtotals_of_a_ledger_and_a_journal_are_left_out() {
 }
 
 #[test]
+fn a_ledger_whose_headings_were_stored_is_still_compared() {
+    let fixture = Fixture::new();
+    let ledger = ",Date,Name,Debit\nRent,,,\n,2026-01-15,Ada,100.00\n";
+    let options = ImportOptions { on_existing: crate::OnExisting::Skip, ..Default::default() };
+    fixture.import_with(ledger, &ImportOptions { as_is: true, ..options });
+    let report = fixture.import(&format!("{ledger},2026-01-16,Bob,5.00\n"));
+    assert_eq!((report.inserted, report.unchanged, report.left_out), (1, 1, 1));
+}
+
+#[test]
 fn a_name_that_begins_like_a_subtotal_is_stored() {
     let text = "Date,Text,Amount\n2026-01-15,a,5.00\n,Total Rent,5.00\n,Total Energies,8.00\n2026-01-16,b,5.00\n";
     let fixture = Fixture::new();

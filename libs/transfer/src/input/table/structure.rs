@@ -184,6 +184,11 @@ impl TableStructure {
                 )
             },
         ));
+        // An earlier import can have stored the headings of a ledger, which are in a first column without a name.
+        if let Some(first @ None) = names.first_mut() {
+            *first = Some(layout::default_column_name(0))
+                .filter(|it| options.known.types().contains_key(it));
+        }
         name_first_column_and_check_names(
             &mut names,
             &evidence,
