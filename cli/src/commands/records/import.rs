@@ -126,7 +126,7 @@ pub struct ImportCommand {
     /// Read the format of `blockdb export`: use key and document of each record, in the same order
     #[arg(long, conflicts_with = "as_is")]
     records: bool,
-    /// Store every document unchanged, even if the input is a known export format
+    /// Store every document unchanged, even if the input is a known export format. Keep the totals and balances of a table
     #[arg(long)]
     as_is: bool,
     /// Round decimals that a 64-bit float cannot represent, and report their number, instead of rejecting them

@@ -106,6 +106,9 @@ fn words_alone_drop_no_dated_row() {
 fn arithmetic_confirms_balances_that_have_other_texts() {
     let text = "Date,Ref,Text,Amount\n2026-01-01,R-001,Saldo inicial,10.00\n2026-01-15,R-002,Tea,-3.00\n2026-01-31,R-003,Saldo final,7.00\n";
     assert_eq!(Fixture::new().import(text).left_out, 2);
+    let joined = "Date,Text,Amount\n2026-01-01,Opening balance,10.00\n2026-01-15,Tea,3.00\n2026-01-31,Closing balance,13.00\n\
+        2026-02-01,Opening balance,13.00\n2026-02-15,Bus,2.00\n2026-02-28,Closing balance,15.00\n";
+    assert_eq!(Fixture::new().import(joined).inserted, 2);
 }
 
 #[test]
@@ -128,6 +131,7 @@ fn a_point_before_three_digits_of_money_is_a_question_and_a_contradiction_is_ano
     let wrong = Fixture::new();
     wrong.answer(january, "-45.990");
     assert!(wrong.question(february).cause.contains("factor of 1,000"));
+    assert!(Fixture::new().question("Fecha,Cargo\n2026-03-01,12.345\n").cause.contains("Cargo"));
     assert_eq!(Fixture::new().import("litres,price\n45.995,1.759\n").inserted, 1);
 }
 
@@ -138,9 +142,11 @@ fn lists_and_codes_keep_their_digits() {
     let values =
         ["Role IDs", "Ports", "AccountCode", "Rate"].map(|it| fixture.values(it)[0].clone());
     assert_eq!(json!(values), json!(["10,20", "80,443", "4000.10", 1.5]));
-    let fixture = Fixture::new();
-    fixture.answer("User,Roles\nada,\"10,20\"\n", "text");
-    assert_eq!(fixture.values("Roles"), json!(["10,20"]));
+    for separator in [",", ";", "\t"] {
+        let fixture = Fixture::new();
+        fixture.answer(&format!("User{separator}Roles\nada{separator}\"10,20\"\n"), "text");
+        assert_eq!(fixture.values("Roles"), json!(["10,20"]));
+    }
 }
 
 #[test]
@@ -172,6 +178,8 @@ fn several_currencies_become_numbers_only_if_another_column_agrees() {
         ("USD,120.00 EUR\nUSD,5000 JPY\n", json!(["120.00 EUR", "5000 JPY"])),
         ("USD,$120.00\nUSD,¥5000\n", json!(["$120.00", "¥5000"])),
         ("USD,120.00 EUR\nUSD,50.00\n", json!(["120.00 EUR", "50.00"])),
+        ("USD,5.00\nUSD,€7.00\nUSD,9.00\n", json!(["5.00", "€7.00", "9.00"])),
+        ("USD,$5.00\nUSD,7.00\nUSD,9.00\n", json!([5.0, 7.0, 9.0])),
         ("EUR,€120.00\nCAD,$50.00\n", json!([120.0, 50.0])),
     ] {
         let fixture = Fixture::new();
@@ -211,6 +219,14 @@ fn the_answer_about_an_order_keeps_its_fields_and_a_page_needs_none() {
     assert_eq!(fixture.values("order_id"), json!(["R-1", "R-1"]));
     let page = r#"{"success":true,"errors":[],"result":[{"id":"1"},{"id":"2"}],"result_info":{"per_page":100}}"#;
     assert_eq!(Fixture::new().import(page).inserted, 2);
+    assert_eq!(Fixture::new().import(&page.replace("per_page", "page")).inserted, 2);
+    for doubtful in [
+        r#"{"meta":{"account":4711,"per_page":9},"data":[{"a":1},{"a":2}]}"#,
+        r#"{"metadata":{"patient":"Ann"},"results":[{"a":1},{"a":2}]}"#,
+        r#"{"name":"Team A","count":2,"members":[{"a":1},{"a":2}]}"#,
+    ] {
+        assert!(Fixture::new().question(doubtful).choices[0].meaning.contains("without"));
+    }
 }
 
 #[test]
@@ -263,6 +279,41 @@ fn another_account_is_a_question_but_another_period_is_not() {
     fixture.import(&statement("Main 111", 31));
     fixture.answer(&statement("Savings 222", 31), "in each record");
     assert_eq!(fixture.values("Account"), json!([null, null, null, null, "Savings 222"]));
+}
+
+#[test]
+fn an_account_is_found_in_titles_and_small_tables() {
+    for preamble in [
+        "Statement for account 1234N from 2026-01-DD",
+        "Card ending in 123N,DD March 2026",
+        "Account name,Account number\nMain,1234N",
+    ] {
+        let statement = |digit: &str, day: &str| {
+            format!(
+                "{}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n",
+                preamble.replace("DD", day).replace('N', digit)
+            )
+        };
+        let fixture = Fixture::new();
+        fixture.import(&statement("1", "15"));
+        fixture.import(&statement("1", "31"));
+        assert!(fixture.question(&statement("2", "31")).cause.contains("account"));
+    }
+}
+
+#[test]
+fn the_constant_field_of_another_account_is_a_question() {
+    let statement =
+        |account: &str| format!("Account:,{account}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n");
+    let options = ImportOptions {
+        add_fields: vec![("Account".into(), "Savings".into())],
+        ..Default::default()
+    };
+    let fixture = Fixture::new();
+    fixture.import_with(&statement("Savings 222"), &options);
+    let files = fixture.write_file("b.csv", &statement("Other 333"));
+    let error = import_files(&fixture.db, "c", &files, &options).unwrap_err();
+    assert!(error.detail().contains("the same as for another account"), "{error}");
 }
 
 #[test]

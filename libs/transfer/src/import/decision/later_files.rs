@@ -186,9 +186,8 @@ impl ImportRequest {
         time_field: Option<&str>,
         time_format: Option<&str>,
     ) -> Result<()> {
-        let first_account = first_table
-            .and_then(|it| it.account.as_ref())
-            .filter(|_| self.options.add_fields.is_empty());
+        let first_account =
+            first_table.and_then(|it| it.account.as_ref()).filter(|_| !self.is_account_confirmed());
         let order = time_format.and_then(DateOrder::from_format);
         let mut undated_paths = Vec::new();
         for path in lookahead.paths.iter().skip(1) {

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::ambiguity::{AmbiguityChoice, AmbiguityRecorder, ImportSetting};
 use crate::event_time::TimeFieldCandidates;
-use crate::input::{self, Encoding, RecordsLocation};
+use crate::input::{self, Encoding, RecordsLocation, number};
 use crate::suggestions::quoted_list;
 
 /// Number of objects that are compared.
@@ -25,9 +25,11 @@ const NAMED_FIELDS_MAX: usize = 5;
 /// Usual names of the list in a page.
 const LIST_FIELD_NAMES: &str = "items data results records value values events entries logs logevents transactions hits rows content booked pending activities payments movements operations trades";
 /// Parts of names that only pages have.
-const PAGING_NAME_PARTS: &str = "nextpage nexttoken nextlink nextcursor nextforward nextbackward nextrecords hasmore odata totalcount totalpages totalresults totalsize pagination paging perpage pagesize";
+const PAGING_NAME_PARTS: &str = "nextpage nexttoken nextlink nextcursor nextforward nextbackward nextrecords hasmore odata totalcount totalpages totalresults totalsize pagination paging perpage pagesize maxresults";
 /// Other fields of pages.
 const ENVELOPE_FIELD_NAMES: &str = "kind apiversion metadata meta links next previous count page offset limit cursor etag object ok success";
+/// Texts in an object such as `metadata` that only concern the request.
+const REQUEST_FIELD_NAMES: &str = "requestid resourceversion continue";
 
 /// A field of an object.
 struct Field {
@@ -122,11 +124,21 @@ impl Field {
         names.split(' ').any(|it| it == normalized_name)
     }
 
-    /// Whether only a page has this field, or one of its own.
-    fn is_paging(&self) -> bool {
+    fn has_paging_name(&self) -> bool {
         let name = self.normalized_name();
         PAGING_NAME_PARTS.split(' ').any(|part| name.contains(part))
+    }
+
+    /// Whether only a page has this field, or one of its own.
+    fn is_paging(&self) -> bool {
+        self.has_paging_name()
             || matches!(&self.shape, Shape::Object(fields) if fields.iter().any(Field::is_paging) && !fields.iter().any(Field::is_list))
+    }
+
+    /// Whether a number in this field can be that of an order or an account.
+    fn may_identify_owner(&self) -> bool {
+        let name = self.normalized_name();
+        name.ends_with("id") || (number::is_code_field_name(&self.name) && !name.contains("page"))
     }
 
     fn is_list(&self) -> bool {
@@ -142,8 +154,8 @@ impl Field {
         let is_envelope = self.is_one_of(ENVELOPE_FIELD_NAMES);
         match self.shape {
             Shape::Empty => true,
-            _ if self.is_paging() => true,
-            Shape::Count(_) if self.normalized_name().ends_with("id") => false,
+            _ if self.has_paging_name() => true,
+            Shape::Count(_) if self.may_identify_owner() => false,
             Shape::Count(count)
                 if self.is_one_of("total")
                     && matches!(list.shape, Shape::List(length, _) if length == count) =>
@@ -151,10 +163,14 @@ impl Field {
                 true
             }
             Shape::Flag | Shape::Count(_) | Shape::Link => is_envelope || has_paging,
-            // A resource of Kubernetes has its name in `metadata`.
-            Shape::Object(_) | Shape::List(..) => {
-                is_envelope && (has_paging || list.has_usual_list_name())
+            Shape::Object(ref fields) => {
+                let describes_request =
+                    |it: &Field| it.is_one_of(REQUEST_FIELD_NAMES) || it.describes_page(list, true);
+                let has_page_field =
+                    fields.iter().any(|it| it.is_paging() || it.is_one_of(ENVELOPE_FIELD_NAMES));
+                (is_envelope || has_page_field) && fields.iter().all(describes_request)
             }
+            Shape::List(..) => is_envelope && (has_paging || list.has_usual_list_name()),
             Shape::Other => is_envelope,
         }
     }
@@ -293,8 +309,16 @@ impl JsonOutline {
                 && !refers_to_id
                 && is_only_file
                 && (*length > DOCUMENT_PARTS_MAX || has_times(items));
-            let has_sign =
-                (!is_nested && (has_paging || (may_be_page && is_usual))) || may_have_records;
+            let counts_items = is_only_file
+                && may_be_export
+                && *length > 1
+                && others.iter().any(|it| {
+                    it.is_one_of("count total")
+                        && matches!(it.shape, Shape::Count(count) if count == *length)
+                });
+            let has_sign = (!is_nested
+                && (has_paging || counts_items || (may_be_page && is_usual)))
+                || may_have_records;
             if has_events || (has_sign && !is_in_document) {
                 doubtful_paths.push(path);
             }

@@ -26,10 +26,16 @@ pub fn conflict(name: &str, evidence: &ColumnEvidence, options: &TableOptions) -
     if currencies.iter().any(|it| !number::is_same_currency(it, first)) {
         return Some(format!("several currencies ({})", currencies.join(", ")));
     }
-    // A statement names only the currencies that differ from that of its account.
-    (1..=evidence.without_currency_count)
-        .contains(&evidence.currency_code_count)
-        .then(|| format!("amounts with {first} and without a currency"))
+    // A statement names only the currencies that differ from that of its account. A spreadsheet can have a sign in its first row only.
+    let is_foreign = match number::is_currency_code(first) {
+        true => evidence.with_currency_count <= evidence.without_currency_count,
+        false => {
+            evidence.has_late_currency
+                && evidence.with_currency_count < evidence.without_currency_count
+                && !options.remembered.currencies.contains_key(name)
+        }
+    };
+    is_foreign.then(|| format!("amounts with {first} and without a currency"))
 }
 
 /// Whether another column names the currency of each amount in the column `amount_column`.

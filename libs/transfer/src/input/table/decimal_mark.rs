@@ -8,6 +8,7 @@ use super::number;
 use super::number::DecimalSeparator::{self, Comma, Point};
 use super::options::TableOptions;
 use super::rows::{Dialect, FieldNotation};
+use super::type_evidence::CENT_DIGITS;
 use super::types::ColumnType;
 use super::values::has_day_first_word;
 use crate::ambiguity::{AmbiguityChoice, ImportSetting};
@@ -24,7 +25,7 @@ enum DecimalVerdict<'e> {
     Proven(DecimalSeparator),
     /// A value such as `1,234` has decimals or thousands.
     Ambiguous(&'e str),
-    /// A value such as `"3,5"` between commas has decimals, or is a list.
+    /// A value such as `3,5` has decimals, or is a list.
     MayBeList(&'e str),
 }
 
@@ -40,10 +41,16 @@ fn decimal_verdict<'e>(column: &CandidateColumn<'e>, dialect: Dialect) -> Decima
     match (unambiguous_example(Point), unambiguous_example(Comma), &evidence.ambiguous_example) {
         (Some(_), None, _) => DecimalVerdict::Proven(Point),
         (None, Some(example), _) => {
-            match dialect.separator != b','
-                || evidence.has_evident_cents
-                || column.has_amounts(Comma)
-            {
+            let has_two_decimals =
+                evidence.number_stats(Comma).fixed_decimals() == Some(CENT_DIGITS);
+            let is_plural = column.name.ends_with('s');
+            let may_be_list = match dialect.separator {
+                b',' => true,
+                // Spreadsheets choose a semicolon because their decimal mark is a comma.
+                b';' => has_two_decimals && is_plural,
+                _ => has_two_decimals || is_plural,
+            };
+            match !may_be_list || evidence.has_evident_cents || column.has_amounts(Comma) {
                 true => DecimalVerdict::Proven(Comma),
                 false => DecimalVerdict::MayBeList(&example.text),
             }
@@ -59,9 +66,10 @@ fn decimal_verdict<'e>(column: &CandidateColumn<'e>, dialect: Dialect) -> Decima
 fn may_have_thousands(column: &CandidateColumn<'_>, table: &[CandidateColumn<'_>]) -> bool {
     // A program that writes the zero of 45.990 would also write 990 with three decimals.
     let is_uneven =
-        column.evidence.has_whole_number || table.iter().any(|it| has_day_first_word(it.name));
-    number::is_money_field_name(column.name)
-        || (column.evidence.number_stats(Point).has_trailing_zero && is_uneven)
+        column.evidence.has_whole_number && column.evidence.number_stats(Point).has_trailing_zero;
+    is_uneven
+        || number::is_money_field_name(column.name)
+        || table.iter().any(|it| has_day_first_word(it.name))
 }
 
 /// The decimal mark of each column. Returns an ambiguity error if numbers can be read in two ways.

@@ -1,11 +1,14 @@
 //! Finds where the table of a bank statement begins. Banks write the account, the period and balances above
 //! the header, or no header.
 
+mod account;
+
+pub use self::account::find_account;
 use super::header::SAMPLE_ROW_COUNT;
 use super::number::{self, DecimalSeparator};
 use super::rows::{Dialect, TableSample, TextRow};
 use super::statement_sections::{BANK_STATEMENT_BYTES_MAX, is_dated_header};
-use super::values::{begins_with_date, has_payment_columns, is_data_value, is_month};
+use super::values::{begins_with_date, has_payment_columns, is_data_value};
 
 /// Number of rows below a header that are compared with it.
 const COMPARED_ROWS_BELOW_HEADER: usize = 10;
@@ -13,11 +16,6 @@ const COMPARED_ROWS_BELOW_HEADER: usize = 10;
 const LABELLED_CELLS_MAX: usize = 3;
 /// More records above a header are another table, which must not be left out.
 const RECORDS_ABOVE_MAX: usize = 2;
-
-/// Words in the label of an account.
-const ACCOUNT_WORDS: &str = "account card iban konto kontonummer compte cuenta conto rekening";
-/// An account without a label of its own has a number with so many digits. A year has fewer.
-const ACCOUNT_DIGITS_MIN: usize = 5;
 
 /// The beginning of a table.
 #[derive(Clone, Copy)]
@@ -220,38 +218,6 @@ fn find_first_record(rows: &[TextRow]) -> Option<usize> {
     let has_number = first.iter().any(|cell| is_data_value(cell) && !begins_with_date(cell));
     (has_number && rows.iter().filter(is_alike).count() * 2 > rows.len() - row_index)
         .then_some(row_index)
-}
-
-/// The names and numbers of the account in the rows `above` the header.
-pub fn find_account(above: TableSample<'_>, dialect: Dialect, header_line: u64) -> Option<String> {
-    // Periods and balances change with each statement.
-    let is_lasting = |text: &&str| {
-        let is_changing = |word: &str| {
-            let figure = number::strip_accounting_notation(word).number;
-            is_month(word) || begins_with_date(word) || number::parse_cents(&figure).is_some()
-        };
-        !text.is_empty() && !text.split(' ').any(is_changing)
-    };
-    let account_in = |row: TextRow| {
-        let parts: Vec<&str> = row
-            .cells
-            .iter()
-            .flat_map(|it| it.splitn(2, ':'))
-            .map(str::trim)
-            .filter(|it| !it.is_empty())
-            .collect();
-        let (label, values) = parts.split_first()?;
-        let has_number =
-            label.split(|it: char| !it.is_ascii_digit()).any(|it| it.len() >= ACCOUNT_DIGITS_MIN);
-        let is_account =
-            number::has_word(label, ACCOUNT_WORDS) && !number::has_word(label, "statement balance");
-        let account = if has_number { Some(label) } else { values.first() };
-        account.copied().filter(|it| is_account && is_lasting(it)).map(str::to_owned)
-    };
-    let rows = above.text_rows(dialect).take_while(|row| row.line < header_line);
-    // A row with many names is the header of a small table.
-    let rows = rows.filter(|row| row.nonempty_count() <= 2 || has_data_value(row));
-    rows.filter_map(account_in).reduce(|one, next| format!("{one} {next}"))
 }
 
 /// The character before the cents of the balances above a table, if all of them have the same.

@@ -27,9 +27,11 @@ pub struct ColumnEvidence {
     /// Number of dashes and words for a missing value, such as NULL.
     pub placeholder_count: u64,
     pub currencies: BTreeSet<&'static str>,
-    /// Numbers of amounts with a code such as `EUR`, and of those other than zero without any currency.
-    pub currency_code_count: u64,
+    /// Numbers of amounts with a currency, and of those other than zero without one.
+    pub with_currency_count: u64,
     pub without_currency_count: u64,
+    /// Whether the first amount with a currency follows one without.
+    pub has_late_currency: bool,
     /// Whether another column names the currency of each amount. This is only examined if there are several.
     pub has_currency_column: bool,
     /// Whether a value such as `12,05` or `2375,50` has cents that hardly are the second number of a list.
@@ -88,6 +90,7 @@ impl ColumnEvidence {
                 matches!(value.as_bytes(), [.., b'0', _]) || cents.value >= 1000.0;
             let bit = 1 << cents.notation_id;
             if self.seen_cent_forms & bit != 0 {
+                self.with_currency_count += u64::from(cents.has_currency);
                 self.without_currency_count += u64::from(!cents.has_currency && cents.value != 0.0);
                 match cents.decimal_mark {
                     DecimalSeparator::Point => self.point_stats.count += 1,
@@ -146,7 +149,9 @@ impl ColumnEvidence {
         let currency = amount.as_ref().and_then(|it| it.currency);
         self.has_whole_number |= !has_mark && !is_zero;
         self.without_currency_count += u64::from(currency.is_none() && !is_zero);
-        self.currency_code_count += u64::from(currency.is_some_and(number::is_currency_code));
+        self.with_currency_count += u64::from(currency.is_some());
+        self.has_late_currency |=
+            currency.is_some() && self.with_currency_count == 1 && self.without_currency_count > 0;
         if let Some(amount) = amount {
             self.currencies.extend(amount.currency);
             let side = number::strip_debit_credit_mark(value).map(|(_, sign)| sign);

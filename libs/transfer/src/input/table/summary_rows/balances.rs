@@ -192,7 +192,11 @@ impl SummaryRows {
         self.footer.extend(balances_by_row_type(&dated));
         self.footer.extend(match names.iter().any(|it| is_balance_column_name(it)) {
             true => balances_in_own_column(&dated, &names),
-            false => balances_among_amounts(&dated, &names),
+            false => [
+                balances_among_amounts(&dated, &names),
+                balances_of_joined_statements(&dated, &names),
+            ]
+            .concat(),
         });
         self.find_opening_balances(&dated, &names);
         let is_doubtful = |row: &&DatedRow| {
@@ -246,6 +250,19 @@ fn balances_in_own_column(rows: &[DatedRow], names: &[&str]) -> Vec<u64> {
     let balances =
         rows.iter().filter(|row| !has_amount(row) && row.cells.iter().any(|it| may_be_balance(it)));
     balances.map(|row| row.hash).collect()
+}
+
+/// The hashes of the balances anywhere in a table that enclose payments, have different labels, and differ by these payments.
+fn balances_of_joined_statements(rows: &[DatedRow], names: &[&str]) -> Vec<u64> {
+    let table: Vec<&[String]> = rows.iter().map(|row| &row.cells[..]).collect();
+    let labelled: Vec<usize> =
+        (0..rows.len()).filter(|it| balance_label(table[*it]).is_some()).collect();
+    let is_statement = |ends: &&[usize]| {
+        ends[1] > ends[0] + 1
+            && balance_label(table[ends[0]]) != balance_label(table[ends[1]])
+            && ends_differ_by_payments(&table[ends[0]..=ends[1]], names)
+    };
+    labelled.windows(2).filter(is_statement).flatten().map(|it| rows[*it].hash).collect()
 }
 
 /// The hashes of the balances at both ends, if one of them closes the period. `opening_balance.rs` decides about an opening balance alone.
