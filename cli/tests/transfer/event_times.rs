@@ -95,3 +95,27 @@ fn a_period_says_how_many_matching_records_have_no_event_time() {
     let output = shell.run("blockdb count c --query user=a --since 2026-01-01");
     assert!(output.stderr.contains("1 record lacks \"time\""), "{output:?}");
 }
+
+#[test]
+fn a_copy_computes_the_event_time_of_later_files() {
+    let shell = Shell::new();
+    shell.write("a.csv", "id,Created (UTC)\na,2026-02-01 02:38:00\n");
+    shell.write("b.csv", "id,Created (UTC)\nb,2026-03-01 02:38:00\n");
+    shell.run_ok("blockdb import c a.csv");
+    for format in ["csv", "parquet"] {
+        shell.run_ok(&format!("blockdb export c e.{format} && blockdb import {format} e.{format} && blockdb import {format} b.csv"));
+        let months = shell.run_ok(&format!("blockdb aggregate {format} --per month"));
+        assert_eq!(months, "time,count\n2026-02,1\n2026-03,1\n");
+    }
+}
+
+#[test]
+fn the_date_of_a_daily_export_is_the_event_time() {
+    let shell = Shell::new();
+    shell.write(
+        "a.csv",
+        "Date,Joined\n2026-03-14,2019-01-15\n2026-03-14,2020-01-15\n2026-03-14,2021-01-15\n",
+    );
+    shell.run_ok("blockdb import c a.csv");
+    assert_eq!(time_field(&shell, "c"), "Date");
+}

@@ -140,3 +140,47 @@ fn an_added_field_keeps_the_equal_rows_of_two_accounts_apart() {
     let rejection = shell.run("blockdb import d fee.csv --add-field Text=other");
     assert!(rejection.status == 1 && rejection.stderr.contains("its own value"), "{rejection:?}");
 }
+
+#[test]
+fn texts_that_look_like_the_same_number_are_different_rows() {
+    let shell = Shell::new();
+    let write = |name: &str, texts: &[&str]| {
+        let lines = texts.iter().map(|it| format!("{{\"v\":\"{it}\"}}\n"));
+        shell.write(name, String::from_iter(lines));
+    };
+    write("a", &["5 USD", "5 EUR", "1.1"]);
+    write("b", &["5 GBP", "5 EUR", "5 EUR", "1.10"]);
+    write("c", &["1.10", "5 EUR", "5 EUR", "5 USD", "5 GBP", "1.1"]);
+    let skip = "--on-existing skip";
+    shell.run_ok(&format!(
+        "blockdb import keys a {skip} && blockdb import keys b && blockdb import keys c"
+    ));
+    shell.run_ok(&format!("blockdb import values a && blockdb import values b {skip}"));
+    shell.run_ok(&format!("blockdb import together a b c {skip}"));
+    for name in ["keys", "values", "together"] {
+        let counts = shell.run_ok(&format!("blockdb aggregate {name} --by v"));
+        let mut counts: Vec<&str> = counts.lines().skip(1).collect();
+        counts.sort_unstable();
+        assert_eq!(counts, ["1.1,1", "1.10,1", "5 EUR,2", "5 GBP,1", "5 USD,1"], "{name}");
+    }
+}
+
+#[test]
+fn a_key_or_a_mark_does_not_mix_the_records_of_two_accounts() {
+    let shell = Shell::new();
+    shell.write("a.csv", "id,v\n1,a\n");
+    shell.write("b.csv", "id,v\n1,x\n2,y\n");
+    shell
+        .run_ok("blockdb import c a.csv --key-field id --on-existing revise --add-field account=a");
+    for mode in ["skip", "revise"] {
+        let output = shell
+            .run(&format!("blockdb import c b.csv --on-existing {mode} --add-field account=b"));
+        assert!(
+            output.status == 1 && output.stderr.contains("--key-field account,FIELD"),
+            "{output:?}"
+        );
+    }
+    let output = shell
+        .run("blockdb import c b.csv --on-existing revise --mark-missing --add-field account=b");
+    assert!(output.status == 2 && output.stderr.contains("would also end"), "{output:?}");
+}

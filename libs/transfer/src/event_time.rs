@@ -173,7 +173,9 @@ impl<'d> TimeFieldCandidates<'d> {
         let distinct_count =
             values.iter().map(|it| value_to_text(it)).collect::<HashSet<_>>().len();
         // Two rows of a statement can have the same day, and the lines of a log the same second.
+        let is_export_of_one_day = name == "date" && !value_to_text(values[0]).contains(':');
         let is_constant = distinct_count == 1
+            && !is_export_of_one_day
             && if is_table { values.len() > 2 } else { values.len() > 1 && !has_logger_name };
         // The next column can have the same days with their times.
         let next =

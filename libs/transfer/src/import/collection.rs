@@ -80,6 +80,7 @@ impl ImportRequest {
             merger.erased_filter =
                 ErasedRecordFilter::for_collection(&db.collection(&self.collection_name))?;
         }
+        merger.added_fields.clone_from(&self.options.add_fields);
         merger.comparer.revives_soft_deleted = self.options.mark_missing;
         // With a chosen batch size, the pauses of a pipe are not noticed.
         let has_custom_pipe_batch_size =

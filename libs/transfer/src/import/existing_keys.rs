@@ -7,6 +7,7 @@ use blockdb::{Code, Collection, CollectionInfo, Document, Error, OnError, Record
 
 use super::document_comparison::DocumentComparer;
 use super::erased_records::ErasedRecordFilter;
+use super::identity::added_fields;
 use super::parse::ImportItem;
 use super::rejected::{InputLine, Rejection, is_item_error};
 use super::repeated_keys::{self, DeferredVerdict, RepeatedKeyTracker};
@@ -42,6 +43,8 @@ pub struct ExistingKeyMerger {
     repeated_key_tracker: RepeatedKeyTracker,
     /// `None` if the collection had no erased records when the import began.
     pub erased_filter: Option<ErasedRecordFilter>,
+    /// The constant fields of the import.
+    pub added_fields: Vec<(String, String)>,
     /// Whether documents may wait for the end of the input. They may not if each batch is acknowledged or remembered.
     pub can_defer_to_end_of_input: bool,
     /// Whether the documents that have waited are being written.
@@ -75,6 +78,7 @@ impl ExistingKeyMerger {
             comparer: DocumentComparer::new(collection, info)?,
             repeated_key_tracker: RepeatedKeyTracker::default(),
             erased_filter: None,
+            added_fields: Vec::new(),
             can_defer_to_end_of_input: false,
             is_flushing_deferred: false,
             revised_count: 0,
@@ -244,6 +248,7 @@ impl ExistingKeyMerger {
                 .filter(|previous_revision| is_from_full_export && *previous_revision > 0);
             return Ok(MergeAction::Write(self.comparer.first_revision(item)?, previous_revision));
         };
+        added_fields::check_record(newest, &self.added_fields)?;
         // The revisions of a key in an export follow each other, also if this import has stored the first one.
         let is_from_this_import = newest.seq >= writer.import_start_seq;
         if item.has_revision_number && item.revision > newest.revision {

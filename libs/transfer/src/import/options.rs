@@ -10,8 +10,8 @@ use super::existing_keys::OnExisting;
 use super::identity::added_fields;
 use crate::input::{RecordsLocation, TableOptions, check_separator};
 use crate::option_names::{
-    AS_IS_OPTION, BATCH, MARK_MISSING_OPTION, MISSING_MAX, ON_EXISTING_OPTION, RECORDS_AT_OPTION,
-    RECORDS_OPTION, SEPARATOR, STATE,
+    ADD_FIELDS_OPTION, AS_IS_OPTION, BATCH, MARK_MISSING_OPTION, MISSING_MAX, ON_EXISTING_OPTION,
+    RECORDS_AT_OPTION, RECORDS_OPTION, SEPARATOR, STATE,
 };
 use crate::{Caller, ColumnType, DecimalSeparator, Encoding, InputFormat, Observer};
 
@@ -143,6 +143,10 @@ impl ImportOptions {
         } else if self.mark_missing && self.state.is_some() {
             format!(
                 "{MARK_MISSING_OPTION} needs the whole input, so it cannot be combined with {STATE}"
+            )
+        } else if self.mark_missing && !self.add_fields.is_empty() {
+            format!(
+                "{MARK_MISSING_OPTION} would also end the records with other values of {ADD_FIELDS_OPTION}; import each source into its own collection"
             )
         } else if self.as_is && self.records {
             format!("{AS_IS_OPTION} cannot be combined with {RECORDS_OPTION}")

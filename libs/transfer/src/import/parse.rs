@@ -294,10 +294,11 @@ impl InputParser {
             );
         }
         let comparison = self.column_selector.next_row(&document, line.number);
+        let mut row_hash = None;
         let key = match (key, &mut self.content_key_generator) {
             (None, Some(keys)) => {
-                match keys.next_key_for_batch(batch, &line, &document, &comparison) {
-                    Ok(key) => Some(key),
+                match keys.next_hash_for_batch(batch, &line, &document, &comparison) {
+                    Ok(hash) => Some(keys.key_of(*row_hash.insert(hash))),
                     Err(error) => {
                         batch.rejected.push(Rejection::new(line, &error));
                         return Ok(());
@@ -348,6 +349,7 @@ impl InputParser {
             is_from_partial_export: is_partial,
             document,
             comparison,
+            row_hash,
             row,
         });
         Ok(())

@@ -162,6 +162,12 @@ impl ImportSources {
                     request
                         .messages
                         .note(&format!("{stored_file_count} of {count} files are stored already"));
+                    if request.options.as_is {
+                        request.messages.note(&format!(
+                            "to add rows that were left out of them, use {} instead of {STATE}",
+                            ON_EXISTING_OPTION.with_value("skip")
+                        ));
+                    }
                 }
             }
             let (content_index, earlier_tables) =

@@ -20,8 +20,9 @@ const SYSLOG_CONVERTER: &str = "jc --syslog-s < FILE";
 const BSD_SYSLOG_CONVERTER: &str = r#"jc --syslog-bsd-s < FILE | jq -c '.date += " YEAR"'"#;
 const W3C_LOG_CONVERTER: &str =
     r#"awk -v OFS='\t' '/^#Fields:/ && !n++ {sub(/^#Fields: /, "")} !/^#/ {$1=$1; print}' FILE"#;
+const RSYSLOG_CONVERTER: &str = r#"jq -cR 'capture("^(?<time>\\S+) (?<host>\\S+) (?<program>[^ :\\[]+)(\\[(?<pid>\\d+)\\])?: (?<message>.*)") // {message: .}' FILE"#;
 /// Keeps each line, and adds the first time in it.
-pub const LINE_CONVERTER: &str = r#"jq -cR '{line: .} + (capture("(?<time>\\d{4}[-/]\\d\\d[-/]\\d\\d[T ][0-9:.]+(Z|[-+][0-9:]+)?|\\w{3} \\w{3} +\\d+ [0-9:.]+ \\d{4})") // {})' FILE"#;
+pub const LINE_CONVERTER: &str = r#"jq -cR '{line: .} + (capture("(?<time>\\d{4}[-/]\\d\\d[-/]\\d\\d[T ][0-9:.,]*\\d(Z|[-+][0-9:]+)?|\\w{3} \\w{3} +\\d+ [0-9:.]+ \\d{4})") // {})' FILE"#;
 
 /// The error for a text that begins like a log of a known kind.
 pub fn log_format_error(beginning: &[u8]) -> Option<Error> {
@@ -107,7 +108,10 @@ fn detect_log_kind(text: &str) -> Option<(&'static str, &'static str)> {
     let is_log = line.starts_with(|first: char| first.is_ascii_digit())
         && values::has_time_of_day(first_field)
         && (line.split(' ').any(has_level) || first_field.contains(": "));
-    is_log.then_some(("the log of a program", LINE_CONVERTER))
+    let is_rsyslog = line.split(' ').nth(2).is_some_and(|it| it.ends_with(':'))
+        && line.split(' ').next().is_some_and(|it| it.contains('T'));
+    let converter = if is_rsyslog { RSYSLOG_CONVERTER } else { LINE_CONVERTER };
+    is_log.then_some(("the log of a program", converter))
 }
 
 /// Whether a line begins with a priority such as `<34>`, or with a time such as `Mar  4 09:30:00` (RFC 3164, RFC 5424).

@@ -148,6 +148,9 @@ impl ImportRequest {
             let settings = Vec::from_iter(zone.map(|it| ("time_zone".to_owned(), it.into())));
             return Ok(TimeDecision { settings, derived: Some(time) });
         }
+        if is_derived && let Some(time) = self.derivation_for_copy(input)? {
+            return Ok(TimeDecision { settings: Vec::new(), derived: Some(time) });
+        }
         if DateRewrite::from_options(options, info).is_some_and(|it| it.formats_differ()) {
             if options.on_existing == OnExisting::Revise {
                 return Err(Error::invalid(format!(
@@ -180,6 +183,37 @@ impl ImportRequest {
             true => Ok(TimeDecision::default()),
             false => self.choose_time(input, info),
         }
+    }
+
+    /// A copy of a collection has the computed times, but does not know their source. Finds it in a file that lacks them.
+    fn derivation_for_copy(&self, input: &InputSample<'_>) -> Result<Option<TimeDerivation>> {
+        let is_copied = |it: &ImportItem| it.has_revision_number || it.is_exported_row();
+        if self.options.as_is
+            || self.options.time_field.is_some()
+            || input.lookahead.is_none()
+            || input.items.iter().any(is_copied)
+            || !input.values(DERIVED_TIME_FIELD)?.is_empty()
+        {
+            return Ok(None);
+        }
+        let candidates = TimeFieldCandidates::from_documents(input.documents);
+        let mut guesses =
+            candidates.likely_time_fields(input.columns, self.options.time_format.as_deref());
+        let Some(guess) = guesses.next().transpose()? else { return Ok(None) };
+        let format = match self.resolve_date_order(input, &guess)? {
+            TimeNotation::Default => None,
+            TimeNotation::Format(format) => Some(format),
+            TimeNotation::Ambiguous { .. } => return Ok(None),
+        };
+        let mut fields = vec![guess.field.clone()];
+        fields.extend(input.time_of_day_and_zone_fields(
+            &guess.field,
+            format.as_deref(),
+            &candidates,
+            &self.messages,
+        )?);
+        self.messages.note(&format!("{DERIVED_TIME_FIELD} is computed from {:?}", guess.field));
+        Ok(Some(TimeDerivation { zone: input.header_zone(&fields), fields, format }))
     }
 
     /// Finds the fields of the event time, and their notation.

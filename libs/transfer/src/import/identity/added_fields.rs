@@ -1,10 +1,10 @@
 //! The constant fields that an import adds to each document, such as the account of a bank statement. The collection remembers
 //! their names, but not their values, which differ from file to file.
 
-use blockdb::{Document, Error, Object, Result, Value};
+use blockdb::{Code, Document, Error, Object, Record, Result, Value};
 
 use crate::import::run::ImportRequest;
-use crate::option_names::{ADD_FIELDS_OPTION, added_field_option};
+use crate::option_names::{ADD_FIELDS_OPTION, KEY_FIELD_OPTION, added_field_option};
 use crate::spreadsheet::value_to_text;
 
 /// Returns `invalid_argument` if a name is given twice, or could be mistaken for a path or an attribute.
@@ -40,6 +40,23 @@ pub fn add_to(document: Document, fields: &[(String, String)]) -> Result<Documen
         }
     }
     Document::from_value(&object)
+}
+
+/// Returns `duplicate_key` if a record has another value in one of these fields. Its key then names another row too.
+pub fn check_record(record: &Record, fields: &[(String, String)]) -> Result<()> {
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        let stored = record.document.get(name)?.filter(|it| !it.is_null());
+        if stored.is_some_and(|it| value_to_text(&it) != *value) {
+            return Err(Error::new(
+                Code::DuplicateKey,
+                format!(
+                    "the record with this key has another value in {name:?}; to keep both, import all files into a new collection with {}",
+                    KEY_FIELD_OPTION.with_value(format!("{name},FIELD"))
+                ),
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl ImportRequest {

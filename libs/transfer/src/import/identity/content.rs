@@ -14,6 +14,13 @@ use crate::import::rejected::InputLine;
 /// Repeated keys of several fields are looked for among so many. This only serves a note.
 const DUPLICATE_CHECK_KEYS_MAX: usize = 100_000;
 
+/// The hash of some values, and how often they have occurred in their file.
+#[derive(Clone, Copy, Debug)]
+pub struct RowHash {
+    pub hash: u128,
+    pub occurrence: u32,
+}
+
 /// Makes the keys for one file.
 pub struct ContentKeyGenerator {
     hasher: KeyedHasher,
@@ -59,14 +66,14 @@ impl ContentKeyGenerator {
         Some(ContentKeyGenerator::new(hasher, field))
     }
 
-    /// The key of the next document, which joins `batch`.
-    pub fn next_key_for_batch(
+    /// The hash of the next document, which joins `batch`.
+    pub fn next_hash_for_batch(
         &mut self,
         batch: &mut ImportBatch,
         line: &InputLine,
         document: &Document,
         comparison: &RowComparison,
-    ) -> Result<String> {
+    ) -> Result<RowHash> {
         batch.has_content_keys = true;
         if let Some(column) = comparison.ignored_column().filter(|_| self.fields.is_empty())
             && !std::mem::replace(&mut self.has_noted_row_numbers, true)
@@ -76,9 +83,9 @@ impl ContentKeyGenerator {
             ));
         }
         let missing_fields_error = || Error::invalid("the document has none of the key fields");
-        let (key, occurrence) =
-            self.next_key(document, comparison.columns())?.ok_or_else(missing_fields_error)?;
-        if occurrence > 1
+        let hash =
+            self.next_hash(document, comparison.columns())?.ok_or_else(missing_fields_error)?;
+        if hash.occurrence > 1
             && !self.fields.is_empty()
             && !std::mem::replace(&mut self.has_noted_duplicate, true)
         {
@@ -87,16 +94,16 @@ impl ContentKeyGenerator {
                 self.fields.join(", ")
             ));
         }
-        Ok(key)
+        Ok(hash)
     }
 
-    /// The key, and how often its values have occurred. Returns `None` if all of its fields are missing. A whole row has
+    /// Returns `None` if all fields of the key are missing. A whole row has
     /// these `columns`, or else all fields.
-    pub(super) fn next_key(
+    pub(super) fn next_hash(
         &mut self,
         document: &Document,
         columns: Option<&[String]>,
-    ) -> Result<Option<(String, u32)>> {
+    ) -> Result<Option<RowHash>> {
         let hashes_whole_row = self.fields.is_empty();
         let values = match columns {
             _ if !hashes_whole_row => key_values(document, &self.fields)?,
@@ -115,11 +122,15 @@ impl ContentKeyGenerator {
         }
         let count = self.occurrence_counts.entry(hash.to_be_bytes()).or_default();
         *count += 1;
+        Ok(Some(RowHash { hash, occurrence: *count }))
+    }
+
+    pub fn key_of(&self, RowHash { hash, occurrence }: RowHash) -> String {
         // A visible number would show that an erased row was equal to one that remains.
-        let hash = match hashes_whole_row && *count > 1 {
-            true => self.hasher.hash(format!("{hash:032x} {count}").as_bytes()),
+        let hash = match self.fields.is_empty() && occurrence > 1 {
+            true => self.hasher.hash(format!("{hash:032x} {occurrence}").as_bytes()),
             false => hash,
         };
-        Ok(Some((format!("{}{hash:032x}", self.prefix), *count)))
+        format!("{}{hash:032x}", self.prefix)
     }
 }

@@ -110,8 +110,8 @@ impl ErasedRowHashes {
         }
         let mut is_erased = false;
         for (keys, columns) in self.generators.iter_mut().zip(item.comparison.possible_columns()) {
-            let key = keys.next_key(&item.document, columns)?;
-            is_erased |= key.is_some_and(|(key, _)| self.keys.contains(&key));
+            let hash = keys.next_hash(&item.document, columns)?;
+            is_erased |= hash.is_some_and(|it| self.keys.contains(&keys.key_of(it)));
         }
         Ok(is_erased)
     }

@@ -8,7 +8,9 @@ use blockdb::{Document, Object, Result, Value};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::values::{ValueEquivalence, canonical_bytes, key_values, parse_in_both_orders};
+use super::values::{
+    NumberTexts, ValueEquivalence, canonical_bytes, key_values, parse_in_both_orders,
+};
 use crate::import::dotted_names;
 use crate::import::parse::{ParseOptions, lenient_json};
 use crate::input::{DecimalSeparator, number};
@@ -29,6 +31,13 @@ pub struct ReadingChanges {
     pub nesting: bool,
 }
 
+/// The hashes by which rows are compared.
+#[derive(Clone, Copy)]
+pub struct Fingerprint {
+    pub values: u128,
+    pub texts: NumberTexts,
+}
+
 /// Computes the fingerprints for one import.
 #[derive(Clone)]
 pub struct Fingerprinter {
@@ -47,11 +56,12 @@ impl Fingerprinter {
         document: &Document,
         columns: Option<&[String]>,
         spans_change: bool,
-    ) -> Result<u128> {
+    ) -> Result<Fingerprint> {
         let is_compared = |name: &[u8]| {
             columns.is_none_or(|columns| columns.iter().any(|it| self.is_field_of(it, name)))
         };
         let mut fields = document.decode_fields_matching(is_compared)?;
+        let texts_before_change = spans_change.then(|| NumberTexts::of(&fields));
         if spans_change {
             self.keep_invariant_parts(document, &mut fields)?;
         }
@@ -64,7 +74,14 @@ impl Fingerprinter {
         // Fingerprints of different kinds must differ.
         bytes.push(spans_change.into());
         bytes.extend(columns.map_or(0, <[String]>::len).to_le_bytes());
-        Ok(xxh3_128(&bytes))
+        // A spreadsheet rewrites the numbers of an edited file, and an encoding changes the signs of currencies.
+        let can_texts_change = self.equivalence == ValueEquivalence::EditedRow
+            || (spans_change && self.changes.letters);
+        let texts = match can_texts_change {
+            true => NumberTexts::default(),
+            false => texts_before_change.unwrap_or_else(|| NumberTexts::of(&fields)),
+        };
+        Ok(Fingerprint { values: xxh3_128(&bytes), texts })
     }
 
     /// The fingerprint of a key. Returns `None` if the document has none of its fields.

@@ -172,12 +172,12 @@ impl Planner<'_> {
         let settings = names().map(|it| ImportSetting::AddField(it.to_owned(), String::new()));
         let choices = [
             AmbiguityChoice::new(
-                "they are the same rows; add no field",
-                Vec::from_iter(settings.chain([ImportSetting::SkipExisting])),
-            ),
-            AmbiguityChoice::new(
                 "they are other rows; store them",
                 [ImportSetting::StoreKnownRows],
+            ),
+            AmbiguityChoice::new(
+                "they are the same rows; add no field",
+                Vec::from_iter(settings.chain([ImportSetting::SkipExisting])),
             ),
         ];
         let options = Vec::from_iter(names().map(|it| added_field_option(it, ""))).join(" ");

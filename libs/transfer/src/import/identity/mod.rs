@@ -2,7 +2,7 @@
 //!
 //! | the record | is found by | file |
 //! |---|---|---|
-//! | has a hash of the same values or key fields as its key | this key | `content.rs` |
+//! | has a hash of the same values or key fields as its key | this key | `content.rs`, `key_slots.rs` |
 //! | comes from a file with the same bytes | the place of its row | `journal.rs` |
 //! | is any other one | its values | `stored_rows.rs` |
 //! | was erased | its key | `erased_rows.rs` |
@@ -17,6 +17,7 @@ mod erased_rows;
 mod fingerprint;
 mod input_rows;
 mod journal;
+mod key_slots;
 mod known_rows;
 mod plan;
 mod stored_rows;
@@ -36,12 +37,13 @@ use super::rejected::Rejection;
 use super::run::{ImportRequest, PreparedInput};
 
 pub use columns::{ColumnSelector, RowComparison, common_columns};
-pub use content::ContentKeyGenerator;
+pub use content::{ContentKeyGenerator, RowHash};
 use erased_rows::{ErasedPlaces, ErasedRowHashes, mark_rows_between_neighbours};
 pub use fingerprint::ReadingChanges;
 use input_rows::InputRows;
 pub use journal::JournalFileEntry;
 use journal::JournalPlan;
+use key_slots::KeySlots;
 use stored_rows::{RecordMatch, StoredRows};
 
 /// Number of keys that are looked up together.
@@ -87,6 +89,8 @@ pub struct RowDeduplicator {
     erased_keys: BTreeSet<String>,
     erased_hashes: Option<ErasedRowHashes>,
     erased_places: ErasedPlaces,
+    /// `None` unless keys are hashes of whole rows.
+    key_slots: Option<KeySlots>,
     /// The file of the last row, and whether a record was found for one of its rows.
     current_file: Option<(usize, bool)>,
 }
@@ -115,6 +119,9 @@ impl RowDeduplicator {
                     batch.rejected.push(Rejection::new(item.line, &error))
                 }
             }
+        }
+        if let Some(slots) = &mut self.key_slots {
+            slots.resolve_conflicts(&self.collection, &mut batch.items)?;
         }
         if removed.erased > 0 {
             batch.add_note("rows whose records were erased are left out".to_owned());

@@ -7,6 +7,7 @@
 //! | come from a field that is not the key field of the collection | the records with generated keys |
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use blockdb::hosting::collections::FieldPath;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Result};
@@ -15,9 +16,10 @@ use super::erased_rows::ErasedRowHashes;
 use super::fingerprint::Fingerprinter;
 use super::input_rows::InputRows;
 use super::journal::{FileStatus, ImportJournal};
+use super::key_slots::KeySlots;
 use super::stored_rows::{RecordSource, StoredRows};
 use super::values::ValueEquivalence;
-use super::{ContentKeyGenerator, KeySource, KeyedHasher, RowDeduplicator};
+use super::{ContentKeyGenerator, KeySource, KeyedHasher, ReadingChanges, RowDeduplicator};
 use crate::import::OnExisting;
 use crate::import::decision::ImportDecision;
 use crate::import::keys::KeyExtractor;
@@ -62,6 +64,7 @@ impl ImportRequest {
             erased_keys: BTreeSet::new(),
             erased_hashes: None,
             erased_places: Default::default(),
+            key_slots: None,
             current_file: None,
         };
         let Some(first_batch) = &prepared.first_batch else { return Ok(deduplicator) };
@@ -98,6 +101,7 @@ impl ImportRequest {
             },
             KeySource::WholeRow | KeySource::SeveralFields => {
                 planner.plan_comparison(&mut deduplicator)?;
+                deduplicator.key_slots = planner.key_slots(&deduplicator);
                 if deduplicator.key_source == KeySource::WholeRow && self.options.adds_fields() {
                     planner.report_known_rows(&deduplicator)?;
                 }
@@ -124,6 +128,38 @@ impl Planner<'_> {
             }
             _ => KeySource::Given,
         }
+    }
+
+    /// Returns `None` unless the key of a whole row can exist.
+    fn key_slots(&self, deduplicator: &RowDeduplicator) -> Option<KeySlots> {
+        let has_several_files = deduplicator.rows.as_ref().is_some_and(|it| it.file_count() > 1);
+        let is_needed = deduplicator.key_source == KeySource::WholeRow
+            && deduplicator.on_existing == OnExisting::Skip
+            && (self.record_count > 0 || has_several_files);
+        is_needed.then(|| {
+            KeySlots::new(
+                KeyedHasher::new(&self.request.stored_import_profile.secret),
+                self.fingerprinter.clone(),
+                !self.decision.conversions.amounts.is_empty(),
+            )
+        })
+    }
+
+    /// Whether the rows of a known file can have other values than their records.
+    fn can_values_differ(&self, rows: &InputRows) -> bool {
+        let options = &self.request.options;
+        // Version 0.2 has not filled the merged cells of workbooks.
+        let is_workbook = |path: &PathBuf| {
+            let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+            extension == "ods" || extension.as_encoded_bytes().starts_with(b"xls")
+        };
+        self.fingerprinter.changes != ReadingChanges::default()
+            || !options.columns.is_empty()
+            || options.separator.is_some()
+            || options.format.is_some()
+            || options.no_quotes
+            || options.adds_fields()
+            || rows.lookahead.paths.iter().any(is_workbook)
     }
 
     /// Reports that the records cannot be read, and returns true, if that is the cause of an error.
@@ -215,7 +251,9 @@ impl Planner<'_> {
         {
             let journal = ImportJournal::new(collection, self.request, self.decision, rows);
             let mut plan = journal.plan(None, &|_| false)?;
-            plan.leave_out_known_files(is_listed && !options.may_select_other_rows());
+            plan.leave_out_known_files(
+                is_listed && !options.may_select_other_rows() && self.can_values_differ(rows),
+            );
             plan.remove_known_entries(&stored_import_profile.profile);
             plan.entries.retain(|_| is_listed);
             if options.as_is && plan.files.iter().all(|it| it.was_complete) {

@@ -9,7 +9,8 @@ use blockdb::{Collection, Document, LogBound, Record, Result};
 
 use super::columns::{ComparedColumns, RowComparison};
 use super::erased_rows::ErasedNeighbours;
-use super::fingerprint::Fingerprinter;
+use super::fingerprint::{Fingerprint, Fingerprinter};
+use super::values::NumberTexts;
 use crate::import::keys::KeyExtractor;
 use crate::import::parse::ImportItem;
 use crate::import::state_file::generated_keys::KeyGenerator;
@@ -64,6 +65,8 @@ struct EqualRecords {
     /// How many of them have answered for a row of this file.
     taken: u32,
     file_index: usize,
+    /// Those of the first record.
+    texts: NumberTexts,
 }
 
 /// The record that was found for a row.
@@ -162,8 +165,8 @@ impl StoredRows {
                     index.table.is_some() && record.seq < self.fingerprinter.changes.before_seq;
                 index.has_records_before_change |= spans_change;
                 for fingerprint in self.fingerprints(&record.document, comparison, spans_change)? {
-                    let number = index.add(fingerprint);
-                    let entry = neighbours.clone().map(|it| ((fingerprint, number), it));
+                    let added = index.add(fingerprint);
+                    let entry = neighbours.clone().map(|it| (added, it));
                     index.erased_neighbours.extend(entry);
                 }
                 record_count += 1;
@@ -181,8 +184,10 @@ impl StoredRows {
         document: &Document,
         comparison: &RowComparison,
         spans_change: bool,
-    ) -> Result<Vec<u128>> {
-        let mut fingerprints = Vec::from_iter(Fingerprinter::of_key(document, &self.key_fields)?);
+    ) -> Result<Vec<Fingerprint>> {
+        let key = Fingerprinter::of_key(document, &self.key_fields)?;
+        let mut fingerprints =
+            Vec::from_iter(key.map(|values| Fingerprint { values, texts: NumberTexts::default() }));
         for columns in comparison.possible_columns() {
             fingerprints.push(self.fingerprinter.of_row(document, columns, spans_change)?);
         }
@@ -227,22 +232,33 @@ impl StoredRows {
 }
 
 impl RecordIndex {
-    /// Adds a record, and returns its number in its group.
-    fn add(&mut self, fingerprint: u128) -> u32 {
-        let group = self.groups.entry(fingerprint).or_default();
+    /// The group for a fingerprint. Rows whose texts contradict those of the first record have groups of their own.
+    fn group_id(&self, Fingerprint { values, texts }: Fingerprint) -> u128 {
+        match self.groups.get(&values).is_some_and(|it| it.texts.contradicts(texts)) {
+            true => values.wrapping_add(u128::from(texts.values) + 1),
+            false => values,
+        }
+    }
+
+    /// Adds a record, and returns its group and its number in it.
+    fn add(&mut self, fingerprint: Fingerprint) -> (u128, u32) {
+        let id = self.group_id(fingerprint);
+        let new_group = EqualRecords { texts: fingerprint.texts, ..Default::default() };
+        let group = self.groups.entry(id).or_insert(new_group);
         group.count += 1;
-        group.count
+        (id, group.count)
     }
 
     /// The next record with this fingerprint that has not answered for a row of the file.
-    fn take(&mut self, fingerprint: u128, file_index: usize) -> Option<(u128, u32)> {
-        let group = self.groups.get_mut(&fingerprint)?;
+    fn take(&mut self, fingerprint: Fingerprint, file_index: usize) -> Option<(u128, u32)> {
+        let id = self.group_id(fingerprint);
+        let group = self.groups.get_mut(&id)?;
         if std::mem::replace(&mut group.file_index, file_index) != file_index {
             group.taken = 0;
         }
         (group.taken < group.count).then(|| {
             group.taken += 1;
-            (fingerprint, group.taken)
+            (id, group.taken)
         })
     }
 }

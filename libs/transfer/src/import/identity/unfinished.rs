@@ -101,7 +101,7 @@ impl<'e> UnfinishedImports<'e> {
 }
 
 fn fingerprint(fingerprinter: &Fingerprinter, document: &blockdb::Document) -> Result<u128> {
-    fingerprinter.of_row(document, None, fingerprinter.changes.before_seq > 0)
+    Ok(fingerprinter.of_row(document, None, fingerprinter.changes.before_seq > 0)?.values)
 }
 
 impl Candidate<'_> {

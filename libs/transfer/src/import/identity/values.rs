@@ -1,6 +1,7 @@
 //! The values of a row in a form that does not depend on the types of its columns, which a correction can change.
 
 use blockdb::{Document, Object, Result, Value};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::event_time::DERIVED_TIME_FIELD;
 use crate::event_time::lenient_parser::{self, DateOrder, ParsedTime};
@@ -24,6 +25,48 @@ pub enum ValueEquivalence {
     Row,
     /// Dates with the same numbers, because a spreadsheet rewrites them.
     EditedRow,
+}
+
+/// Hashes of the texts in a row that look like numbers. [`canonical_bytes`] has only their numbers, so that a text can equal a
+/// stored number. But two texts such as `$5` and `€5`, or `1.1` and `1.10`, are different.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct NumberTexts {
+    names: u32,
+    pub values: u32,
+}
+
+impl NumberTexts {
+    pub fn of(fields: &Object) -> Self {
+        let mut texts = NumberTexts::default();
+        texts.add(fields);
+        texts
+    }
+
+    /// Whether two rows with the same canonical bytes have different texts in the same fields.
+    pub fn contradicts(self, other: NumberTexts) -> bool {
+        self.names == other.names && self.values != other.values
+    }
+
+    fn add(&mut self, fields: &Object) {
+        let hash = |text: &str, seed: u32| xxh3_64_with_seed(text.as_bytes(), seed.into()) as u32;
+        for (name, value) in fields.iter() {
+            match value {
+                Value::Object(inner) => self.add(inner),
+                Value::String(text) if is_number(text.trim()) => {
+                    self.names = hash(name, self.names);
+                    self.values = hash(text.trim(), self.values);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn is_number(text: &str) -> bool {
+    let amount = number::strip_accounting_notation(text);
+    [DecimalSeparator::Point, DecimalSeparator::Comma]
+        .into_iter()
+        .any(|it| amount.parse(it).is_some())
 }
 
 /// The values that a document has in the `fields` of a key.

@@ -3,7 +3,7 @@
 use blockdb::Document;
 
 use crate::collection_setup::CollectionSetup;
-use crate::import::identity::RowComparison;
+use crate::import::identity::{RowComparison, RowHash};
 use crate::import::rejected::{InputLine, Rejection};
 use crate::import::row::TableRow;
 use crate::import::state_file::position::{DocumentPosition, FileProgress};
@@ -29,6 +29,8 @@ pub struct ImportItem {
     pub document: Document,
     /// The fields by which the document is compared with records that have other keys.
     pub comparison: RowComparison,
+    /// The source of the key, if that is a hash of values.
+    pub row_hash: Option<RowHash>,
     /// The cells, if the input is a table that is compared with stored records.
     pub row: Option<Box<TableRow>>,
 }
