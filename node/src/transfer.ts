@@ -43,12 +43,14 @@ export interface ImportOptions {
   expandDots?: boolean
   /** A field whose text is a JSON object, such as `log` of Docker. It is stored as an object. */
   unpack?: string
+  /** Text fields that each document gets, such as `{ account: 'checking' }`. */
+  addFields?: { [name: string]: string }
   /** The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16. */
   encoding?: string
   /** The format of the input, if it is not detected. */
   format?: 'json' | 'csv' | 'tsv' | 'copy'
   /** For tables: the types of columns. `*` stands for all others. */
-  types?: { [column: string]: 'text' | 'int' | 'float' | 'bool' | 'timestamp' }
+  types?: { [column: string]: 'text' | 'int' | 'float' | 'debit' | 'bool' | 'timestamp' }
   /** For tables: the character between the fields. */
   separator?: string
   /** For tables: the character before the decimals of a number. */
@@ -100,6 +102,10 @@ export interface RejectedLine {
 
 /** The result of an import. */
 export interface ImportReport {
+  /** The sum of `inserted`, `revised`, `unchanged`, `leftOut` and `rejected`. */
+  read: number
+  /** Rows of tables that are not records, such as titles, empty rows and totals. */
+  leftOut: number
   /** New records. With `onExisting: 'reject'`, also the later revisions in an export. */
   inserted: number
   /** Documents that became the next revision of an existing key. */
@@ -122,6 +128,8 @@ export interface ImportReport {
 /** The documents of an input, as an import would store them. */
 export interface ImportPreview {
   documents: number
+  /** Rows of tables that are not records, such as titles, empty rows and totals. */
+  leftOut: number
   rejected: number
   /** The formats of the files, in words. */
   formats: string[]
@@ -184,12 +192,13 @@ function shown(types: unknown): unknown {
 /** @internal Unlike `readInfo`, it leaves the names in documents as they are. */
 export function readPreview(answer: Reader): ImportPreview {
   const preview = JSON.parse(answer.value() as string)
-  const { key_field, has_keys, repeated_keys, has_more_fields, ...others } = preview
+  const { key_field, has_keys, repeated_keys, has_more_fields, left_out, ...others } = preview
   return {
     ...others,
     keyField: key_field,
     hasKeys: has_keys,
     repeatedKeys: repeated_keys,
     hasMoreFields: has_more_fields,
+    leftOut: left_out,
   }
 }

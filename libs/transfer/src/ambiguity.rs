@@ -8,7 +8,7 @@ use blockdb::Error;
 
 use crate::input::format_type_option;
 use crate::option_names::{self, Caller};
-use crate::{ColumnType, DecimalSeparator, Encoding, ImportOptions};
+use crate::{ColumnType, DecimalSeparator, Encoding, ImportOptions, OnExisting};
 
 /// A question about an input, and its possible answers.
 #[derive(Clone, Debug)]
@@ -30,6 +30,8 @@ pub struct AmbiguityChoice {
 /// An option that resolves an ambiguity.
 #[derive(Clone, Debug)]
 pub(crate) enum ImportSetting {
+    /// The name and the value of a constant field.
+    AddField(String, String),
     /// Stores documents unchanged, even if the input is a known export format.
     AsIs,
     Columns(Vec<String>),
@@ -41,6 +43,11 @@ pub(crate) enum ImportSetting {
     /// The field whose array has the documents.
     RecordsAt(String),
     Separator(u8),
+    /// Leaves out the rows that are stored already.
+    SkipExisting,
+    /// Stores known rows again, as an import does that cannot ask. It needs no option.
+    StoreKnownRows,
+    TimeField(String),
     TimeFormat(String),
     Type(String, ColumnType),
 }
@@ -54,6 +61,12 @@ impl AmbiguityChoice {
     pub fn apply(&self, options: &mut ImportOptions) {
         for setting in self.settings.iter().cloned() {
             match setting {
+                ImportSetting::AddField(name, value) => {
+                    options.add_fields.retain(|it| it.0 != name);
+                    options.add_fields.push((name, value));
+                }
+                ImportSetting::SkipExisting => options.on_existing = OnExisting::Skip,
+                ImportSetting::StoreKnownRows => options.asks_about_known_rows = false,
                 ImportSetting::AsIs => options.as_is = true,
                 ImportSetting::Columns(names) => options.columns = names,
                 ImportSetting::Header(line) => options.header = Some(line),
@@ -62,6 +75,7 @@ impl AmbiguityChoice {
                 ImportSetting::KeepAll => options.keep_all = true,
                 ImportSetting::RecordsAt(field) => options.records_at = Some(field),
                 ImportSetting::Separator(separator) => options.separator = Some(separator),
+                ImportSetting::TimeField(field) => options.time_field = Some(field),
                 ImportSetting::TimeFormat(format) => options.time_format = Some(format),
                 ImportSetting::Type(column, kind) => options.types.push((column, kind)),
             }
@@ -72,19 +86,18 @@ impl AmbiguityChoice {
 impl fmt::Display for AmbiguityChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let option_texts = self.settings.iter().map(|setting| match setting {
+            ImportSetting::AddField(name, value) => option_names::added_field_option(name, value),
+            ImportSetting::SkipExisting => option_names::ON_EXISTING_OPTION.with_value("skip"),
+            ImportSetting::StoreKnownRows => String::new(),
             ImportSetting::AsIs => option_names::AS_IS_OPTION.to_string(),
             ImportSetting::Columns(names) => option_names::columns_option(names),
             ImportSetting::Header(line) => option_names::HEADER_OPTION.with_value(line),
-            ImportSetting::Decimal(DecimalSeparator::Point) => {
-                option_names::DECIMAL.with_value("point")
-            }
-            ImportSetting::Decimal(DecimalSeparator::Comma) => {
-                option_names::DECIMAL.with_value("comma")
-            }
+            ImportSetting::Decimal(decimal) => option_names::DECIMAL.with_value(decimal.name()),
             ImportSetting::Encoding(encoding) => option_names::ENCODING.with_value(encoding.name()),
             ImportSetting::KeepAll => option_names::KEEP_ALL_OPTION.to_string(),
             ImportSetting::RecordsAt(field) => option_names::RECORDS_AT_OPTION.with_value(field),
             ImportSetting::Separator(byte) => option_names::SEPARATOR.with_value(char::from(*byte)),
+            ImportSetting::TimeField(field) => option_names::TIME_FIELD.with_value(field),
             ImportSetting::TimeFormat(format) => option_names::TIME_FORMAT.with_value(format),
             ImportSetting::Type(column, kind) => format_type_option(column, *kind),
         });

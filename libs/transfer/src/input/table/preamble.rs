@@ -1,6 +1,9 @@
 //! Finds where the table of a bank statement begins. Banks write the account, the period and balances above
 //! the header, or no header.
 
+mod account;
+
+pub use self::account::find_account;
 use super::header::SAMPLE_ROW_COUNT;
 use super::number::{self, DecimalSeparator};
 use super::rows::{Dialect, TableSample, TextRow};
