@@ -100,7 +100,7 @@ impl LogChecker<'_> {
                 keys,
                 &|seqs, visit| log.visit_leaves(seqs, visit),
                 now_us,
-                &mut report.assessment,
+                report,
             )?;
         }
         // Count the erased records, and compare them with the missing documents.

@@ -2,8 +2,8 @@
 //! compares, and an [`AuditState`] stores the results.
 
 use super::{LogChecker, SignedLog};
-use crate::api::CollectionInfo;
 use crate::api::leaves::VerifiedLeaf;
+use crate::api::{CollectionInfo, Db};
 use crate::error::{Code, Error, Result};
 use crate::verify::VerifyReport;
 use crate::verify::retention_audit::LogSummary;
@@ -23,6 +23,11 @@ pub trait AuditState {
         collections: &[CollectionInfo],
         pinned_origins: Vec<String>,
     ) -> Result<Vec<String>>;
+
+    /// Returns the newest checkpoint of the collection `name`. Verifying it with `db` stores it as the trusted state.
+    fn fetch_log(&mut self, db: &Db, name: &str) -> Result<SignedLog> {
+        SignedLog::fetch(db, name)
+    }
 
     /// Receives the response to a request for a checkpoint. All responses arrive before the first leaf is read.
     fn on_checkpoint(&mut self, log: Option<&SignedLog>) -> Result<()>;

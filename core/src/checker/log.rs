@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::host::sync::Mutex;
 use crate::host::threads::spawn_error;
 use crate::proof::{Checkpoint, Leaf};
-use crate::verify::retention_audit::LogSummary;
+use crate::verify::retention_audit::{CollectionAuditState, LogSummary, RetentionEvent};
 
 /// The smallest number of leaves that is worth another thread and another stream.
 const PART_LEAVES_MIN: u64 = 16_384;
@@ -45,6 +45,29 @@ impl SignedLog {
     pub fn fetch(db: &Db, name: &str) -> Result<SignedLog> {
         let observed = db.collection(name).checkpoint_verified()?;
         Ok(SignedLog { db: db.clone(), name: name.to_owned(), observed })
+    }
+
+    /// Like [`SignedLog::fetch`], for the checkpoint `note` that was requested earlier.
+    pub fn from_note(db: &Db, name: &str, note: &str) -> Result<SignedLog> {
+        let observed = db.collection(name).verify_checkpoint(note)?;
+        Ok(SignedLog { db: db.clone(), name: name.to_owned(), observed })
+    }
+
+    /// Reads all leaves, and returns their events, with the rules that a restore has lost. `replaced` is the state of
+    /// the earlier log that this one does not continue. `progress` gets the number of leaves of each message.
+    pub fn events_since_replacement(
+        &self,
+        replaced: &CollectionAuditState,
+        now_us: i64,
+        progress: &dyn Fn(u64) -> Result<()>,
+    ) -> Result<Vec<(String, RetentionEvent)>> {
+        let Checkpoint { origin, size, .. } = self.checkpoint();
+        let summary = self.read(0..*size, &mut |leaves| progress(leaves.len() as u64))?;
+        let mut events =
+            summary.events(origin, &|seqs, visit| self.visit_leaves(seqs, visit), now_us)?;
+        let lost_rules = summary.lost_rules(replaced)?;
+        events.extend(lost_rules.into_iter().map(|event| (self.name.clone(), event)));
+        Ok(events)
     }
 
     /// Its collection.

@@ -231,7 +231,7 @@ impl<'a> LogChecker<'a> {
         names.extend(self.pinned_checkpoints.iter().map(|it| it.collection().to_owned()));
         let mut signed_logs = BTreeMap::new();
         for name in names {
-            let log = SignedLog::fetch(self.caller_db, &name);
+            let log = audit_state.fetch_log(self.caller_db, &name);
             audit_state.on_checkpoint(log.as_ref().ok())?;
             signed_logs.insert(name, log);
         }

@@ -10,12 +10,11 @@ use crate::api::engine::Progress;
 use crate::collection::{
     CollectionDescriptor, CollectionId, CollectionStatus, SYSTEM_COLLECTION_NAME,
 };
-use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result};
 use crate::proof::{CheckStatus, Checkpoint, LeafKind, VerifiedCheckpoint};
 use crate::sorting::SizeOptimizedSort;
 use crate::verify::evidence::{VERIFIER_KEY_ARGUMENT_NAME, VerifiedClaim};
-use crate::verify::retention_audit::{AdminLeaf, LogSummary};
+use crate::verify::retention_audit::{AdminLeaf, LogSummary, RetentionEvent};
 use crate::verify::{Fault, Interrupted, VerifyReport};
 
 /// What a run has learned about the collections.
@@ -241,20 +240,14 @@ impl RunFindings {
         admin_leaf: &AdminLeaf,
         report: &mut VerifyReport,
     ) {
-        let CollectionDescriptor { name, status, tombstone, .. } = descriptor;
-        if status == CollectionStatus::Live {
-            self.live_collection_names.insert(name);
-        } else if matches!(status, CollectionStatus::Dropped | CollectionStatus::Purged) {
-            let actor_suffix =
-                admin_leaf.actor.as_ref().map(|actor| format!(" by {actor:?}")).unwrap_or_default();
-            let time = Timestamp::from_micros(admin_leaf.time_us);
-            let verb = status.as_str();
-            let size = tombstone.map_or(0, |tombstone| tombstone.size);
-            let text = format!(
-                "the collection {name:?} was {verb} at {time}{actor_suffix}, with {size} entries in its log"
-            );
-            report.assessment.add_notice("drops", CheckStatus::Open, text.as_str());
-            self.drop_descriptions.insert(name, text);
+        if descriptor.status == CollectionStatus::Live {
+            self.live_collection_names.insert(descriptor.name);
+        } else if matches!(descriptor.status, CollectionStatus::Dropped | CollectionStatus::Purged)
+        {
+            let event = RetentionEvent::of_drop_leaf(&descriptor, admin_leaf);
+            report.assessment.add_notice("drops", CheckStatus::Open, event.text.as_str());
+            self.drop_descriptions.insert(descriptor.name.clone(), event.text.clone());
+            report.events.push((descriptor.name, event));
         }
     }
 }

@@ -84,9 +84,9 @@ pub mod collections {
 pub mod checker {
     pub use crate::checker::{AuditState, LogChecker, ResumePosition, SignedLog};
     pub use crate::verify::retention_audit::{
-        AuditInputs, CollectionAuditState, CollectionAuditStates, DeferredRemoval, LeafBatchReader,
-        LogSummary, RetentionAuditor, RetentionEvent, RetentionFindings, RetentionRules,
-        deferred_removals, reject_future_commitment,
+        AuditInputs, CollectionAuditState, CollectionAuditStates, DeferredRemoval, ErasureEntry,
+        LeafBatchReader, LogSummary, RetentionAuditor, RetentionEvent, RetentionEventKind,
+        RetentionFindings, RetentionRules, deferred_removals, reject_future_commitment,
     };
 }
 

@@ -22,7 +22,7 @@ use crate::text::hex;
 use crate::verify::erasures::{ErasureCheck, describe_pending_removals};
 use crate::verify::maps::{AuditedLog, MapCheck};
 use crate::verify::pending::{HashedPending, PendingCheck};
-use crate::verify::retention_audit::LogSummary;
+use crate::verify::retention_audit::{LogSummary, RetentionEvent};
 use crate::verify::tables::KeyTableCheck;
 use crate::verify::{Verification, indexes};
 
@@ -221,7 +221,7 @@ impl Verification<'_> {
                 keys,
                 &read_leaves,
                 self.shard.env.host.clock.wall_us(),
-                &mut report.assessment,
+                report,
             )
         {
             add_fault_once(name, &collection.dir, error, &mut faults)?;
@@ -305,7 +305,8 @@ impl Verification<'_> {
             let purge_suffix = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {dropped_at}{purge_suffix}");
             // A notice does not count for the verdict. `CheckStatus::Open` means neither proven nor refuted.
-            report.assessment.add_notice("drops", CheckStatus::Open, text);
+            report.assessment.add_notice("drops", CheckStatus::Open, text.as_str());
+            report.events.push((name.clone(), RetentionEvent::of_drop(&view.descriptor, text)));
         }
         if leaf_count > tombstone.size {
             report.not_checked.push(format!(

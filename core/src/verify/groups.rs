@@ -80,6 +80,7 @@ impl VerifyReport {
     pub(crate) fn merge(&mut self, other: VerifyReport) {
         self.collections.extend(other.collections);
         self.faults.extend(other.faults);
+        self.events.extend(other.events);
         self.not_checked.extend(other.not_checked);
         self.not_compared = self.not_compared.take().or(other.not_compared);
         self.interrupted = self.interrupted.take().or(other.interrupted);

@@ -107,6 +107,8 @@ impl VerifyReport {
         later_report: VerifyReport,
     ) {
         self.faults = later_report.faults;
+        self.events.retain(|(name, _)| !names.contains(name));
+        self.events.extend(later_report.events);
         self.collections.retain(|collection| !names.contains(&collection.name));
         self.collections.extend(later_report.collections);
         self.collections.size_optimized_sort_by(|a, b| a.name.cmp(&b.name));

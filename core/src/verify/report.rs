@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::database::verification_fault::Fault;
 use crate::error::{Code, Error, Result};
 use crate::proof::{Assessment, CheckStatus, Removals};
+use crate::verify::retention_audit::RetentionEvent;
 
 /// The data that was read from one collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,6 +67,11 @@ pub struct VerifyReport {
     #[serde(default)]
     #[schemars(with = "Option<Assessment>")]
     pub assessment: Assessment,
+    /// The restores, removals and broken rules in the logs, each with its collection, for the journal of an auditor.
+    /// Only a run with verifier keys has them.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub events: Vec<(String, RetentionEvent)>,
 }
 
 /// A comparison that the caller has asked for, and that was not made.

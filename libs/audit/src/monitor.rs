@@ -2,9 +2,8 @@
 //! keep a backup of the verified data, called the copy.
 //!
 //! ```text
-//!   server ──▶ round: new leaves, verified and judged ───────▶ state: failures and alarms ──▶ log, webhook, result
-//!              (a thread that can be abandoned)                   │
-//!                                                                 └──▶ FOLDER/monitor.json, checkpoints, evidence
+//!   server ──▶ round: new leaves, verified and judged ──┬─▶ journal: findings ─────────┬─▶ verdict, report
+//!              (a thread that can be abandoned)         └─▶ state: sizes and failures ─┴─▶ alarms: log, webhook
 //! ```
 //!
 //! ```no_run
@@ -21,6 +20,9 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
+mod acceptance;
+mod alarm_delivery;
+mod audit_report;
 mod auditor_folder;
 mod auditor_settings;
 mod checked_files;
@@ -28,14 +30,19 @@ mod commitment_audits;
 mod deadline;
 mod export;
 mod full_verify;
+mod journal;
+mod metrics;
 mod options;
+mod recording;
 mod root_history;
 mod round;
 mod state;
 mod state_store;
+mod unwitnessed;
 mod verdict;
 mod webhook;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -44,20 +51,26 @@ use std::time::Duration;
 
 use blockdb::hosting::system::read_if_exists;
 use blockdb::proof::{Assessment, CheckStatus, VerifierKeys};
-use blockdb::{Code, Error, Result, Trust};
-use serde_json::json;
+use blockdb::{Code, Error, Result, Timestamp, Trust};
 
+pub use self::acceptance::AcceptOptions;
 pub use self::auditor_folder::AuditorFolder;
+use self::auditor_settings::AuditorSettings;
 pub use self::auditor_settings::DatabaseAddress;
-use self::auditor_settings::{AuditorSettings, HistoryIncidents};
 use self::commitment_audits::AuditSigner;
 use self::deadline::ProgressDeadline;
 pub use self::export::AuditorExport;
+pub use self::full_verify::Audit;
 use self::full_verify::FullVerification;
+use self::journal::Journal;
+pub use self::journal::{
+    AuditCommand, CheckRecord, Finding, FindingAcceptance, FindingKind, Severity,
+};
 pub use self::options::MonitorOptions;
-use self::round::{RoundEvent, RoundTask};
-use self::state::{Alarm, AlarmKind, RoundResults};
+use self::round::{RoundEvent, RoundTask, WitnessSignature};
+use self::state::{RoundResults, SERVER_SUBJECT};
 use self::state_store::MonitorStateStore;
+use self::unwitnessed::UnwitnessedNotes;
 use self::webhook::Webhook;
 
 /// The file in the monitor's folder in which its database client stores the newest verified checkpoints.
@@ -91,39 +104,42 @@ impl fmt::Display for MonitorLogLevel {
     }
 }
 
-/// The command for which rounds run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RoundPurpose {
-    Monitor,
-    Verify,
-    /// The user does not see the verdict of such a round, and so cannot accept what it reports.
-    InternalCheck,
-}
-
 /// Receives the lines of the log.
 type LogSink = Box<dyn Fn(MonitorLogLevel, &str) + Send>;
 
 /// A monitor of one server. It holds the lock of its folder until it is dropped. Its methods block, so an asynchronous program
 /// gives it a thread.
 pub struct Monitor {
+    /// The options of the caller, with the keys of the auditor's folder.
+    given_options: MonitorOptions,
+    /// These options with the logs that the journal follows or does not expect.
     options: MonitorOptions,
     webhook: Option<Webhook>,
     /// The persistent state, and the lock of the folder.
     state_store: MonitorStateStore,
     /// `None` unless the folder is that of an auditor.
     settings: Option<AuditorSettings>,
-    purpose: RoundPurpose,
-    /// The time of the newest signature of a witness that this round has seen.
-    last_witnessed_us: Option<i64>,
+    journal: Journal,
+    /// The number of the last finding that the monitor had reported before its last round.
+    shown_before_round: u64,
+    /// The number of the last finding that the log has got.
+    logged_up_to: u64,
+    /// The origins of the logs that are missing by the journal.
+    missing_origins: BTreeSet<String>,
+    unwitnessed_notes: UnwitnessedNotes,
+    /// The command for which the round runs.
+    command: AuditCommand,
+    /// The log of this round that the witnesses have not signed for the longest time.
+    oldest_signature: Option<WitnessSignature>,
     audit_signer: AuditSigner,
     log: LogSink,
     /// The threads of rounds that have timed out. They can still be blocked on the server.
     abandoned_rounds: Vec<thread::JoinHandle<()>>,
     /// Whether the webhook has not accepted a message in this round.
     has_webhook_failed: bool,
-    /// The findings of the running round, without the alarms and failures of the persistent state.
-    findings: Assessment,
-    /// The verdict of the last finished round, also without these alarms and failures.
+    /// The lines of the running round's verdict that are neither in the journal nor in the state.
+    round_verdict: Assessment,
+    /// These lines for the last finished round.
     last_verdict: Assessment,
 }
 
@@ -146,67 +162,100 @@ impl Monitor {
         let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_TIMEOUT));
         let webhook = webhook.transpose()?;
         options.accept_logs_after_drops()?;
-        let mut state_store = MonitorStateStore::open(&options.folder, options.clock.clone())?;
+        let state_store = MonitorStateStore::open(&options.folder, options.clock.clone())?;
         let settings = AuditorSettings::read(&options.folder)?;
         if let Some(settings) = &settings {
             options.keys =
                 VerifierKeys::parse(&format!("{}{}", options.keys, settings.trusted_keys()?))?;
-            options.ignore.extend(settings.accepted.dropped.iter().cloned());
         }
         options.keys.require_witnesses(options.witnesses_min)?;
-        // Otherwise the failures of a collection's next log would be ignored too.
-        options.ignored_logs().for_each(|origin| drop(state_store.state.logs.remove(origin)));
-
+        let journal = Journal::read(&options.folder)?;
+        let mut monitor = Monitor {
+            audit_signer: AuditSigner::open(&state_store.host, &options)?,
+            unwitnessed_notes: unwitnessed::read(&*state_store.host.vfs, &options.folder)?,
+            given_options: options.clone(),
+            options,
+            webhook,
+            settings,
+            shown_before_round: journal.last_number(),
+            logged_up_to: journal.monitored_up_to(),
+            journal,
+            missing_origins: BTreeSet::new(),
+            oldest_signature: None,
+            command: AuditCommand::Monitor,
+            state_store,
+            log: Box::new(log),
+            abandoned_rounds: Vec::new(),
+            has_webhook_failed: false,
+            round_verdict: Assessment::default(),
+            last_verdict: Assessment::default(),
+        };
         // Wrong files are errors of the user, and are reported before the first round.
+        monitor.apply_journal()?;
+        monitor.options.connect.security()?;
+        let MonitorOptions { keys, folder, .. } = &monitor.options;
+        let checkpoints = folder.join(CHECKPOINTS_FILE);
+        Trust::from_config(
+            &monitor.state_store.host.vfs,
+            Some(&keys.to_string()),
+            Some(&checkpoints),
+        )?;
+        Ok(monitor)
+    }
+
+    /// Sets `options` for the next round. An auditor can have accepted findings since the last one.
+    fn apply_journal(&mut self) -> Result<()> {
+        self.journal.refresh()?;
+        let mut options = self.given_options.clone();
+        self.journal.add_followed_logs(&mut options.keys)?;
+        options.ignore.extend(self.journal.ended_logs().map(str::to_owned));
+        self.missing_origins = self.journal.missing_logs().into_keys().map(str::to_owned).collect();
+        // Otherwise the failures of a collection's next log would be ignored too.
+        options.ignored_logs().for_each(|origin| drop(self.state_store.state.logs.remove(origin)));
+
         let keys = options.keys.to_string();
         let checkpoints = options.folder.join(CHECKPOINTS_FILE);
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
         // `open` has the options for a database in a folder, and `connect` those for a server.
         options.open = options.open.verifier_key(&keys).state(&checkpoints);
-        options.connect.security()?;
-        Trust::from_config(&state_store.host.vfs, Some(&keys), Some(&checkpoints))?;
-        let log = Box::new(log);
-        let abandoned_rounds = Vec::new();
-        let audit_signer = AuditSigner::open(&state_store.host, &options)?;
-        Ok(Monitor {
-            options,
-            webhook,
-            settings,
-            last_witnessed_us: None,
-            purpose: RoundPurpose::Monitor,
-            state_store,
-            audit_signer,
-            log,
-            abandoned_rounds,
-            has_webhook_failed: false,
-            findings: Assessment::default(),
-            last_verdict: Assessment::default(),
-        })
+        self.options = options;
+        Ok(())
     }
 
-    /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
+    /// Accepts the open findings, which the user has examined, and so closes their alarms. A replaced or missing log
+    /// still needs [`AuditorFolder::accept`]. Returns the number of accepted findings.
     pub fn acknowledge_alarms(&mut self) -> Result<usize> {
-        let closed_count = self.state_store.state.acknowledge_alarms();
-        self.state_store.save()?;
+        self.journal.refresh()?;
+        let is_of_log =
+            |it: &Finding| matches!(it.kind, FindingKind::ReplacedLog | FindingKind::MissingLog);
+        let numbers: Vec<u64> =
+            self.journal.open().filter(|it| !is_of_log(it)).map(|it| it.number).collect();
+        let count = numbers.len();
+        let now_us = self.state_store.now_us();
+        let time = Some(Timestamp::from_micros(now_us).to_string());
+        self.journal.accept(numbers, FindingAcceptance { time, ..FindingAcceptance::default() })?;
+        self.publish_alarms(Vec::new())?;
         self.log(
             MonitorLogLevel::Info,
-            &format!("{closed_count} alarms about contradictions and broken rules are closed"),
+            &format!("{count} findings are accepted, and their alarms are closed"),
         );
-        Ok(closed_count)
+        Ok(count)
     }
 
     /// Runs one round. It ends early when another thread sets `stop`.
     ///
     /// An error means that the monitor cannot store its state. [`Monitor::assessment`] returns what the round has found.
     pub fn run_once(&mut self, stop: &AtomicBool) -> Result<()> {
-        self.run_single_round(None, stop)
+        self.run_single_round(AuditCommand::MonitorOnce, None, stop)
     }
 
     fn run_single_round(
         &mut self,
+        command: AuditCommand,
         full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<()> {
+        self.command = command;
         self.last_verdict = Assessment::default();
         // A required finding must be proven for success. `CheckStatus::Open` means neither proven nor refuted.
         self.last_verdict.add_required(
@@ -214,46 +263,62 @@ impl Monitor {
             CheckStatus::Open,
             "the round was stopped before its end",
         );
-        self.run_round(true, full_scan, stop)
+        self.run_round(full_scan, stop)
     }
 
     /// Runs rounds with a pause of `interval`, until another thread sets `stop`. Errors are those of [`Monitor::run_once`].
     pub fn run(&mut self, interval: Duration, stop: &AtomicBool) -> Result<()> {
+        self.command = AuditCommand::Monitor;
         loop {
-            self.run_round(false, None, stop)?;
+            self.run_round(None, stop)?;
             if !sleep_unless_stopped(interval, stop) {
                 return Ok(());
             }
         }
     }
 
-    /// Runs one round, and stores, logs and sends its result. Unless `is_single_round`, a round without new leaves is not
-    /// logged.
+    /// Runs one round, and stores, logs and sends its result. A monitor that keeps running does not log a round without
+    /// new leaves.
     fn run_round(
         &mut self,
-        is_single_round: bool,
-        full_scan: Option<&mut FullVerification<'_>>,
+        mut full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<()> {
         let mut round = RoundResults::default();
         let mut new_leaf_count = 0;
         self.has_webhook_failed = false;
-        self.findings = Assessment::default();
-        self.last_witnessed_us = None;
-        // `reported` has the dropped and the replaced logs that the last verdict has reported.
-        self.settings.iter_mut().for_each(|it| it.reported = HistoryIncidents::default());
+        self.round_verdict = Assessment::default();
+        self.shown_before_round = self.journal.monitored_up_to();
+        self.store_whether_webhook_exists()?;
         let is_first_round = self.state_store.state.logs.is_empty()
             || !self.options.folder.join(CHECKPOINTS_FILE).exists();
-        let Some(server_result) =
-            self.drive_round(&mut round, &mut new_leaf_count, full_scan, stop)?
-        else {
-            return Ok(());
-        };
+        // A second pass verifies the logs that have replaced others without the loss of a record.
+        let mut server_result = Ok(());
+        for _ in 0..2 {
+            self.apply_journal()?;
+            self.publish_alarms(Vec::new())?;
+            self.oldest_signature = None;
+            round = RoundResults::default();
+            let followed_count = self.journal.followed_logs().count();
+            let notes_before = self.unwitnessed_notes.clone();
+            let outcome =
+                self.drive_round(&mut round, &mut new_leaf_count, full_scan.as_deref_mut(), stop);
+            if self.unwitnessed_notes != notes_before {
+                let vfs = &*self.state_store.host.vfs;
+                unwitnessed::store(vfs, &self.options.folder, &self.unwitnessed_notes)?;
+            }
+            let Some(result) = outcome? else { return Ok(()) };
+            server_result = result;
+            if self.journal.followed_logs().count() == followed_count {
+                break;
+            }
+        }
         if let Err(error) = &server_result {
             self.log(
                 MonitorLogLevel::Warning,
                 &format!("{}: {}", self.options.url, error.detail()),
             );
+            self.record_error(SERVER_SUBJECT, error)?;
         }
         let verified_log_count = round.verified_count();
         let now_us = self.state_store.now_us();
@@ -267,9 +332,9 @@ impl Monitor {
             absence_timeout_us,
             now_us,
         );
-        self.publish_alarms(&new_alarms)?;
+        self.publish_alarms(new_alarms)?;
         self.finish_verdict(verified_log_count, is_first_round)?;
-        if is_single_round || new_leaf_count > 0 {
+        if self.command != AuditCommand::Monitor || new_leaf_count > 0 {
             self.log(
                 MonitorLogLevel::Info,
                 &format!(
@@ -278,28 +343,6 @@ impl Monitor {
             );
         }
         Ok(())
-    }
-
-    /// Stores the state, logs the new alarms, and sends those that are due.
-    fn publish_alarms(&mut self, new_alarms: &[Alarm]) -> Result<()> {
-        let state = &mut self.state_store.state;
-        if let Some(settings) =
-            self.settings.as_mut().filter(|_| self.purpose == RoundPurpose::Monitor)
-        {
-            settings.has_webhook = self.webhook.is_some();
-        }
-        // An alarm that another command has raised waits for the webhook of the folder's monitor.
-        if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
-            // `is_due` means that the webhook has not received the alarm yet.
-            state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
-        }
-        state.prune_resolved_alarms();
-        // Stored before it is sent, so that a crash loses no alarm.
-        self.state_store.save()?;
-        for Alarm { subject, detail, since, .. } in new_alarms {
-            self.log(MonitorLogLevel::Alarm, &format!("{subject}, since {since}: {detail}"));
-        }
-        self.deliver_alarms()
     }
 
     /// Starts the thread of a round, and handles its events until it ends or times out. Returns `None` if `stop` is
@@ -348,6 +391,11 @@ impl Monitor {
             full_scan: full_scan.as_ref().map(|it| it.options.clone()),
             verified_sizes: sizes.collect(),
             has_state_file: stored_checkpoints.is_some(),
+            refused_origins: (self.journal.replaced_logs())
+                .filter(|it| it.is_open() && it.severity == Severity::Failure)
+                .map(|it| it.subject.clone())
+                .collect(),
+            unwitnessed_notes: self.unwitnessed_notes.clone(),
 
             audit_states: self.state_store.state.watches.clone(),
             removal_delay_us: erasure_delay_us,
@@ -374,6 +422,7 @@ impl Monitor {
                 Ok(RoundEvent::Progress { bytes }) => deadline.extend_for_leaves(bytes, now_us),
                 Ok(RoundEvent::Verified { collection, origin, size, is_up_to_checkpoint }) => {
                     deadline.extend_for_log(now_us);
+                    self.record_returned_log(&origin)?;
                     let state = &mut self.state_store.state;
                     let old_size = state.logs.get(&origin).map_or(0, |log| log.size);
                     state.record_verified(&origin, &collection, size);
@@ -385,12 +434,9 @@ impl Monitor {
                 }
                 Ok(RoundEvent::Failed { collection, error }) => {
                     self.log(MonitorLogLevel::Warning, &format!("{collection}: {}", error.detail()));
-                    let wall_us = self.state_store.now_us();
-                    let ignored = &self.options.ignore;
-                    let state = &mut self.state_store.state;
-                    let new_alarm = state.raise_contradiction(&collection, &error, ignored, wall_us);
-                    if let Some(alarm) = new_alarm {
-                        self.publish_alarms(&[alarm])?;
+                    let state = &self.state_store.state;
+                    if let Some(subject) = state.expected_subject(&collection, &self.options.ignore) {
+                        self.record_error(&subject, &error)?;
                     }
                     round.record_failure(&self.state_store.state, &collection, error);
                 }
@@ -401,21 +447,27 @@ impl Monitor {
                     );
                     self.report_unproven("ignored", text, false);
                 }
-                Ok(RoundEvent::LogReplaced { origin }) => {
-                    if let Some(settings) = &mut self.settings {
-                        // `replacing` has the origins of new logs that do not continue the verified ones of their names.
-                        settings.reported.replacing.insert(origin);
-                    }
+                Ok(RoundEvent::Found(findings)) => self.record(findings)?,
+                Ok(RoundEvent::LogMissing { origin }) => self.record_missing_log(&origin)?,
+                Ok(RoundEvent::Witnessed(signature)) => {
+                    let earlier = self.oldest_signature.take();
+                    self.oldest_signature = earlier.into_iter().chain([signature]).min();
                 }
-                Ok(RoundEvent::LogMissing { origin }) => {
-                    if let Some(settings) = &mut self.settings {
-                        settings.reported.dropped.insert(origin);
-                    }
+                Ok(RoundEvent::WitnessWarning(text)) => {
+                    self.round_verdict.add_notice("witnesses", CheckStatus::Open, text);
                 }
-                Ok(RoundEvent::Witnessed { time_us }) => {
-                    self.last_witnessed_us = self.last_witnessed_us.max(Some(time_us));
+                Ok(RoundEvent::Unwitnessed { collection, note: Some(note) }) => {
+                    self.unwitnessed_notes.insert(collection, note);
                 }
-                Ok(RoundEvent::ListingUnverified(reason)) => self.findings.add_notice(
+                Ok(RoundEvent::Unwitnessed { collection, note: None }) => {
+                    self.unwitnessed_notes.remove(&collection);
+                }
+                Ok(RoundEvent::Postponed { collection }) => {
+                    let text = format!("the witnesses have not signed all of {collection}, so your folder does not remember its newest entries yet");
+                    self.round_verdict.add_notice("witnesses", CheckStatus::Open, text);
+                    round.record_postponed(&self.state_store.state, collection);
+                }
+                Ok(RoundEvent::ListingUnverified(reason)) => self.round_verdict.add_notice(
                     "history",
                     CheckStatus::Open,
                     format!("{reason}, so the server can hide collections"),
@@ -424,7 +476,7 @@ impl Monitor {
                     self.state_store.state.watches.extend(watches);
                     self.state_store.state.listed_us = time_us;
                 }
-                Ok(RoundEvent::RemovalsChecked(removals)) => self.handle_removals(removals)?,
+                Ok(RoundEvent::RemovalsChecked { origin, removals }) => self.handle_removals(&origin, removals)?,
                 Ok(RoundEvent::CopyRetainsRemoved { backup_folder: copy, restore_time }) => self.log(
                     MonitorLogLevel::Warning,
                     &format!(
@@ -470,30 +522,6 @@ impl Monitor {
         }
     }
 
-    /// Sends the alarms that the webhook has not received. The first failure ends this until the next round.
-    fn deliver_alarms(&mut self) -> Result<()> {
-        let Some(webhook) = self.webhook.as_ref().filter(|_| !self.has_webhook_failed) else {
-            return Ok(());
-        };
-        while let Some(index) = self.state_store.state.alarms.iter().position(|alarm| alarm.is_due)
-        {
-            let alarm = &mut self.state_store.state.alarms[index];
-            if let Err(error) = webhook.post(alarm_json(&self.options.url, alarm)) {
-                self.has_webhook_failed = true;
-                self.log(
-                    MonitorLogLevel::Warning,
-                    &format!("{}; it gets the alarms later", error.detail()),
-                );
-                break;
-            }
-            alarm.is_due = false;
-            // A crash repeats at most one message.
-            self.state_store.save()?;
-        }
-        self.state_store.state.prune_resolved_alarms();
-        self.state_store.save()
-    }
-
     fn log(&self, level: MonitorLogLevel, text: &str) {
         (self.log)(level, text);
     }
@@ -513,27 +541,4 @@ fn sleep_unless_stopped(time: Duration, stop: &AtomicBool) -> bool {
         remaining -= pause;
     }
     !stop.load(Ordering::Relaxed)
-}
-
-/// The JSON message about an alarm. Chat services show the field `text`.
-fn alarm_json(server: &str, alarm: &Alarm) -> String {
-    let Alarm { id, kind, subject, detail, since, raised_at, .. } = alarm;
-    let label = match kind {
-        AlarmKind::Contradiction => "CONTRADICTION",
-        AlarmKind::Retention => "BROKEN RULE",
-        AlarmKind::Absence => "MISSING",
-        AlarmKind::Unchecked => "NOT CHECKED",
-        AlarmKind::Erasure => "REMOVAL",
-    };
-    json!({
-        "text": format!("BlockDB monitor, {label}: {subject} at {server}, since {since}: {detail}"),
-        "id": id,
-        "kind": kind,
-        "server": server,
-        "subject": subject,
-        "detail": detail,
-        "since": since,
-        "raised_at": raised_at,
-    })
-    .to_string()
 }

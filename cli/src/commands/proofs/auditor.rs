@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::{KeyKind, LogName, VerifierKey, VerifierKeys};
 use blockdb::{Code, Error, Reason, Result};
-use blockdb_audit::monitor::{AuditorExport, AuditorFolder, DatabaseAddress, MonitorOptions};
+use blockdb_audit::monitor::{
+    AcceptOptions, AuditorExport, AuditorFolder, DatabaseAddress, MonitorOptions,
+};
 use blockdb_transfer::files::check_output_path;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -28,7 +30,7 @@ Example:
   blockdb check march.period --since 2026-03-01 --until 2026-03-31
 
 The folder holds the keys, the required witnesses, the verified history, and
-the restores and drops that you have accepted. verify, monitor and check use it
+a journal of all findings and checks. verify, monitor and check use it
 without further options. Keep it where the operator cannot change it.")]
 pub struct AuditorCommand {
     #[command(subcommand)]
@@ -39,16 +41,26 @@ pub struct AuditorCommand {
 enum AuditorOp {
     /// Make the folder, and verify the database for the first time
     Init(AuditorInitArgs),
-    /// Accept the restores, drops and alarms of the last verdict
+    /// Accept the findings of the last verdict
     #[command(after_help = "\
 Example:
-  blockdb auditor accept
+  blockdb auditor accept --reason 'disk failure, ticket 4711'
+  blockdb auditor accept 3 4
 
-Run it when the operator has explained what verify has reported. It prints what
-it has accepted. Later restores and drops are reported again.")]
+Run it when the operator has explained what verify has reported. Later verdicts
+leave these findings out, and verify --report lists them with your name and
+reason. Damage that still exists is found again.")]
     Accept {
-        /// The new log that the check of a file has named, if your folder has no database
-        log: Option<String>,
+        /// Numbers of the findings; by default all that the last verdict has shown. Or the new log that the check of a file
+        /// has named, if your folder has no database
+        #[arg(value_name = "NUMBER|LOG")]
+        findings: Vec<String>,
+        /// The explanation that has satisfied you, for the report
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Your name, for the report [default: your user name on this computer]
+        #[arg(long, value_name = "NAME")]
+        by: Option<String>,
         #[command(flatten)]
         folder: AuditorFolderArg,
     },
@@ -124,17 +136,13 @@ impl AuditorCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             AuditorOp::Init(init) => init.run(cli, output),
-            AuditorOp::Accept { log, folder } => {
-                let accepted = folder.open()?.accept(log.as_deref())?;
-                if output.is_json() {
-                    return Ok(output.write_object(&json!({ "accepted": accepted }))?);
-                }
-                if accepted.is_empty() {
-                    print_note(cli.output, "the last verdict has reported nothing to accept");
-                }
-                Ok(accepted.iter().try_for_each(|it| {
-                    output.write_line(&format!("accepted: {}", escape_control_chars(it)))
-                })?)
+            AuditorOp::Accept { findings, reason, by, folder } => {
+                let mut options = parse_findings(findings)?;
+                let user_name =
+                    || ["USER", "USERNAME", "LOGNAME"].iter().find_map(|it| std::env::var(it).ok());
+                options.auditor = by.clone().or_else(user_name);
+                options.reason.clone_from(reason);
+                accept(&folder.open()?, options, output)
             }
             AuditorOp::Export(folder) => {
                 let AuditorExport { text: file_text, truncated_collections, .. } =
@@ -152,6 +160,46 @@ impl AuditorCommand {
             }
         }
     }
+}
+
+/// Reads the arguments of `accept`: numbers of findings, and at most one log.
+fn parse_findings(arguments: &[String]) -> Result<AcceptOptions> {
+    let mut options = AcceptOptions::default();
+    for argument in arguments {
+        match argument.parse() {
+            Ok(number) => options.numbers.push(number),
+            Err(_) if argument.contains('/') && options.new_origin.is_none() => {
+                options.new_origin = Some(argument.clone())
+            }
+            Err(_) => {
+                return Err(Error::invalid(format!(
+                    "cannot accept {argument:?}; give the numbers of findings, or one log from a message of `blockdb check`"
+                )));
+            }
+        }
+    }
+    Ok(options)
+}
+
+fn accept(folder: &AuditorFolder, options: AcceptOptions, output: &mut Output) -> CommandResult {
+    let accepted = folder.accept_findings(options)?;
+    if output.is_json() {
+        let sentences: Vec<_> = accepted.iter().map(|it| &it.text).collect();
+        return Ok(output.write_object(&json!({ "accepted": sentences, "findings": accepted }))?);
+    }
+    if accepted.is_empty() {
+        print_note(output.format(), "the last verdict has reported nothing to accept");
+    }
+    for finding in &accepted {
+        let text = escape_control_chars(&finding.text);
+        output.write_line(&format!("accepted: {text} (finding {})", finding.number))?;
+    }
+    let open_count = folder.open_findings()?.len();
+    if open_count > 0 {
+        let text = format!("findings that stay open: {open_count}; `blockdb verify` shows them");
+        print_note(output.format(), &text);
+    }
+    Ok(())
 }
 
 impl AuditorInitArgs {

@@ -8,6 +8,8 @@ mod evidence;
 #[cfg(feature = "server")]
 mod period;
 
+#[cfg(feature = "server")]
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +21,8 @@ use blockdb::proof::{
     LogName, Reader, Receipt, Replacement, TlogProof, VerifierKeys,
 };
 use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
+#[cfg(feature = "server")]
+use blockdb_audit::monitor::{AuditCommand, AuditorFolder};
 #[cfg(feature = "server")]
 use blockdb_audit::timestamp::TimestampAuthority;
 use blockdb_transfer::PeriodBound;
@@ -113,11 +117,11 @@ struct CheckRequest<'a> {
     /// The party that checks: its trusted keys, its clock and its requirements.
     checking_party: Reader<'a>,
     options: CheckOptions<'a>,
-    /// Stores a signed checkpoint in the auditor's folder, if there is one.
+    /// Gives the verdict, and a signed checkpoint to store, to the auditor's folder, if there is one.
     save_checkpoint: SaveCheckpoint<'a>,
 }
 
-type SaveCheckpoint<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
+type SaveCheckpoint<'a> = &'a dyn Fn(&Assessment, Option<&str>) -> blockdb::Result<()>;
 
 impl CheckRequest<'_> {
     /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
@@ -128,10 +132,10 @@ impl CheckRequest<'_> {
         assessment: &Assessment,
         output: &Output,
     ) {
-        if assessment.is_proven()
-            && assessment.warnings().all(|it| it.topic != "history")
-            && let Err(error) = (self.save_checkpoint)(signed_note)
-        {
+        let is_of_verified_history =
+            assessment.is_proven() && assessment.warnings().all(|it| it.topic != "history");
+        let note = Some(signed_note).filter(|_| is_of_verified_history);
+        if let Err(error) = (self.save_checkpoint)(assessment, note) {
             print_note(
                 output.format(),
                 &format!("your folder does not remember this file: {}", error.detail_with_place()),
@@ -211,17 +215,55 @@ impl CheckCommand {
         let trust = load_trust(self.verifier_key.as_deref(), None)?;
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
-            let keys = folder.trusted_keys()?;
-            // `memory` is the history that the auditor has verified before.
-            let reader = Reader { memory: Some(&folder), ..Reader::new(&keys) };
-            return self
-                .check_with_reader(reader, &|note| folder.save_checkpoint(note), path, output)
-                .map_err(|it| auditor::with_folder_advice(it, &folder));
+            return self.check_with_folder(&folder, path, output);
         }
         trust
             .require_key()
             .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
-        self.check_with_reader(Reader::new(trust.keys()), &|_| Ok(()), path, output)
+        self.check_with_reader(Reader::new(trust.keys()), &|_, _| Ok(()), path, output)
+    }
+
+    /// Checks the file with the history in `folder`, and stores the check in its journal.
+    #[cfg(feature = "server")]
+    fn check_with_folder(
+        &self,
+        folder: &AuditorFolder,
+        path: &Path,
+        output: &mut Output,
+    ) -> CommandResult {
+        let keys = folder.trusted_keys()?;
+        // `memory` is the history that the auditor has verified before.
+        let reader = Reader { memory: Some(folder), ..Reader::new(&keys) };
+        let headline = Cell::new(None);
+        let save_checkpoint = |assessment: &Assessment, note: Option<&str>| {
+            headline.set(Some(assessment.headline()));
+            note.map_or(Ok(()), |note| folder.save_checkpoint(note))
+        };
+        let result = self.check_with_reader(reader, &save_checkpoint, path, output);
+
+        let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+        let record = |verdict: &str| {
+            folder.record_check(AuditCommand::Check, &format!("the file {file_name:?}"), verdict)
+        };
+        let recorded = match &result {
+            Ok(()) => headline.take().map_or(Ok(()), |it| record(&it)),
+            Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) => {
+                let is_failed = error.code() == Code::IntegrityViolation
+                    && !matches!(
+                        error.reason(),
+                        Some(Reason::OtherQuestion | Reason::UnknownSigner)
+                    );
+                let verdict = if is_failed { "failed" } else { "not proven" };
+                folder.record_refused_file(&file_name, error).and_then(|()| record(verdict))
+            }
+            Err(_) => Ok(()),
+        };
+        if let Err(error) = recorded {
+            let text =
+                format!("your folder does not remember this check: {}", error.detail_with_place());
+            print_note(output.format(), &text);
+        }
+        result.map_err(|it| auditor::with_folder_advice(it, folder))
     }
 
     /// Checks the file against the keys of `reader`, with the check that fits the format of the file.

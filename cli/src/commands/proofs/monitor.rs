@@ -31,7 +31,8 @@ Example:
     --webhook https://hooks.example.com/alarms --patience 3600
 
 Without a verifier key, it uses the folder of blockdb auditor init, in which
-blockdb auditor accept settles restores, drops and alarms.
+blockdb auditor accept settles restores, drops and alarms. After each round,
+metrics.prom in the folder has the time of the last good round, for Prometheus.
 
 Run it on a machine that the administrator of the server does not control. Each round verifies that
 all logs only grew since the last round, and that their new leaves hash to the signed roots. A log
@@ -91,7 +92,7 @@ pub struct MonitorCommand {
     /// Collection, or origin of a log, that was dropped on purpose; repeat it for several
     #[arg(long, value_name = "NAME")]
     ignore: Vec<String>,
-    /// Close the alarms about contradictions and broken rules that you have examined, before the first round
+    /// Accept the findings that you have examined, and close their alarms, before the first round
     #[arg(long)]
     acknowledge: bool,
 }
@@ -121,10 +122,11 @@ impl MonitorCommand {
         }
         if self.once {
             let assessment = monitor.assessment();
+            let findings = monitor.findings();
             if is_json {
-                output.write_object(&json!({ "assessment": assessment }))?;
+                output.write_object(&json!({ "assessment": assessment, "findings": findings }))?;
             }
-            verdict::print_assessment(output, &assessment, Vec::new())?;
+            verdict::print_with_findings(output, &assessment, None, &findings)?;
         }
         // There is an error for an open alarm, and for something that could not be verified.
         monitor.outcome_error().map_or(Ok(()), |error| Err(CommandFailure::Alarm(error)))

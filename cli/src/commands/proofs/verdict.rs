@@ -4,6 +4,8 @@
 use std::io::ErrorKind;
 
 use blockdb::proof::Assessment;
+#[cfg(feature = "server")]
+use blockdb_audit::monitor::Finding;
 
 use crate::exit::{CommandFailure, CommandResult};
 use crate::output::{Output, print_note};
@@ -14,11 +16,60 @@ pub fn print_assessment(
     assessment: &Assessment,
     detail_rows: Vec<(&str, String)>,
 ) -> CommandResult {
+    print_rows(output, vec![("verdict", assessment.headline())], assessment, detail_rows)
+}
+
+/// Like [`print_assessment`], with `news` and a numbered row for each of the open `findings` below the verdict.
+#[cfg(feature = "server")]
+pub fn print_with_findings(
+    output: &mut Output,
+    assessment: &Assessment,
+    news: Option<String>,
+    findings: &[Finding],
+) -> CommandResult {
+    /// Limit of the rows of findings. The restore of a database is a finding for each collection.
+    const FINDING_ROWS_MAX: usize = 100;
+
+    let (listed, others) = findings.split_at(findings.len().min(FINDING_ROWS_MAX));
+    let labels: Vec<String> = listed.iter().map(|it| format!("finding {}", it.number)).collect();
+    let mut rows = vec![("verdict", assessment.headline())];
+    rows.extend(news.map(|it| ("new", it)));
+    for (label, finding) in labels.iter().zip(listed) {
+        // A collection that is still missing also prevents a success.
+        let is_required = assessment
+            .requirements
+            .iter()
+            .any(|it| it.is_warning && it.is_required && it.text == finding.text);
+        let weight = if is_required { "not proven" } else { finding.severity.label() };
+        let age = match finding.seen_at.get(.."2026-03-01".len()) {
+            _ if finding.is_new => "new".to_owned(),
+            Some(day) => format!("seen on {day}"),
+            None => "seen earlier".to_owned(),
+        };
+        rows.push((label, format!("{weight}: {} ({age})", finding.text)));
+    }
+    if !others.is_empty() {
+        let text = format!("and {} more, which `blockdb verify --report FILE` lists", others.len());
+        rows.push(("findings", text));
+    }
+    let sentences: std::collections::BTreeSet<&str> = findings.iter().map(|it| &*it.text).collect();
+    let mut rest = assessment.clone();
+    rest.requirements.retain(|it| !sentences.contains(&*it.text));
+    print_rows(output, rows, &rest, Vec::new())
+}
+
+/// Prints `first_rows`, a line for each topic of `assessment`, `detail_rows`, and the footnote.
+fn print_rows(
+    output: &mut Output,
+    first_rows: Vec<(&str, String)>,
+    assessment: &Assessment,
+    detail_rows: Vec<(&str, String)>,
+) -> CommandResult {
     if output.is_json() {
         return Ok(());
     }
     let lines = assessment.lines();
-    let mut rows = vec![("verdict", assessment.headline())];
+    let mut rows = first_rows;
     // `rank` is the severity of the worst finding about the topic.
     rows.extend(
         lines.iter().map(|it| (it.topic.as_str(), format!("{}: {}", it.rank.label(), it.text))),

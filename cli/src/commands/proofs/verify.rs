@@ -2,6 +2,9 @@
 //! database. Faults are printed on stdout. If there are any, the command fails with exit status 3.
 
 mod expected_proof;
+#[cfg(feature = "server")]
+mod folder_audit;
+mod report_text;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -9,14 +12,18 @@ use std::path::{Path, PathBuf};
 use blockdb::proof::keys::KeptCheckpoint;
 use blockdb::proof::{CheckStatus, VerifierKeys};
 use blockdb::{
-    Code, Db, ErasedBy, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions,
-    VerifyReport,
+    Code, Db, Error, Fault, Interrupted, NotCompared, Reason, Result, VerifyOptions, VerifyReport,
 };
 use blockdb_transfer::steps::input_display_name;
 use clap::Args;
-use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
+#[cfg(feature = "server")]
+use self::folder_audit::FolderAudit;
+pub use self::report_text::describe_fault;
+use self::report_text::{
+    print_collections, print_faults, print_remarks, print_removals, summary_line,
+};
 use crate::args::{Cli, shell_quote};
 #[cfg(feature = "server")]
 use crate::commands::proofs::auditor::{self, AuditorFolderArg};
@@ -30,13 +37,11 @@ use crate::input;
 use crate::interrupt;
 use crate::output::{Output, escape_control_chars, progress_bar};
 
-const HEADINGS: [&str; 7] =
-    ["collection", "blocks", "entries", "signed", "records", "bytes", "root"];
-
 #[derive(Args, Debug, Default)]
 #[command(after_help = "\
 Example:
   blockdb verify
+  blockdb verify --report march.html
   blockdb --output json verify packages
   blockdb verify --against packages.checkpoint --verifier-key auditor.key
   blockdb verify --against s3://audit/checkpoints
@@ -44,6 +49,7 @@ Example:
 
 With the folder of blockdb auditor init, verify needs no option. It runs one
 round of the monitor, which remembers the database, and then hashes all of it.
+Each finding stays in its verdict until blockdb auditor accept.
 
 Every document, leaf, block and tile is hashed again. Block chain, Merkle tree and tables are
 compared with the ledger, and the ledger with the signatures. Nothing is written, and a running
@@ -77,13 +83,28 @@ pub struct VerifyCommand {
     /// Minimum number of the witnesses in the verifier keys that must have cosigned each log
     #[arg(long, value_name = "N", requires = "verifier_key")]
     witnesses: Option<usize>,
+    /// Also write a dated report for the audit file, as a page in HTML; needs the auditor's folder
+    #[cfg(feature = "server")]
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
     #[cfg(feature = "server")]
     #[command(flatten)]
     auditor: AuditorFolderArg,
 }
 
+/// What a run has read.
+struct Verification {
+    report: VerifyReport,
+    /// The database. With the auditor's folder, there is a verdict also if it could not be read.
+    db: Result<Db>,
+    #[cfg(feature = "server")]
+    folder_audit: Option<FolderAudit>,
+}
+
 impl VerifyCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
+        #[cfg(feature = "server")]
+        self.report.as_deref().map(blockdb_transfer::files::check_output_path).transpose()?;
         let mut options = self.options()?;
         // Listed before the database is opened, because a server may publish more meanwhile.
         let published = self.against.as_deref().filter(|location| is_object_store(location));
@@ -91,15 +112,19 @@ impl VerifyCommand {
 
         // Hash the database.
         let progress = progress_bar(0, "{bar:30} {human_pos} of {human_len} entries, {eta} left");
-        let report = self.verify(cli, &mut options, &|done, total| {
+        let verification = self.verify(cli, &mut options, &|done, total| {
             progress.set_length(total);
             progress.set_position(done);
         });
         progress.finish_and_clear();
-        let (mut report, db) = report?;
+        let mut verification = verification?;
+        let mut report = std::mem::take(&mut verification.report);
         // Compare it with the published checkpoints, and add the result to the assessment.
-        let comparison = match published.filter(|_| report.interrupted.is_none()) {
-            Some(published) => published.check(&db, &options).map(Some),
+        let comparison = match published
+            .filter(|_| report.interrupted.is_none())
+            .zip(verification.db.as_ref().ok())
+        {
+            Some((published, db)) => published.check(db, &options).map(Some),
             None => Ok(None),
         };
         if let Err(error) = &comparison {
@@ -135,32 +160,50 @@ impl VerifyCommand {
             );
         }
         // Print the report.
-        if output.is_json() {
-            output.write_object(&ReportJson { report: &report, published })?;
-        } else {
-            print_findings(output, &report)?;
-            let has_external_reference = options.verifier_keys.is_some()
-                || options.against.is_some()
-                || options.expect.is_some();
-            if has_external_reference && report.faults.is_empty() {
-                verdict::print_assessment(output, &report.assessment, Vec::new())?;
-            } else {
-                // Print only the missing proofs. The summary already says if the result is a claim of the server.
-                for warning in
-                    report.assessment.warnings().filter(|it| it.standing == CheckStatus::Open)
-                {
-                    output
-                        .write_line(&format!("warning: {}", escape_control_chars(&warning.text)))?;
-                }
+        let has_external_reference = options.verifier_keys.is_some()
+            || options.against.is_some()
+            || options.expect.is_some();
+        #[cfg(feature = "server")]
+        let mut recorded = Ok(());
+        #[cfg(feature = "server")]
+        if let Some(folder_audit) = &mut verification.folder_audit {
+            if let Err(error) = &comparison {
+                folder_audit.folder.record_contradiction(error)?;
             }
-            output.write_line(&summary_line(
-                &report,
-                cli.url().is_some() && !has_external_reference,
-            ))?;
+            recorded =
+                folder_audit.record(&report, self.name.as_deref(), self.report.as_deref(), output);
+        }
+        if output.is_json() {
+            output.write_object(&ReportJson {
+                report: &report,
+                published,
+                #[cfg(feature = "server")]
+                findings: verification.folder_audit.as_ref().map(|it| &it.audit.findings[..]),
+            })?;
+        } else {
+            verification.print(&report, has_external_reference, output)?;
+            if verification.db.is_ok() {
+                let is_server_claim = cli.url().is_some() && !has_external_reference;
+                output.write_line(&summary_line(&report, is_server_claim))?;
+            }
             published.map_or(Ok(()), |published_report| {
                 published_checkpoints::print_comparison(output, published_report)
             })?;
         }
+        // A report that cannot be written must not hide a failed verdict behind its own status.
+        #[cfg(feature = "server")]
+        match recorded {
+            Err(CommandFailure::Error(error))
+                if report.assessment.standing() == CheckStatus::Failed =>
+            {
+                crate::output::print_note(output.format(), &error.detail_with_place())
+            }
+            recorded => recorded?,
+        }
+        verification.db.map_err(|error| match error.code() {
+            Code::IntegrityViolation => CommandFailure::Alarm(error),
+            _ => error.into(),
+        })?;
         // The most serious problem decides the exit status.
         if let Some(first_fault) = report.faults.first() {
             let mut error = integrity_error(&report, first_fault);
@@ -210,7 +253,7 @@ impl VerifyCommand {
         cli: &Cli,
         options: &mut VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<(VerifyReport, Db)> {
+    ) -> Result<Verification> {
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
             let database =
@@ -231,9 +274,23 @@ impl VerifyCommand {
                     options,
                 )?;
                 options.verifier_keys = Some(keys);
-                return folder.verify(monitor_options, options, progress);
+                let mut audit = folder.audit(monitor_options, options, progress)?;
+                let report = std::mem::take(&mut audit.report);
+                // `again` clones an error.
+                let db = audit.database.as_ref().cloned().map_err(Error::again);
+                return Ok(Verification {
+                    report,
+                    db,
+                    folder_audit: Some(FolderAudit { folder, audit }),
+                });
             }
             options.verifier_keys = auditor::keys_for_database_copy(cli, &folder)?;
+        }
+        #[cfg(feature = "server")]
+        if self.report.is_some() {
+            return Err(Error::invalid(
+                "--report needs the auditor's folder of this database, and no --verifier-key; make it with `blockdb auditor init`",
+            ));
         }
         let db = cli.open_read_only_or_connect().map_err(|error| {
             let is_unnamed = !cli.has_db_argument && cli.url().is_none();
@@ -247,7 +304,12 @@ impl VerifyCommand {
         let user_keys = options.verifier_keys.clone();
         let keys = || user_keys.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
         expected_proof::add_to_options(self.expect.as_deref(), keys, options)?;
-        Ok((db.verify(options, progress)?, db))
+        Ok(Verification {
+            report: db.verify(options, progress)?,
+            db: Ok(db),
+            #[cfg(feature = "server")]
+            folder_audit: None,
+        })
     }
 
     fn options(&self) -> Result<VerifyOptions> {
@@ -270,6 +332,35 @@ impl VerifyCommand {
     }
 }
 
+impl Verification {
+    /// Prints the verdict and the details of `report`. An auditor's verdict comes first, and has only the new removals.
+    fn print(
+        &self,
+        report: &VerifyReport,
+        has_external_reference: bool,
+        output: &mut Output,
+    ) -> CommandResult {
+        #[cfg(feature = "server")]
+        if let Some(folder_audit) = &self.folder_audit {
+            folder_audit.print_verdict(output)?;
+            print_faults(output, report)?;
+            return Ok(print_remarks(output, report)?);
+        }
+        print_collections(output, report)?;
+        print_faults(output, report)?;
+        print_removals(output, report)?;
+        print_remarks(output, report)?;
+        if has_external_reference {
+            return verdict::print_assessment(output, &report.assessment, Vec::new());
+        }
+        // Print only the missing proofs. The summary already says if the result is a claim of the server.
+        for warning in report.assessment.warnings().filter(|it| it.standing == CheckStatus::Open) {
+            output.write_line(&format!("warning: {}", escape_control_chars(&warning.text)))?;
+        }
+        Ok(())
+    }
+}
+
 /// Reads a file with one or more checkpoints.
 fn read_checkpoints(path: &Path) -> Result<String> {
     let text = input::read_text(path, "checkpoint")?;
@@ -288,6 +379,10 @@ struct ReportJson<'a> {
     report: &'a VerifyReport,
     #[serde(skip_serializing_if = "Option::is_none")]
     published: Option<&'a PublishedReport>,
+    /// The open findings of the auditor's folder.
+    #[cfg(feature = "server")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    findings: Option<&'a [blockdb_audit::monitor::Finding]>,
 }
 
 /// The message that says how to resume an interrupted `command`. It repeats the options, so that the next run checks
@@ -315,114 +410,6 @@ fn resume_hint(cli: &Cli, command: &VerifyCommand, interruption: &Interrupted) -
     let skipped_note =
         if command.name.is_none() { ", and later collections were not read" } else { "" };
     format!("interrupted before {location}{skipped_note}; to continue: {command_line}")
-}
-
-/// Prints the collections, the faults, the erasures, and what was not checked.
-fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
-    output.write_list(&report.collections, &HEADINGS, |collection| {
-        vec![
-            match &*collection.status {
-                "live" => collection.name.clone(),
-                status => format!("{} ({status})", collection.name),
-            },
-            collection.blocks.to_string(),
-            collection.leaves.to_string(),
-            collection.signed_size.map_or_else(|| "-".to_owned(), |size| size.to_string()),
-            collection.records.to_string(),
-            collection.bytes.to_string(),
-            collection.root.clone(),
-        ]
-    })?;
-    for fault in &report.faults {
-        output.write_line(&format!("fault: {}", describe_fault(fault)))?;
-    }
-    for collection in &report.collections {
-        for removal in &collection.removals.0 {
-            output.write_line(&escape_control_chars(&format!(
-                "removed: {}: {removal}",
-                collection.name
-            )))?;
-        }
-    }
-    if let Some(ErasedBy { seq, time, reason }) = &report.erased_by {
-        let reason = escape_control_chars(reason);
-        output.write_line(&format!(
-            "erased: the record of the receipt, at {time}, at seq {seq}, because of: {reason}"
-        ))?;
-    }
-    for skipped_item in &report.not_checked {
-        output.write_line(&format!("not checked: {}", escape_control_chars(skipped_item)))?;
-    }
-    Ok(())
-}
-
-/// The last line of the report. It counts reserved collections separately. `is_server_claim` is true if only the
-/// server has read the data.
-fn summary_line(report: &VerifyReport, is_server_claim: bool) -> String {
-    let (reserved_collections, user_collections): (Vec<_>, Vec<_>) =
-        report.collections.iter().partition(|it| it.name.starts_with('_'));
-    let pluralize = |count: u64, noun: &str| {
-        format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
-    };
-    let label = match report.assessment.standing() {
-        // `CheckStatus::Claimed` means that the server says so, and that this process has not checked it.
-        CheckStatus::Proven | CheckStatus::Claimed => "clean",
-        CheckStatus::Failed => "NOT CLEAN",
-        _ if report.interrupted.is_some() => "INTERRUPTED",
-        _ if report.not_compared.is_some() => "NOT COMPARED",
-        _ => "NOT PROVEN",
-    };
-    let system_records_text = match reserved_collections.iter().map(|it| it.records).sum() {
-        0 => String::new(),
-        count => format!(" and {}", pluralize(count, "system record")),
-    };
-    let removed_records_text = match user_collections
-        .iter()
-        .fold(0, |sum: u64, it| sum.saturating_add(it.removals.records()))
-    {
-        0 => String::new(),
-        count => format!(", {} without a document", HumanCount(count)),
-    };
-    format!(
-        "{label}: {}{} ({}) in {}{system_records_text} re-hashed in {:.2} s, {} records/s{removed_records_text}, {}",
-        if is_server_claim { "by the server's own word, " } else { "" },
-        pluralize(user_collections.iter().map(|it| it.records).sum(), "record"),
-        HumanBytes(user_collections.iter().map(|it| it.bytes).sum()),
-        pluralize(user_collections.len() as u64, "collection"),
-        report.seconds,
-        HumanCount(report.records_per_second as u64),
-        match report.faults.len() {
-            0 if report.assessment.standing() == CheckStatus::Failed =>
-                match report.assessment.deciding().is_some_and(|it| it.topic == "rules") {
-                    true => "but a rule was broken".to_owned(),
-                    false => "but signed checkpoints contradict them".to_owned(),
-                },
-            0 if report.assessment.standing() == CheckStatus::Open
-                && report.interrupted.is_none()
-                && report.not_compared.is_none() =>
-                "but a required proof is missing".to_owned(),
-            0 => "no fault".to_owned(),
-            count => pluralize(count as u64, "fault"),
-        }
-    )
-}
-
-/// Describes a fault in one line: the location, then the problem.
-pub fn describe_fault(fault: &Fault) -> String {
-    let mut location = fault.file.display().to_string();
-    if let Some(offset) = fault.offset {
-        location += &format!(" at byte {offset}");
-    }
-    if let Some(collection) = &fault.collection {
-        location += &format!(", collection {collection:?}");
-    }
-    if let Some(block) = fault.block {
-        location += &format!(", block {block}");
-    }
-    if let Some(seq) = fault.seq {
-        location += &format!(", seq {seq}");
-    }
-    escape_control_chars(&format!("{location}: {}", fault.what))
 }
 
 /// Adds the advice that fits the faults. Only damaged files get the usual advice of a repair.

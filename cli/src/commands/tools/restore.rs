@@ -176,6 +176,8 @@ impl RestoreCommand {
         print_note(cli.output, &format!("restored the state of {time} from {source}"));
         // `since` has sentences about what was left out, erased, purged or revoked after the restored state.
         report.since.iter().for_each(|message| print_note(cli.output, message));
+        let text = "legal holds and retention rules that were set after this time are lost; set them again";
+        print_note(cli.output, text);
         // `lacks` names the groups, collections and documents that a partial restore could not bring back.
         if let Some(missing) = &report.lacks {
             print_note(cli.output, &format!("this state is partial: it lacks {missing}"));

@@ -26,7 +26,7 @@ use crate::shard::state::CollectionView;
 use crate::sorting::SizeOptimizedSort;
 
 /// The field of the leaf that contains the request.
-const REQUEST_FIELD: &str = "postponed_erasure";
+pub(crate) const REQUEST_FIELD: &str = "postponed_erasure";
 /// The field with the position of the request before it.
 const PREVIOUS_FIELD: &str = "previous";
 

@@ -29,6 +29,11 @@ pub struct CollectionAuditState {
     pub head: Hash,
     /// The commit time of the newest record.
     pub newest_us: i64,
+    /// Its position. `None` without a record, and in a state of version 0.2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_seq: Option<u64>,
+    /// Whether it is erased.
+    pub is_newest_erased: bool,
     /// When the last round began that has read the log to its end. No later record is older, also if its commit time
     /// says so.
     pub read_us: i64,
@@ -48,12 +53,24 @@ pub struct CollectionAuditState {
     /// A sentence about the last restore or recovery of the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
+    /// The last change that lets records expire earlier, until it has removed one that was stored before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortening: Option<RetentionShortening>,
     /// The legal holds that have ended, each with the number of records that were erased since.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_holds: BTreeMap<String, u64>,
     /// The follower that owns it.
     #[serde(skip_serializing_if = "CdcWriterState::is_unknown")]
     pub writer: CdcWriterState,
+}
+
+/// A change that lets records expire earlier.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionShortening {
+    /// The position of its leaf.
+    pub seq: u64,
+    /// A sentence about it.
+    pub text: String,
 }
 
 /// The rules that protect records at one position of a log.

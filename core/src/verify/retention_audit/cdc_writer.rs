@@ -6,8 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::LogSummary;
 use super::log_summary::LeafFields;
+use super::{LogSummary, RetentionEvent, RetentionEventKind};
 use crate::document::{Document, Timestamp};
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{ENDED, GAPS_KEY, Gap, committed};
@@ -81,8 +81,12 @@ impl CdcWriterCheck {
 }
 
 impl LogSummary {
-    /// Returns a sentence for each rule that these next leaves of the collection `name` break.
-    pub(super) fn check_cdc_writer(&self, name: &str, state: &mut CdcWriterState) -> Vec<String> {
+    /// Returns an event for each rule that these next leaves of the collection `name` break.
+    pub(super) fn check_cdc_writer(
+        &self,
+        name: &str,
+        state: &mut CdcWriterState,
+    ) -> Vec<RetentionEvent> {
         let check = &self.cdc_writer_check;
         // `claim` is the leaf that assigns the collection to a follower: its position, and the name of the journal.
         state.claim = state.claim.take().or_else(|| check.journal_assignment.clone());
@@ -123,6 +127,12 @@ impl LogSummary {
             violations.push((admin_leaf.seq, violation));
         }
         let violations = violations.into_iter().filter(|(seq, _)| *seq > assignment_seq);
-        violations.map(|(seq, violation)| format!("it belongs to the history of a PostgreSQL database, but the entry with seq {seq} {violation}")).collect()
+        let to_event = |(seq, violation)| {
+            let text = format!(
+                "it belongs to the history of a PostgreSQL database, but the entry with seq {seq} {violation}"
+            );
+            RetentionEvent::new(RetentionEventKind::Violation, format!("foreign write {seq}"), text)
+        };
+        violations.map(to_event).collect()
     }
 }

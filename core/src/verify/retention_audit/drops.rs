@@ -3,8 +3,8 @@
 
 use super::audit_state::{CollectionAuditState, DeferredRemoval};
 use super::{
-    AdminLeaf, AuditInputs, MIN_AGE_TOLERANCE_US, RetentionEvent, add_days, format_time_and_actor,
-    too_young_message,
+    AdminLeaf, AuditInputs, MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionEventKind, add_days,
+    format_time_and_actor, removal_summary, too_young_message,
 };
 use crate::backup::mirror::MirroredLogReader;
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
@@ -37,11 +37,13 @@ pub fn adopt_retained_records(
         holds: Vec::new(),
         has_alarm: true,
     });
-    Ok(Some(RetentionEvent::Violation(format!(
+    let text = format!(
         "the copy keeps {} erased records of this dropped collection, and the monitor has lost the reason; after --acknowledge, it \
          keeps them only for the minimum age",
         retained.count()
-    ))))
+    );
+    let id = format!("retained {id} {}", inputs.now_us);
+    Ok(Some(RetentionEvent::new(RetentionEventKind::Violation, id, text)))
 }
 
 /// Judges the record `leaf` of a system collection, which describes a dropped collection. A restore can repeat such a
@@ -67,9 +69,13 @@ pub fn audit_drop(
         // The monitor cannot read the end of the log. It can have raised the minimum after an erasure, and released
         // holds.
         let min_days = audit_state.rules.min_days;
-        let newest_record_result =
-            log.as_ref().filter(|_| min_days > 0).map(MirroredLogReader::newest_record_us);
-        let newest_us = newest_record_result.transpose()?.flatten();
+        let newest_us = match &log {
+            _ if min_days == 0 => None,
+            Some(log) => log.newest_record_us()?,
+            None => {
+                Some(audit_state.newest_us).filter(|it| *it > 0 && !audit_state.is_newest_erased)
+            }
+        };
         let until_us = newest_us.map_or(0, |it| add_days(it, min_days));
         // `written_after` has lower bounds of the write times by the monitor's clock, if commit times are early.
         let write_time_bound = audit_state.written_after.last().filter(|_| newest_us.is_some());
@@ -93,26 +99,28 @@ pub fn audit_drop(
             has_alarm,
             ..DeferredRemoval::default()
         });
-        events.push(RetentionEvent::Removal(describe("dropped")));
+        events.push(removal_summary(describe("dropped")));
+        events.push(RetentionEvent::of_drop_leaf(descriptor, leaf));
         if violation.is_none() && is_early {
             let text = format!(
                 "the drop {} is suspicious: its records are younger than their commit times; {}",
                 format_time_and_actor(leaf),
                 too_young_message(min_days, observed_until_us)
             );
-            events.push(RetentionEvent::Unchecked("erasures", text));
+            let kind = RetentionEventKind::SuspiciousRemoval;
+            events.push(RetentionEvent::at_leaf(kind, "suspicious drop", leaf, text));
         }
         events.extend(violation.map(|violation| {
-            RetentionEvent::Violation(format!(
-                "the drop {} breaks a rule: {violation}",
-                format_time_and_actor(leaf)
-            ))
+            let text =
+                format!("the drop {} breaks a rule: {violation}", format_time_and_actor(leaf));
+            RetentionEvent::at_leaf(RetentionEventKind::Violation, "forbidden drop", leaf, text)
         }));
     }
     if descriptor.status == CollectionStatus::Purged
         && !std::mem::replace(&mut audit_state.is_purged, true)
     {
-        events.push(RetentionEvent::Removal(describe("purged")));
+        events.push(removal_summary(describe("purged")));
+        events.push(RetentionEvent::of_drop_leaf(descriptor, leaf));
     }
     Ok(events)
 }

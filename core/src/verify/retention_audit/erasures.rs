@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::{
     AdminLeaf, AuditInputs, CollectionAuditState, DeferredRemoval, EXPIRY_TOLERANCE_US,
-    MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionRules, add_days, format_time_and_actor,
-    to_timestamp, too_young_message,
+    MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionEventKind, RetentionRules, add_days,
+    format_time_and_actor, to_timestamp, too_young_message,
 };
 use crate::backup::mirror::MirroredLogReader;
 use crate::collection::descriptor::LegalHold;
@@ -130,14 +130,12 @@ impl ErasedRecordsSummary {
             format_time_and_actor(leaf)
         );
         let violation_event = violation.map(|violation| {
-            RetentionEvent::Violation(format!("{description}, breaks a rule: {violation}"))
+            let text = format!("{description}, breaks a rule: {violation}");
+            RetentionEvent::at_leaf(RetentionEventKind::Violation, "violation", leaf, text)
         });
         let suspicion_event = suspicion.map(|suspicion| {
-            // `Unchecked` reports something that the monitor should check and cannot, with its topic.
-            RetentionEvent::Unchecked(
-                "erasures",
-                format!("{description}, is suspicious: {suspicion}"),
-            )
+            let text = format!("{description}, is suspicious: {suspicion}");
+            RetentionEvent::at_leaf(RetentionEventKind::SuspiciousRemoval, "suspicion", leaf, text)
         });
         (removal, violation_event.or(suspicion_event))
     }

@@ -13,6 +13,7 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};
+use crate::shard::erasure::postponed::REQUEST_FIELD;
 
 /// The fields that a stored leaf and a received one have in common.
 pub(super) struct LeafFields<'a> {
@@ -68,11 +69,20 @@ pub struct LogSummary {
     pub(super) time_check: TimeCheck,
     pub(super) cdc_writer_check: CdcWriterCheck,
     pub(crate) admin_leaves: Vec<AdminLeaf>,
+    /// The requests for an erasure that a rule or a hold has postponed.
+    pub(super) erasure_requests: Vec<(AdminLeaf, Erasure)>,
 }
 
 /// Whether the collection `name` describes the collections of a group.
 pub(crate) fn is_system_collection(name: &str) -> bool {
     name.split('.').next() == Some(SYSTEM_COLLECTION_NAME)
+}
+
+/// The postponed erasure in the body of the settings leaf `seq`. `None` for other settings leaves.
+fn requested_erasure(body: &Bytes, seq: u64) -> Option<Erasure> {
+    let object = Document::from_canonical(body.clone()).ok()?.try_to_object().ok()?;
+    let request = Document::from_value(object.get(REQUEST_FIELD)?.as_object()?).ok()?;
+    Erasure::from_document(&request, seq).ok()
 }
 
 impl LogSummary {
@@ -139,6 +149,13 @@ impl LogSummary {
             (LeafKind::Erasure | LeafKind::Incarnation, Some(_)) => true,
             (_, Some(body)) => max_days_of(kind, body).is_some(),
         };
+        if let Some(body) = body.filter(|_| kind == LeafKind::Settings)
+            && let Some(request) = requested_erasure(body, seq)
+        {
+            let leaf =
+                AdminLeaf { kind, seq, time_us, actor: actor.map(str::to_owned), body: None };
+            self.erasure_requests.push((leaf, request));
+        }
         if is_admin_leaf {
             // A copy of the body does not keep its whole block in memory.
             let body = body.map(|body| Bytes::copy_from_slice(body));
@@ -162,6 +179,7 @@ impl LogSummary {
         self.time_check.append(next.time_check);
         self.cdc_writer_check.append(next.cdc_writer_check);
         self.admin_leaves.extend(next.admin_leaves);
+        self.erasure_requests.extend(next.erasure_requests);
         self.bodyless_seqs.add(&next.bodyless_seqs);
     }
 

@@ -9,19 +9,24 @@ mod audit_state;
 mod cdc_writer;
 mod drops;
 mod erasures;
+mod event;
 mod log_summary;
+mod restores;
 mod times;
 mod verdict;
 
 use std::ops::Range;
 
+use self::audit_state::RetentionShortening;
 pub use self::audit_state::{
     CollectionAuditState, CollectionAuditStates, DeferredRemoval, RetentionRules, deferred_removals,
 };
 use self::drops::{adopt_retained_records, audit_drop};
 use self::erasures::ErasedRecordsSummary;
+pub use self::event::{ErasureEntry, RetentionEvent, RetentionEventKind};
 pub use self::log_summary::LogSummary;
 pub(crate) use self::log_summary::{AdminLeaf, is_system_collection};
+use self::restores::restore_event;
 use crate::backup::mirror::{BackupMirror, MirroredLogReader};
 use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::document::Timestamp;
@@ -29,7 +34,7 @@ use crate::error::Result;
 use crate::maps::audit::MapAuditResult;
 use crate::proof::assessment::removals::ENTRIES_MAX;
 use crate::proof::assessment::{FUTURE_US_MAX, count_with_noun};
-use crate::proof::{Leaf, LeafKind, Removals, hash_leaf};
+use crate::proof::{Leaf, LeafKind, RemovalKind, Removals, hash_leaf};
 
 /// Passes the verified leaves of a range of one log to a function, in batches.
 pub type LeafBatchReader<'a> =
@@ -40,23 +45,6 @@ const DAY_US: i64 = 86_400_000_000;
 /// (docs/guides/retention.md). A removal that is early by less causes no alarm, and only waits.
 const MIN_AGE_TOLERANCE_US: i64 = 2 * DAY_US;
 const EXPIRY_TOLERANCE_US: i64 = 30 * DAY_US;
-
-/// Something that the owner of the monitor must learn.
-#[derive(Debug, PartialEq, Eq)]
-pub enum RetentionEvent {
-    /// A removal.
-    Removal(String),
-    /// The end of a legal hold.
-    HoldReleased(String),
-    /// A change that lets records expire earlier.
-    RetentionShortened(String),
-    /// A removal or a write that a rule forbids.
-    Violation(String),
-    /// Something that the monitor should check and cannot, with its topic.
-    Unchecked(&'static str, String),
-    /// Something suspicious that does not prevent success, with its topic.
-    Suspicious(&'static str, String),
-}
 
 /// The result for some leaves of one log. The monitor stores both parts at once.
 #[derive(Debug, Default)]
@@ -163,12 +151,7 @@ impl RetentionAuditor {
         let time_events = summary.time_check.audit(&mut audit_state, Some(inputs.now_us));
         let mut admin_events = audit_admin_leaves(&mut audit_state, id, summary, inputs)?;
         // `writer` is what is known about the PostgreSQL follower that owns the collection.
-        admin_events.extend(
-            summary
-                .check_cdc_writer(name, &mut audit_state.writer)
-                .into_iter()
-                .map(RetentionEvent::Violation),
-        );
+        admin_events.extend(summary.check_cdc_writer(name, &mut audit_state.writer));
         if !summary.seqs.is_empty() {
             audit_state.next_seq = summary.seqs.end;
             audit_state.head = summary.last_header_hash.unwrap_or(audit_state.head);
@@ -235,13 +218,36 @@ fn audit_admin_leaves(
         }
         let erased =
             ErasedRecordsSummary::read(&erasure, &audit_state.rules, copied_log.as_ref(), inputs)?;
+        let add_to = |removals: &mut Removals| {
+            let erased_at = (leaf.time_us, leaf.actor.as_deref());
+            let max_days = Some(audit_state.rules.max_days);
+            removals.add_erasure(&erasure, erased_at, max_days, |_| erased.youngest_us);
+        };
         // A full summary would leave out users and reasons.
         let mut last_summary = removals.pop_if(|it| it.0.len() < ENTRIES_MAX).unwrap_or_default();
-        let erased_at = (leaf.time_us, leaf.actor.as_deref());
-        last_summary.add_erasure(&erasure, erased_at, Some(audit_state.rules.max_days), |_| {
-            erased.youngest_us
-        });
+        add_to(&mut last_summary);
         removals.push(last_summary);
+        let mut single = Removals::default();
+        add_to(&mut single);
+        for removal in single.0 {
+            if removal.kind == RemovalKind::Expired {
+                let is_older = |it: &mut RetentionShortening| {
+                    erasure.positions.first().is_some_and(|first_seq| first_seq < it.seq)
+                };
+                events.extend(audit_state.shortening.take_if(is_older).map(|shortening| {
+                    let text = format!(
+                        "{}, and this has removed records that were stored before",
+                        shortening.text
+                    );
+                    RetentionEvent::at_leaf(RetentionEventKind::EarlyExpiry, "expiry", leaf, text)
+                }));
+            } else {
+                let kind = RetentionEventKind::Erasure(ErasureEntry::new(leaf, erasure.clone()));
+                events.push(RetentionEvent::at_leaf(kind, "erasure", leaf, removal.to_string()));
+            }
+        }
+        audit_state.is_newest_erased |=
+            audit_state.newest_seq.is_some_and(|seq| erasure.positions.contains(seq));
         undecided_count += erased.hold_undecided_count;
         let (deferred, event) =
             erased.audit(leaf, &erasure, &audit_state.rules, audit_state, inputs.now_us);
@@ -249,26 +255,24 @@ fn audit_admin_leaves(
         audit_state.waiting.push(deferred);
     }
     // A leaf of the kind `Incarnation` begins a new log generation, after a restore or a recovery.
-    if let Some(leaf) = summary.admin_leaves_of(LeafKind::Incarnation).last() {
-        audit_state.restored = Some(describe_restore(leaf, inputs)?);
+    for leaf in summary.admin_leaves_of(LeafKind::Incarnation) {
+        let event = restore_event(leaf, inputs)?;
+        audit_state.restored = Some(event.text.clone());
+        events.push(event);
     }
-    events.splice(
-        0..0,
-        removals.iter().flat_map(|it| &it.0).map(|it| RetentionEvent::Removal(it.to_string())),
-    );
+    let summaries = removals.iter().flat_map(|it| &it.0).map(|it| removal_summary(it.to_string()));
+    events.splice(0..0, summaries);
     if undecided_count > 0 {
-        let text = format!(
-            "{undecided_count} erased records were not compared with a legal hold, because"
-        );
-        events.push(match inputs.mirror {
-            Some(_) => {
-                RetentionEvent::Unchecked("erasures", format!("{text} the copy has never had them"))
+        let (kind, cause) = match inputs.mirror {
+            Some(_) => (RetentionEventKind::Unchecked("erasures"), "the copy has never had them"),
+            None => {
+                (RetentionEventKind::Suspicious("erasures"), "that needs a monitor with --copy")
             }
-            None => RetentionEvent::Suspicious(
-                "erasures",
-                format!("{text} that needs a monitor with --copy"),
-            ),
-        });
+        };
+        let text = format!(
+            "{undecided_count} erased records were not compared with a legal hold, because {cause}"
+        );
+        events.push(RetentionEvent::new(kind, format!("undecided {}", summary.seqs.end), text));
     }
     Ok(events)
 }
@@ -279,11 +283,12 @@ fn apply_rule_change(
     leaf: &AdminLeaf,
     events: &mut Vec<RetentionEvent>,
 ) -> Result<()> {
-    let CollectionAuditState { rules, ended_holds, .. } = audit_state;
+    let CollectionAuditState { rules, ended_holds, shortening, .. } = audit_state;
     let days_before = rules.max_days;
     for hold in rules.apply_leaf(leaf.kind, &leaf.document()?)? {
         let text = format!("the legal hold {hold:?} has ended {}", format_time_and_actor(leaf));
-        events.push(RetentionEvent::HoldReleased(text));
+        let label = format!("release {hold:?}");
+        events.push(RetentionEvent::at_leaf(RetentionEventKind::HoldReleased, &label, leaf, text));
         ended_holds.insert(hold, 0);
     }
     for hold in rules.holds.keys() {
@@ -293,7 +298,8 @@ fn apply_rule_change(
                 count_with_noun(erased_count, "record"),
                 format_time_and_actor(leaf)
             );
-            events.push(RetentionEvent::Suspicious("rules", text));
+            let kind = RetentionEventKind::Suspicious("rules");
+            events.push(RetentionEvent::at_leaf(kind, &format!("pause {hold:?}"), leaf, text));
         }
     }
     if leaf.seq > 0 && rules.max_days > 0 && (days_before == 0 || rules.max_days < days_before) {
@@ -302,23 +308,15 @@ fn apply_rule_change(
             count_with_noun(rules.max_days, "day"),
             format_time_and_actor(leaf)
         );
-        events.push(RetentionEvent::RetentionShortened(text));
+        *shortening = Some(RetentionShortening { seq: leaf.seq, text: text.clone() });
+        let kind = RetentionEventKind::RetentionShortened;
+        events.push(RetentionEvent::at_leaf(kind, "shortening", leaf, text));
     }
     Ok(())
 }
 
-/// Says which time the restore with this leaf has cut out of its log.
-fn describe_restore(leaf: &AdminLeaf, inputs: &AuditInputs<'_>) -> Result<String> {
-    let mut restored_to_us = leaf.time_us;
-    (inputs.read_leaves)(leaf.seq.saturating_sub(1)..leaf.seq, &mut |previous_leaves| {
-        restored_to_us = previous_leaves.last().map_or(restored_to_us, |it| it.time_us);
-        Ok(())
-    })?;
-    Ok(format!(
-        "was restored at {} to its state of {}, so any record that was stored between these times is lost",
-        to_timestamp(leaf.time_us),
-        to_timestamp(restored_to_us)
-    ))
+fn removal_summary(text: String) -> RetentionEvent {
+    RetentionEvent::new(RetentionEventKind::RemovalSummary, String::new(), text)
 }
 
 /// Refuses a correct map commitment whose time is after `now_us`. Its answers would claim to be complete up to that

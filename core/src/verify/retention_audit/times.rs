@@ -1,7 +1,8 @@
 //! Checks that the times of a log never decrease. A proof of a period relies on this.
 
 use super::{
-    CollectionAuditState, DAY_US, MIN_AGE_TOLERANCE_US, RetentionEvent, is_future, to_timestamp,
+    CollectionAuditState, DAY_US, MIN_AGE_TOLERANCE_US, RetentionEvent, RetentionEventKind,
+    is_future, to_timestamp,
 };
 use crate::proof::LeafKind;
 
@@ -18,8 +19,7 @@ pub(super) struct TimeCheck {
     latest_us: Option<i64>,
     /// The record with the earliest time.
     earliest_record: Option<RecordTime>,
-    /// The time of the last record.
-    last_record_us: Option<i64>,
+    last_record: Option<RecordTime>,
     /// A record that is dated before an earlier leaf.
     backdated_seq: Option<u64>,
 }
@@ -28,11 +28,10 @@ impl TimeCheck {
     /// Adds the next leaf.
     pub fn add(&mut self, kind: LeafKind, seq: u64, time_us: i64) {
         let earliest = (kind == LeafKind::Record).then_some(RecordTime { time_us, seq });
-        let last_record_us = earliest.map(|it| it.time_us);
         self.append(TimeCheck {
             latest_us: Some(time_us),
             earliest_record: earliest,
-            last_record_us,
+            last_record: earliest,
             backdated_seq: None,
         });
     }
@@ -42,7 +41,7 @@ impl TimeCheck {
         self.backdated_seq = self.backdated_seq.or(next.backdated_after(self.latest_us));
         self.earliest_record = self.earliest_record.into_iter().chain(next.earliest_record).min();
         self.latest_us = self.latest_us.max(next.latest_us);
-        self.last_record_us = next.last_record_us.or(self.last_record_us);
+        self.last_record = next.last_record.or(self.last_record);
     }
 
     /// A backdated record, if the leaves before this range have reached the time `before_us`.
@@ -72,7 +71,8 @@ impl TimeCheck {
                 "the record with seq {seq} is new, but has the time {}",
                 to_timestamp(time_us)
             );
-            events.push(RetentionEvent::Suspicious("time", text));
+            let id = format!("late {seq} {time_us}");
+            events.push(RetentionEvent::new(RetentionEventKind::Suspicious("time"), id, text));
         }
         if let Some((latest_us, now_us)) = self.latest_us.zip(now_us)
             && is_future(latest_us, now_us)
@@ -81,16 +81,23 @@ impl TimeCheck {
                 "it has entries that are dated in the future by this clock, up to {}, so records can have been erased too early",
                 to_timestamp(latest_us)
             );
-            events.push(RetentionEvent::Suspicious("time", text));
+            // A clock that stays ahead is one event a day, and not one for each write.
+            let id = format!("future {}", latest_us / DAY_US);
+            events.push(RetentionEvent::new(RetentionEventKind::Suspicious("time"), id, text));
         }
         if let Some(seq) = self.backdated_after(Some(audit_state.newest_us)) {
             let text = format!(
                 "the record with seq {seq} is dated before an earlier entry, so a proof of a period can leave it out"
             );
             // `Unchecked` reports something that the monitor should check but cannot. "time" is the topic.
-            events.push(RetentionEvent::Unchecked("time", text));
+            let id = format!("backdated {seq}");
+            events.push(RetentionEvent::new(RetentionEventKind::Unchecked("time"), id, text));
         }
-        audit_state.newest_us = self.last_record_us.unwrap_or(audit_state.newest_us);
+        if let Some(RecordTime { time_us, seq }) = self.last_record {
+            audit_state.newest_us = time_us;
+            audit_state.newest_seq = Some(seq);
+            audit_state.is_newest_erased = false;
+        }
         events
     }
 }

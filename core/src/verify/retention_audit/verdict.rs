@@ -4,99 +4,127 @@
 
 use super::cdc_writer::CdcWriterState;
 use super::{
-    AuditInputs, CollectionAuditState, LeafBatchReader, LogSummary, RetentionAuditor,
-    RetentionEvent,
+    AuditInputs, CollectionAuditState, ErasureEntry, LeafBatchReader, LogSummary, RetentionAuditor,
+    RetentionEvent, RetentionEventKind, format_time_and_actor,
 };
 use crate::collection::CollectionId;
 use crate::error::Result;
-use crate::proof::{Assessment, CheckStatus, LogName, VerifierKeys};
+use crate::proof::assessment::count_with_noun;
+use crate::proof::{Assessment, CheckStatus, Erasure, LeafKind, LogName, VerifierKeys};
+use crate::verify::VerifyReport;
 
 impl LogSummary {
     /// Warns of a backdated record in the collection `name`, and of leaves that are dated after `now_us`.
     pub(crate) fn assess_times(&self, name: &str, now_us: Option<i64>, verdict: &mut Assessment) {
         for event in self.time_check.audit(&mut CollectionAuditState::default(), now_us) {
-            if let RetentionEvent::Suspicious(topic, text)
-            | RetentionEvent::Unchecked(topic, text) = event
-            {
-                verdict.add_notice(topic, CheckStatus::Open, format!("{name}: {text}"));
-            }
+            verdict.add_notice("time", CheckStatus::Open, event.sentence(name));
         }
     }
 
     /// Adds the writes to a followed collection that its follower has not made. [`LogSummary::assess_retention_rules`] includes
     /// them.
     pub(crate) fn assess_cdc_writer(&self, name: &str, verdict: &mut Assessment) {
-        for text in self.check_cdc_writer(name, &mut CdcWriterState::default()) {
-            verdict.add_notice("rules", CheckStatus::Failed, format!("{name}: {text}"));
+        for event in self.check_cdc_writer(name, &mut CdcWriterState::default()) {
+            verdict.add_notice("rules", CheckStatus::Failed, event.sentence(name));
         }
     }
 
-    /// Adds the broken rules, the ended holds and the last restore of the log `origin`, as a monitor finds them in its
-    /// first round.
+    /// The events of the whole log `origin`, as a monitor finds them in its first round.
+    pub(crate) fn events(
+        &self,
+        origin: &str,
+        read_leaves: LeafBatchReader<'_>,
+        now_us: i64,
+    ) -> Result<Vec<(String, RetentionEvent)>> {
+        let name = LogName::of(origin).collection();
+        // An auditor without stored state and without a copy looks nothing up by the id.
+        let id = CollectionId([0; 16]);
+        let inputs = AuditInputs { read_leaves, mirror: None, now_us, progress: &|_| Ok(()) };
+        let findings = RetentionAuditor::default().evaluate(id, name, self, None, &inputs)?;
+        let mut events = findings.events;
+        let empty_log = findings.audit_states[&id.to_string()].empty_log_event(origin);
+        let own_events = self.postponed_erasures(read_leaves)?.into_iter().chain(empty_log);
+        events.extend(own_events.map(|event| (name.to_owned(), event)));
+        Ok(events)
+    }
+
+    /// The requests for an erasure that name a record which is not erased yet.
+    fn postponed_erasures(&self, read_leaves: LeafBatchReader<'_>) -> Result<Vec<RetentionEvent>> {
+        let erased = self.erased_positions()?;
+        let mut events = Vec::new();
+        for (leaf, request) in &self.erasure_requests {
+            let mut waiting = Erasure { records: 0, ..request.clone() };
+            waiting.positions.remove(&erased);
+            // A run of positions can include the headers of blocks.
+            for (first, last) in waiting.positions.runs().to_vec() {
+                read_leaves(first..last + 1, &mut |leaves| {
+                    let records = leaves.iter().filter(|it| it.kind == LeafKind::Record);
+                    waiting.records += records.count() as u64;
+                    Ok(())
+                })?;
+            }
+            if waiting.records > 0 {
+                let text = format!(
+                    "the erasure of {}, requested {}, reason {:?}, waits for the end of a rule or a hold",
+                    count_with_noun(waiting.records, "record"),
+                    format_time_and_actor(leaf),
+                    waiting.reason
+                );
+                let kind = RetentionEventKind::PostponedErasure(ErasureEntry::new(leaf, waiting));
+                events.push(RetentionEvent::at_leaf(kind, "request", leaf, text));
+            }
+        }
+        Ok(events)
+    }
+
+    /// Adds the broken rules, the ended holds and the restores of the log `origin` to `report`.
     pub(crate) fn assess_retention_rules(
         &self,
         origin: &str,
         keys: &VerifierKeys,
         read_leaves: LeafBatchReader<'_>,
         now_us: i64,
-        verdict: &mut Assessment,
+        report: &mut VerifyReport,
     ) -> Result<()> {
+        use RetentionEventKind as Kind;
+
         // The rules are only known from the first leaf on.
         if !self.seqs.contains(&0) {
             return Ok(());
         }
-        // An auditor without stored state and without a copy looks nothing up by the id.
-        let id = CollectionId([0; 16]);
-        let inputs = AuditInputs { read_leaves, mirror: None, now_us, progress: &|_| Ok(()) };
-        let findings = RetentionAuditor::default().evaluate(
-            id,
-            LogName::of(origin).collection(),
-            self,
-            None,
-            &inputs,
-        )?;
-        for (name, event) in findings.events {
-            match event {
-                // The report lists the removals, and `assess_times` has the times.
-                RetentionEvent::Removal(_)
-                | RetentionEvent::Suspicious("time", _)
-                | RetentionEvent::Unchecked("time", _) => {}
-                RetentionEvent::Violation(text) => {
-                    verdict.add_notice("rules", CheckStatus::Failed, format!("{name}: {text}"))
+        let verdict = &mut report.assessment;
+        let log = LogName::of(origin);
+        for (name, event) in self.events(origin, read_leaves, now_us)? {
+            let text = event.sentence(&name);
+            match event.kind {
+                // The report has its own lines about drops.
+                Kind::RemovalSummary | Kind::Drop => continue,
+                // The report lists the removals and the changes of rules, and `assess_times` has the times.
+                Kind::Erasure(_)
+                | Kind::EarlyExpiry
+                | Kind::Suspicious("time")
+                | Kind::Unchecked("time") => {}
+                Kind::Violation => verdict.add_notice("rules", CheckStatus::Failed, text),
+                Kind::Unchecked(_)
+                | Kind::SuspiciousRemoval
+                | Kind::LostRule
+                | Kind::Suspicious("rules") => verdict.add_notice("rules", CheckStatus::Open, text),
+                Kind::HoldReleased | Kind::RetentionShortened | Kind::PostponedErasure(_) => {
+                    verdict.add_caveat("retention", CheckStatus::Proven, text)
                 }
-                RetentionEvent::Unchecked(_, text) | RetentionEvent::Suspicious("rules", text) => {
-                    verdict.add_notice("rules", CheckStatus::Open, format!("{name}: {text}"))
-                }
-                RetentionEvent::HoldReleased(text) | RetentionEvent::RetentionShortened(text) => {
-                    verdict.add_caveat("retention", CheckStatus::Proven, format!("{name}: {text}"))
-                }
-                RetentionEvent::Suspicious(_, text) => {
-                    verdict.add_caveat("retention", CheckStatus::Open, format!("{name}: {text}"))
+                Kind::Suspicious(_) => verdict.add_caveat("retention", CheckStatus::Open, text),
+                Kind::Restore(_) | Kind::EmptyLog(_) if name.starts_with('_') => continue,
+                // `separates` returns whether the owner of the keys has accepted the two logs as different histories.
+                Kind::Restore(number) | Kind::EmptyLog(number) => {
+                    let earlier_log = LogName { number: number.saturating_sub(1), ..log };
+                    match keys.separates(earlier_log, LogName { number, ..log }) {
+                        true => verdict.add_caveat("restores", CheckStatus::Open, text),
+                        false => verdict.add_notice("restores", CheckStatus::Open, text),
+                    }
                 }
             }
+            report.events.push((name, event));
         }
-
-        findings.audit_states[&id.to_string()].assess_replacement(origin, keys, verdict);
         Ok(())
-    }
-}
-
-impl CollectionAuditState {
-    /// Names the restore or the drop, if the log `origin` is not the first one of its collection.
-    pub fn assess_replacement(&self, origin: &str, keys: &VerifierKeys, verdict: &mut Assessment) {
-        let log = LogName::of(origin);
-        let name = log.collection();
-        // The `number` of a log is its generation.
-        if log.number <= 1 || name.starts_with('_') {
-            return;
-        }
-        let created_text = "began empty after a drop or a restore, so an earlier collection of this name can have had other records";
-        // `restored` is a sentence about the last restore or recovery of the log.
-        let text = format!("{name:?} {}", self.restored.as_deref().unwrap_or(created_text));
-        // `separates` returns whether the owner of the keys has accepted the two logs as different histories.
-        match keys.separates(LogName { number: log.number - 1, ..log }, log) {
-            true => verdict.add_caveat("restores", CheckStatus::Open, text),
-            false => verdict.add_notice("restores", CheckStatus::Open, text),
-        }
     }
 }

@@ -7,20 +7,21 @@ use std::sync::atomic::AtomicBool;
 use blockdb::api::trust::notes_in_state_file;
 use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::{Host, read_if_exists};
-use blockdb::proof::assessment::{self, HistoryMatch};
-use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
-use blockdb::{Code, Error, Result};
+use blockdb::proof::assessment::{self, HistoryMatch, count_with_noun};
+use blockdb::proof::{Acceptance, Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
+use blockdb::{Code, Error, Result, Timestamp};
 
 use super::auditor_settings::{AuditorSettings, DatabaseAddress};
+use super::journal::{AuditCommand, CheckRecord, DATABASE_SUBJECT, Finding, Journal};
+use super::options::successor_origin;
 use super::root_history::RootHistory;
-use super::state::AlarmKind;
 use super::state_store::{self, MonitorStateStore};
-use super::{CHECKPOINTS_FILE, Monitor, MonitorOptions, RoundPurpose};
+use super::{CHECKPOINTS_FILE, Monitor, MonitorOptions};
 
 const EXPORT_ADVICE: &str =
     "send the output of `blockdb auditor export` with the request for a new file";
 
-/// The folder with the keys, the required witnesses, the verified history, and the accepted restores and drops of one database.
+/// The folder with the keys, the required witnesses, the verified history, and the journal of findings of one database.
 #[derive(Clone, Debug)]
 pub struct AuditorFolder {
     pub(super) path: PathBuf,
@@ -95,7 +96,19 @@ impl AuditorFolder {
 
     /// The auditor's file: the keys, the witnesses, the accepted logs and the newest verified checkpoints. It has no secret.
     pub fn trusted_keys(&self) -> Result<VerifierKeys> {
+        let journal = Journal::read(&self.path)?;
+        let mut keys = self.keys_with_checkpoints(&journal)?;
+        // A line `accept` is how a file of keys says that a log has ended. It is gone when the log returns.
+        for origin in journal.ended_logs() {
+            keys.accept(Acceptance::of(&successor_origin(origin)))?;
+        }
+        Ok(keys)
+    }
+
+    /// The keys, the logs that rounds follow, and the newest verified checkpoints.
+    pub(super) fn keys_with_checkpoints(&self, journal: &Journal) -> Result<VerifierKeys> {
         let mut keys = self.settings.trusted_keys()?;
+        journal.add_followed_logs(&mut keys)?;
         let path = self.path.join(CHECKPOINTS_FILE);
         if let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? {
             for note in notes_in_state_file(&bytes, &path)? {
@@ -118,70 +131,20 @@ impl AuditorFolder {
         Ok(options)
     }
 
-    /// Accepts the restores, drops and broken rules that the last verdict has reported, and closes its alarms. Returns a sentence about
-    /// each. A log that still contradicts itself raises its alarm again.
-    ///
-    /// `new_origin` names a further replacing log, which a refused file has shown. Fails with `precondition_failed` if
-    /// the database was rolled back to an older copy, also if that copy has taken writes since.
-    pub fn accept(&mut self, new_origin: Option<&str>) -> Result<Vec<String>> {
-        let mut store = MonitorStateStore::open(&self.path, Host::real().clock)?;
-        if let Some(current) = AuditorSettings::read(&self.path)? {
-            self.settings = current;
-        }
-        if store.state.has_rollback() {
-            let detail = "the last verdict has found an older copy of the database or a rewritten history, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
-            return Err(Error::new(Code::PreconditionFailed, detail));
-        }
-        let mut reported = std::mem::take(&mut self.settings.reported);
-        if let Some(origin) = new_origin {
-            let mut keys = self.settings.trusted_keys()?;
-            keys.add_rule(&format!("accept {origin}"))?;
-            if keys.logs(origin).is_empty() {
-                return Err(Error::invalid(format!(
-                    "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
-                )));
-            }
-            // `replacing` has the origins of new logs that do not continue the verified ones of their names.
-            reported.replacing.insert(origin.to_owned());
-        }
-        let quoted_collection_name =
-            |origin: &str| format!("{:?}", LogName::of(origin).collection());
-        let mut sentences = Vec::new();
-        sentences.extend(reported.replacing.iter().map(|it| {
-            format!(
-                "{} continues without all that you have verified, as {it}",
-                quoted_collection_name(it)
-            )
-        }));
-        sentences.extend(
-            reported
-                .dropped
-                .iter()
-                .map(|it| format!("the collection {} is gone", quoted_collection_name(it))),
-        );
-        sentences.extend(reported.warnings.iter().cloned());
-        // An `Absence` alarm only says that something could not be verified for too long.
-        for alarm in
-            store.state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence)
-        {
-            let log = LogName::of(&alarm.subject);
-            if reported.replacing.iter().all(|it| LogName::of(it).collection() != log.collection())
-            {
-                sentences.push(format!(
-                    "the alarm of {} about {} is closed, and returns if its cause stays",
-                    alarm.raised_at,
-                    quoted_collection_name(&alarm.subject)
-                ));
-            }
-        }
-        self.settings.accepted.replacing.extend(reported.replacing);
-        self.settings.accepted.dropped.extend(reported.dropped);
-        self.settings.accepted.warnings.extend(reported.warnings);
-        self.settings.trusted_keys()?;
-        self.settings.store(&self.path)?;
-        store.state.acknowledge_alarms();
-        store.save()?;
-        Ok(sentences)
+    /// Stores in the journal that `command` has checked `scope`, such as a file, with this `verdict`.
+    pub fn record_check(&self, command: AuditCommand, scope: &str, verdict: &str) -> Result<()> {
+        let time = Timestamp::from_micros(Host::real().clock.wall_us()).to_string();
+        let check =
+            CheckRecord { time, command, scope: scope.to_owned(), verdict: verdict.to_owned() };
+        Journal::read(&self.path)?.record_check(check)
+    }
+
+    /// Stores the finding about `error`, if it shows that the database contradicts a checkpoint from another place.
+    pub fn record_contradiction(&self, error: &Error) -> Result<()> {
+        let finding = Finding::of_error(DATABASE_SUBJECT, error)
+            .filter(|_| error.code() == Code::IntegrityViolation);
+        let now_us = Host::real().clock.wall_us();
+        Journal::read(&self.path)?.record(Vec::from_iter(finding), AuditCommand::Verify, now_us)
     }
 
     /// Whether the verified history contains `checkpoint`, in its own log or in the log that has replaced it. `None`
@@ -228,8 +191,7 @@ impl AuditorFolder {
     /// Runs one round. Returns its worst problem.
     fn catch_up(&self, address: &DatabaseAddress) -> Result<()> {
         let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
-        monitor.purpose = RoundPurpose::InternalCheck;
-        monitor.run_once(&AtomicBool::new(false))?;
+        monitor.run_single_round(AuditCommand::Check, None, &AtomicBool::new(false))?;
         // `outcome_error` is the worst open problem, if there is one.
         monitor.outcome_error().map_or(Ok(()), Err)
     }
@@ -268,7 +230,10 @@ impl assessment::VerifiedHistory for AuditorFolder {
         // `Same` means that the verified log has had this state, and `Other` that it never had it.
         Ok(match is_in_history {
             Some(true) => HistoryMatch::Same,
-            Some(false) => HistoryMatch::Other,
+            Some(false) => {
+                self.record_other_history(checkpoint)?;
+                HistoryMatch::Other
+            }
             None => {
                 HistoryMatch::Unknown(format!("{reason}; run `blockdb verify`, or {EXPORT_ADVICE}"))
             }
@@ -276,14 +241,21 @@ impl assessment::VerifiedHistory for AuditorFolder {
     }
 
     fn warnings(&self, origin: &str) -> Result<Vec<String>> {
-        let log = LogName::of(origin);
+        let collection = LogName::of(origin).collection();
+        let journal = Journal::read(&self.path)?;
         let state = state_store::read_state(&self.path)?;
-        let open_alarms =
-            state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence);
-        let open_alarms =
-            open_alarms.filter(|it| LogName::of(&it.subject).collection() == log.collection());
-        Ok(open_alarms
-            .map(|it| format!("your folder has an open alarm about this collection: {}", it.detail))
-            .collect())
+        let (own, others): (Vec<Finding>, Vec<Finding>) =
+            super::verdict::open_findings(&journal, &state, 0)
+                .into_iter()
+                .partition(|it| it.collection() == collection || self.database_address().is_none());
+        let describe = |it: &Finding| format!("finding {} is not accepted: {}", it.number, it.text);
+        let mut warnings: Vec<String> = own.iter().map(describe).collect();
+        if !others.is_empty() {
+            warnings.push(format!(
+                "your folder has {} about other parts of the database, which `blockdb verify` lists",
+                count_with_noun(others.len() as u64, "open finding")
+            ));
+        }
+        Ok(warnings)
     }
 }

@@ -1,18 +1,16 @@
-//! The file `auditor.json`: what an auditor trusts, where the database is, and what the auditor has accepted. It makes the folder of a
+//! The file `auditor.json`: what an auditor trusts, and where the database is. It makes the folder of a
 //! monitor that of an auditor. Only the holder of the folder's lock writes it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::{Host, read_if_exists, replace_file};
-use blockdb::proof::{Acceptance, Assessment, Requirement, VerifierKeys};
+use blockdb::proof::{Acceptance, VerifierKeys};
 use blockdb::{Code, ConnectOptions, Error, Result};
 use serde::{Deserialize, Serialize};
 
 const SETTINGS_FILE: &str = "auditor.json";
 const SETTINGS_FILE_VERSION: u32 = 1;
-/// The topics whose warnings are about events in the past. They would stay for ever, so an auditor can accept them.
-const PAST_EVENT_TOPICS: [&str; 4] = ["checked files", "rules", "restores", "drops"];
 
 /// How an auditor reaches the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +44,7 @@ impl DatabaseAddress {
     }
 }
 
-/// Restores, drops and warnings that only the auditor can accept as legitimate.
+/// Restores, drops and warnings, as version 0.2 has stored them. They are only read, for the journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryIncidents {
     /// The origins of logs that do not continue the verified ones of their names.
@@ -63,8 +61,9 @@ pub struct AuditorSettings {
     pub address: Option<DatabaseAddress>,
     /// In the form of a file of verifier keys.
     pub keys: String,
-    /// What the last verdict has reported.
+    /// What the last verdict of version 0.2 has reported.
     pub reported: HistoryIncidents,
+    /// What was accepted with that version.
     pub accepted: HistoryIncidents,
     /// Whether the last monitor of this folder had a webhook.
     pub has_webhook: bool,
@@ -99,25 +98,12 @@ impl AuditorSettings {
         replace_file(&*Host::real().vfs, &folder.join(SETTINGS_FILE), &json)
     }
 
-    /// The trusted keys, with the accepted logs.
+    /// The trusted keys, with the logs that were accepted with version 0.2.
     pub fn trusted_keys(&self) -> Result<VerifierKeys> {
         let mut keys = VerifierKeys::parse(&self.keys)?;
-        let successors =
-            self.accepted.dropped.iter().map(|it| super::options::successor_origin(it));
-        for origin in self.accepted.replacing.iter().cloned().chain(successors) {
-            keys.accept(Acceptance::of(&origin))?;
+        for origin in &self.accepted.replacing {
+            keys.accept(Acceptance::of(origin))?;
         }
         Ok(keys)
-    }
-
-    /// Removes the accepted warnings from `verdict`, and notes the others as reported.
-    pub fn remove_accepted_warnings(&mut self, verdict: &mut Assessment) {
-        let is_past_event_warning =
-            |it: &Requirement| it.is_warning && PAST_EVENT_TOPICS.contains(&&*it.topic);
-        verdict
-            .requirements
-            .retain(|it| !(is_past_event_warning(it) && self.accepted.warnings.contains(&it.text)));
-        let unaccepted = verdict.requirements.iter().filter(|it| is_past_event_warning(it));
-        self.reported.warnings.extend(unaccepted.map(|it| it.text.clone()));
     }
 }

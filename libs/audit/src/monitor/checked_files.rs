@@ -6,11 +6,12 @@
 use blockdb::hosting::system::{Host, if_exists, replace_file};
 use blockdb::hosting::text::hex;
 use blockdb::proof::{
-    Assessment, CheckStatus, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
+    Checkpoint, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
 };
-use blockdb::{Error, Result};
+use blockdb::{Error, Reason, Result};
 
 use super::AuditorFolder;
+use super::journal::{AuditCommand, DATABASE_SUBJECT, Finding, FindingKind, Journal, Severity};
 
 const CHECKED_DIR: &str = "checked";
 const EXTENSION: &str = "checkpoint";
@@ -45,19 +46,45 @@ impl AuditorFolder {
         Ok(())
     }
 
-    /// Reports each checked file whose checkpoint contradicts the verified history of the database.
-    pub(super) fn assess_saved_checkpoints(&self, assessment: &mut Assessment) -> Result<()> {
-        for KeptCheckpoint { checkpoint, .. } in self.saved_checkpoints()? {
+    /// The findings about the checked files whose checkpoints contradict the verified history of the database.
+    pub(super) fn findings_of_checked_files(&self) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        for KeptCheckpoint { checkpoint, note } in self.saved_checkpoints()? {
             if self.history_contains(&checkpoint)? == Some(false) {
-                let name = LogName::of(&checkpoint.origin).collection();
-                let text = format!(
-                    "a file of {name:?} that you have checked is of another history than the database (its root is {}); check your files again",
-                    hex(&checkpoint.root)
-                );
-                assessment.add_notice("checked files", CheckStatus::Failed, text);
+                findings
+                    .push(Finding { evidence: Some(note), ..other_history_finding(&checkpoint) });
             }
         }
-        Ok(())
+        Ok(findings)
+    }
+
+    /// Stores that a signed file has `checkpoint`, which the verified history has never had.
+    pub(super) fn record_other_history(&self, checkpoint: &Checkpoint) -> Result<()> {
+        self.record_finding_of_check(other_history_finding(checkpoint))
+    }
+
+    /// Stores that the signed file `file_name` was refused with `error`, if that shows a second history and nothing else
+    /// can find it. With a database, a round finds a restore and the comparison with the verified history finds a fork.
+    pub fn record_refused_file(&self, file_name: &str, error: &Error) -> Result<()> {
+        if error.reason() != Some(Reason::OtherHistory) || self.database_address().is_some() {
+            return Ok(());
+        }
+        let detail =
+            format!("the file {file_name:?} is of another history than your earlier files");
+        let id = format!("file {}", error.detail());
+        let kind = FindingKind::OtherHistory;
+        self.record_finding_of_check(Finding::new(
+            kind,
+            Severity::Failure,
+            DATABASE_SUBJECT,
+            id,
+            &detail,
+        ))
+    }
+
+    fn record_finding_of_check(&self, finding: Finding) -> Result<()> {
+        let now_us = Host::real().clock.wall_us();
+        Journal::read(&self.path)?.record(vec![finding], AuditCommand::Check, now_us)
     }
 
     fn saved_checkpoints(&self) -> Result<Vec<KeptCheckpoint>> {
@@ -78,6 +105,16 @@ impl AuditorFolder {
         checkpoints.sort_by(|a, b| a.note.cmp(&b.note));
         Ok(checkpoints)
     }
+}
+
+fn other_history_finding(checkpoint: &Checkpoint) -> Finding {
+    let name = LogName::of(&checkpoint.origin).collection();
+    let root = hex(&checkpoint.root);
+    let text = format!(
+        "a file of {name:?} that you have checked is of another history than the database (its root is {root}); check your files again"
+    );
+    let id = format!("file {root}");
+    Finding { text, ..Finding::new(FindingKind::OtherHistory, Severity::Failure, name, id, "") }
 }
 
 /// Whether a signature line of a note is an extension of BlockDB, named `blockdb/NAME`. The origin of a log has more

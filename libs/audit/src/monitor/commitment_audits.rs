@@ -10,10 +10,11 @@ use blockdb::hosting::system::{
 };
 use blockdb::proof::answer::AuditedCommitment;
 use blockdb::proof::{Hash, KeyKind, SigningKey};
-use blockdb::{Code, Error, Result};
+use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::journal::{Finding, FindingKind, Severity};
 use super::{Monitor, MonitorLogLevel, MonitorOptions};
 
 /// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest valid
@@ -198,7 +199,6 @@ impl Monitor {
             }
         }
         let now_us = self.state_store.now_us();
-        let state = &mut self.state_store.state;
         let describe = |problems: &[(u64, &String)], problem: &str| {
             let (seq, reason) = problems.first()?;
             let more_suffix = if problems.len() > 1 {
@@ -210,24 +210,23 @@ impl Monitor {
                 "the statement at seq {seq} {problem}{more_suffix}, so its proven results can be incomplete: {reason}"
             ))
         };
-        let invalid_detail = describe(&invalid, "is false");
-        let unchecked_detail = describe(&unchecked, "was not checked");
-        let error = invalid_detail.map(|detail| Error::new(Code::IntegrityViolation, detail));
-        let new_alarm = error
-            .as_ref()
-            .and_then(|error| state.raise_contradiction(collection, error, &[], now_us));
-        if let Some(detail) = &unchecked_detail {
+        let subject = self.state_store.state.failure_subject(collection);
+        let finding = |kind, severity, problems: &[(u64, &String)], problem| {
+            let id = format!("statement {subject} {}", problems.first()?.0);
+            Some(Finding::new(kind, severity, &subject, id, &describe(problems, problem)?))
+        };
+        let invalid = finding(FindingKind::Contradiction, Severity::Failure, &invalid, "is false");
+        // An erasure soon after a statement causes this, so it needs no acceptance.
+        let skipped =
+            finding(FindingKind::Unchecked, Severity::Note, &unchecked, "was not checked");
+        if let Some(skipped) = &skipped {
             let seqs: Vec<u64> = unchecked.iter().map(|(seq, _)| *seq).collect();
-            state.record_unchecked(collection, &seqs, detail.clone(), now_us);
-        }
-        self.publish_alarms(new_alarm.as_slice())?;
-        // A log that has an open alarm gets no second one.
-        let detail_without_alarm =
-            error.filter(|_| new_alarm.is_none()).map(|error| error.detail().to_owned());
-        for detail in detail_without_alarm.into_iter().chain(unchecked_detail) {
+            let detail = skipped.detail().to_owned();
+            self.state_store.state.record_unchecked(collection, &seqs, detail, now_us);
             // With `true`, the unproven statement prevents the success of the round.
-            self.report_unproven("completeness", format!("{collection}: {detail}"), true);
+            self.report_unproven("completeness", skipped.text.clone(), true);
         }
+        self.record(invalid.into_iter().chain(skipped).collect())?;
         self.audit_signer.sign(&self.state_store.host, collection, &valid_commitments)?;
         valid_commitments.retain(|it| it.map.is_none());
         if !valid_commitments.is_empty() {

@@ -1,12 +1,39 @@
 //! `verify` for an auditor with a folder: a round of the monitor that also reads the leaves of earlier rounds again,
 //! and reports on all.
 
-use blockdb::proof::{Assessment, CheckStatus, Requirement};
-use blockdb::{Code, Db, Error, Result, VerifyOptions, VerifyReport};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::auditor_settings::HistoryIncidents;
-use super::state::AlarmKind;
-use super::{AuditorFolder, Monitor, MonitorOptions, RoundPurpose, state_store};
+use blockdb::hosting::checker::RetentionEventKind;
+use blockdb::proof::{CheckStatus, LogName, Requirement};
+use blockdb::{Code, Db, Error, Fault, Reason, Result, Timestamp, VerifyOptions, VerifyReport};
+
+use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};
+use super::recording::{findings_of_full_read, is_settled};
+use super::state::{MonitorState, SERVER_SUBJECT};
+use super::{AuditorFolder, Monitor, MonitorOptions, state_store, verdict};
+
+/// Limit of the findings that one run makes of the faults of one collection. A damaged file can have millions.
+const FAULT_FINDINGS_MAX: usize = 5;
+
+/// The result of [`AuditorFolder::audit`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Audit {
+    /// What was read. Its assessment is the verdict, which includes all open findings.
+    pub report: VerifyReport,
+    /// The findings that are not accepted, the new ones first.
+    pub findings: Vec<Finding>,
+    /// The notes that no earlier `verify` has shown, such as erasures.
+    pub new_notes: Vec<Finding>,
+    /// The last earlier `verify`.
+    pub previous_check: Option<CheckRecord>,
+    /// When the run has ended.
+    pub time: Timestamp,
+    /// The address of the database.
+    pub address: String,
+    /// The database, or why it could not be verified.
+    pub database: Result<Db>,
+}
 
 /// Gets the number of leaves that were read, and the total.
 type ProgressFn<'a> = &'a (dyn Fn(u64, u64) + Sync);
@@ -22,7 +49,7 @@ impl FullVerification<'_> {
     /// Records the error that has ended the round, and returns a copy for the monitor's state. Fails if only an
     /// argument was wrong.
     pub fn record_failure(&mut self, error: Error) -> Result<Error> {
-        if matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound) {
+        if is_usage_error(&error) {
             return Err(error);
         }
         // `again` clones an error.
@@ -33,76 +60,141 @@ impl FullVerification<'_> {
 }
 
 impl AuditorFolder {
-    /// Verifies the database of `monitor_options`, and stores its state in the folder. The keys in `options` are not
-    /// used. If another monitor has locked the folder, the database is only compared with it. Also returns the
-    /// database.
+    /// [`AuditorFolder::audit`], which fails if the database could not be verified. Also returns the database.
     pub fn verify(
         &self,
         monitor_options: MonitorOptions,
         options: &VerifyOptions,
         progress: ProgressFn<'_>,
     ) -> Result<(VerifyReport, Db)> {
-        let mut locked_monitor = match Monitor::open(monitor_options.clone(), |_, _| {}) {
+        let Audit { report, database, .. } = self.audit(monitor_options, options, progress)?;
+        Ok((report, database?))
+    }
+
+    /// Verifies the database of `monitor_options`, and stores its state and the findings in the folder. The keys in
+    /// `options` are not used. If a monitor has locked the folder, only the findings are stored.
+    ///
+    /// It fails only for wrong options and for a fault of the folder, so that a server that is down hides no finding.
+    pub fn audit(
+        &self,
+        monitor_options: MonitorOptions,
+        options: &VerifyOptions,
+        progress: ProgressFn<'_>,
+    ) -> Result<Audit> {
+        let mut monitor = match Monitor::open(monitor_options.clone(), |_, _| {}) {
             Err(error) if error.code() == Code::Locked => None,
             opened => Some(opened?),
         };
-        let mut round_assessment = Assessment::default();
-        let report = match &mut locked_monitor {
-            Some(locked_monitor) => {
-                let report =
-                    self.verify_in_round(locked_monitor, &monitor_options, options, progress);
-                round_assessment = locked_monitor.assessment();
-                // The report lists all removals and ended holds, and not only the new ones.
-                round_assessment.requirements.retain(|it| {
-                    it.is_required
-                        || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
-                });
-                report
-            }
-            None => {
-                state_store::read_state(&self.path)?.assess(&mut round_assessment);
-                self.verify_read_only(&monitor_options, options, true, progress)
-            }
+        let report = match &mut monitor {
+            Some(monitor) => self.verify_in_round(monitor, &monitor_options, options, progress),
+            None => self.verify_read_only(&monitor_options, options, true, progress),
         };
-        // A server that stops responding must not hide an alarm.
-        let verified = report.and_then(|report| Ok((report, monitor_options.open_database()?)));
-        let (mut report, db) = verified.map_err(|error| match round_assessment.to_result() {
-            Err(alarm) if alarm.code() == Code::IntegrityViolation => alarm.note(error.detail()),
-            _ => error,
-        })?;
+        let (mut report, database) = match report {
+            Ok(report) => (report, monitor_options.open_database()),
+            Err(error) if is_usage_error(&error) => return Err(error),
+            Err(error) => (VerifyReport::default(), Err(error)),
+        };
 
-        // Merge the findings of the report into the verdict of the round.
-        let mut settings = locked_monitor
-            .as_ref()
-            .and_then(|it| it.settings.clone())
-            .unwrap_or_else(|| self.settings.clone());
-        self.assess_saved_checkpoints(&mut report.assessment)?;
-        settings.remove_accepted_warnings(&mut report.assessment);
-        if locked_monitor.is_some() {
-            settings.store(&self.path)?;
+        // Store what the report has beyond the round.
+        let now_us = monitor_options.clock.wall_us();
+        let state = state_store::read_state(&self.path)?;
+        let mut journal = Journal::read(&self.path)?;
+        let mut findings = self.findings_of_report(&report, &state, &journal)?;
+        findings.extend(self.findings_of_checked_files()?);
+        let error = database.as_ref().err();
+        findings.extend(
+            error
+                .filter(|_| monitor.is_none())
+                .and_then(|it| Finding::of_error(SERVER_SUBJECT, it)),
+        );
+        journal.record(findings, AuditCommand::Verify, now_us)?;
+
+        // Compute the verdict.
+        let shown_up_to = journal.shown_up_to(AuditCommand::Verify);
+        let findings = verdict::open_findings(&journal, &state, shown_up_to);
+        let is_new_note = |it: &&Finding| it.number > shown_up_to && it.severity == Severity::Note;
+        let new_notes: Vec<Finding> =
+            journal.findings().iter().filter(is_new_note).cloned().collect();
+        let mut lines = monitor.as_ref().map(round_lines).unwrap_or_default();
+        let is_history_described = monitor.is_some() && options.against.is_none();
+        lines.extend(report_lines(&report, is_history_described));
+        let mut assessment = verdict::assess(&findings, &state, lines);
+        for note in &new_notes {
+            let topic = match note.kind {
+                FindingKind::WeakenedRule => "retention",
+                FindingKind::Erasure | FindingKind::Unchecked => "erasures",
+                _ => "restores",
+            };
+            assessment.add_caveat(topic, CheckStatus::Proven, &*note.text);
         }
-        for finding in std::mem::take(&mut report.assessment.requirements) {
-            // The verdict of the round already describes the history.
-            let is_covered_by_round = finding.topic == "history"
-                && locked_monitor.is_some()
-                // `against` has further checkpoints that the logs must continue.
-                && options.against.is_none()
-                // `standing` is the status of a finding.
-                && (finding.standing == CheckStatus::Proven || !finding.is_required);
-            if !is_covered_by_round
-                && !round_assessment.requirements.iter().any(|it| is_duplicate(it, &finding))
-            {
-                round_assessment.requirements.push(finding);
+        if let Some(error) = error.filter(|_| !state.has_failures()) {
+            assessment.add_required("records", CheckStatus::Open, error.detail());
+        }
+        if !findings.is_empty() && !state.has_rollback() {
+            let advice = "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`";
+            assessment.add_caveat("next step", CheckStatus::Open, advice);
+        }
+        journal.mark_shown(AuditCommand::Verify)?;
+
+        // The exit status of a failed verdict is that of its finding, and not that of a server that is down.
+        let database = database.map_err(|error| match assessment.to_result() {
+            Err(failure) if failure.code() == Code::IntegrityViolation => {
+                failure.note(error.detail())
+            }
+            _ => error,
+        });
+        report.assessment = assessment;
+        Ok(Audit {
+            report,
+            findings,
+            new_notes,
+            previous_check: journal
+                .checks()
+                .iter()
+                .rfind(|it| it.command == AuditCommand::Verify)
+                .cloned(),
+            time: Timestamp::from_micros(now_us),
+            address: monitor_options.url,
+            database,
+        })
+    }
+
+    /// The findings about the faults and the events of `report`.
+    fn findings_of_report(
+        &self,
+        report: &VerifyReport,
+        state: &MonitorState,
+        journal: &Journal,
+    ) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        let mut counts = BTreeMap::new();
+        for fault in report.faults.iter().filter(|it| is_finding(it)) {
+            let count = counts.entry(&fault.collection).or_insert(0);
+            *count += 1;
+            // The round can have met the same fault.
+            let is_known = || {
+                journal
+                    .open()
+                    .any(|it| it.kind == FindingKind::Contradiction && it.detail() == fault.what)
+            };
+            if *count <= FAULT_FINDINGS_MAX && !is_known() {
+                findings.push(Finding::of_fault(fault));
             }
         }
-        let state = state_store::read_state(&self.path)?;
-        // An `Absence` alarm only says that something could not be verified for too long.
-        let has_alarm = state.alarms.iter().any(|it| it.is_open && it.kind != AlarmKind::Absence);
-        if has_alarm && !state.has_failures() || settings.reported != HistoryIncidents::default() {
-            round_assessment.add_caveat("next step", CheckStatus::Open, "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`");
+        let keys = self.settings.trusted_keys()?;
+        let origins: BTreeMap<&str, &str> =
+            state.logs.keys().map(|origin| (LogName::of(origin).collection(), &**origin)).collect();
+        for named_event @ (name, event) in &report.events {
+            let is_note =
+                origins.get(&**name).is_some_and(|it| is_settled(event, it, &keys, journal));
+            findings.extend(findings_of_full_read(std::slice::from_ref(named_event)).map(
+                |finding| Finding {
+                    severity: if is_note { Severity::Note } else { finding.severity },
+                    ..finding
+                },
+            ));
         }
-        report.assessment = round_assessment;
-        Ok((report, db))
+        Ok(findings)
     }
 
     fn verify_in_round(
@@ -112,11 +204,10 @@ impl AuditorFolder {
         options: &VerifyOptions,
         progress: ProgressFn<'_>,
     ) -> Result<VerifyReport> {
-        locked_monitor.purpose = RoundPurpose::Verify;
         let stop = options.stop.clone().unwrap_or_default();
         if !monitor_options.is_remote() {
             // The check of a folder's files reads the remembered records, and its tables and indexes too.
-            locked_monitor.run_single_round(None, &stop)?;
+            locked_monitor.run_single_round(AuditCommand::Verify, None, &stop)?;
             return self.verify_read_only(monitor_options, options, false, progress);
         }
         // The round itself checks the witnesses and the stored checkpoints.
@@ -130,7 +221,11 @@ impl AuditorFolder {
                 "interrupted; your folder keeps what was verified so far",
             )),
         };
-        locked_monitor.run_single_round(Some(&mut full_verification), &stop)?;
+        locked_monitor.run_single_round(
+            AuditCommand::Verify,
+            Some(&mut full_verification),
+            &stop,
+        )?;
         full_verification.report
     }
 
@@ -143,7 +238,7 @@ impl AuditorFolder {
         progress: ProgressFn<'_>,
     ) -> Result<VerifyReport> {
         let state = state_store::read_state(&self.path)?;
-        let mut keys = self.trusted_keys()?;
+        let mut keys = self.keys_with_checkpoints(&Journal::read(&self.path)?)?;
         keys.retain_checkpoints(|it| state.is_verified(&it.checkpoint.origin));
         match needs_witnesses {
             true => keys.require_witnesses(monitor_options.witnesses_min)?,
@@ -155,11 +250,39 @@ impl AuditorFolder {
     }
 }
 
-/// Whether `existing` already states `finding`. An alarm puts its time between the name and the sentence.
-fn is_duplicate(existing: &Requirement, finding: &Requirement) -> bool {
-    let sentence = finding.text.split_once(": ").map_or(&*finding.text, |(_, it)| it);
-    existing.text == finding.text
-        || finding.topic == "rules"
-            && existing.standing == finding.standing
-            && existing.text.contains(sentence)
+fn is_usage_error(error: &Error) -> bool {
+    matches!(error.code(), Code::InvalidArgument | Code::CollectionNotFound)
+}
+
+/// Whether `fault` belongs in the journal. A wrong key or file of the auditor says nothing about the database, and only a
+/// round can weigh a replaced log.
+fn is_finding(fault: &Fault) -> bool {
+    !(fault.is_of_argument()
+        && matches!(fault.reason, Some(Reason::InvalidSignature | Reason::OtherHistory)))
+}
+
+/// The lines of the round that the journal does not replace.
+fn round_lines(monitor: &Monitor) -> Vec<Requirement> {
+    let is_needed = |it: &&Requirement| {
+        it.is_required || it.is_warning && !["completeness", "erasures"].contains(&&*it.topic)
+    };
+    monitor.last_verdict.requirements.iter().filter(is_needed).cloned().collect()
+}
+
+/// The lines of `report` that neither the journal nor the round replaces.
+fn report_lines(report: &VerifyReport, is_history_described: bool) -> Vec<Requirement> {
+    let events = report.events.iter();
+    let events =
+        events.filter(|(_, it)| !matches!(it.kind, RetentionEventKind::PostponedErasure(_)));
+    let faults = report.faults.iter().filter(|it| is_finding(it));
+    let sentences: BTreeSet<String> = events
+        .map(|(name, it)| it.sentence(name))
+        .chain(faults.map(|it| it.what.clone()))
+        .collect();
+    let is_replaced = |it: &Requirement| {
+        // `standing` is the status of a line.
+        let is_plain = it.standing == CheckStatus::Proven || !it.is_required;
+        sentences.contains(&it.text) || is_history_described && it.topic == "history" && is_plain
+    };
+    report.assessment.requirements.iter().filter(|it| !is_replaced(it)).cloned().collect()
 }

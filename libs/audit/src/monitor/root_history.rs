@@ -168,21 +168,32 @@ impl RootHistory {
         if !(1..=self.frontier.size()).contains(&checkpoint.size) {
             return Ok(None);
         }
+        let state = self.first_state_of_size(checkpoint.size)?;
+        Ok(Some(state == Some((checkpoint.size, checkpoint.root))))
+    }
+
+    /// The size and the root of the first stored state that has at least `size_min` leaves.
+    pub fn first_state_of_size(&self, size_min: u64) -> Result<Option<(u64, Hash)>> {
+        if self.stored_entry_count == 0 {
+            return Ok(None);
+        }
         let path = self.path_stem.with_extension("roots");
         let to_error = |error| Error::storage("read", &path, error).note(REPAIR_ADVICE);
         let file = self.host.vfs.open(&path, FileAccess::Read).map_err(to_error)?;
+        let mut first_state = None;
         let mut candidates = 0..self.stored_entry_count;
         while !candidates.is_empty() {
             let middle = candidates.start.midpoint(candidates.end);
             let mut entry = [0; ENTRY_BYTES];
             file.read_exact_at(&mut entry, middle * ENTRY_BYTES as u64).map_err(to_error)?;
-            let (size, root) = entry.split_at(8);
-            match size.cmp(&checkpoint.size.to_be_bytes()) {
-                std::cmp::Ordering::Less => candidates.start = middle + 1,
-                std::cmp::Ordering::Greater => candidates.end = middle,
-                std::cmp::Ordering::Equal => return Ok(Some(root == checkpoint.root)),
+            let size = entry.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+            if size < size_min {
+                candidates.start = middle + 1;
+            } else {
+                candidates.end = middle;
+                first_state = entry.last_chunk().map(|root| (size, *root));
             }
         }
-        Ok(Some(false))
+        Ok(first_state)
     }
 }

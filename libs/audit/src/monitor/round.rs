@@ -5,23 +5,28 @@
 mod diagnosis;
 mod log_tracking;
 mod mirror;
+mod replacement;
+mod witnesses;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 
-use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::backups::{BackupMirror, MapAuditResult};
 use blockdb::hosting::checker::{
-    CollectionAuditStates, LogChecker, RetentionAuditor, RetentionFindings, SignedLog,
+    CollectionAuditStates, LogChecker, RetentionAuditor, RetentionFindings,
 };
 use blockdb::{
     BackupReport, Code, CollectionInfo, Db, Error, Result, Timestamp, VerifyOptions, VerifyReport,
 };
 
 use self::log_tracking::CurrentLog;
+use self::witnesses::WitnessProgress;
+pub use self::witnesses::WitnessSignature;
 use super::MonitorOptions;
+use super::journal::Finding;
+use super::unwitnessed::UnwitnessedNotes;
 
 /// An event that the thread of a round sends to the monitor.
 #[derive(Debug)]
@@ -33,12 +38,18 @@ pub enum RoundEvent {
     NewerKey { verifier_key: String },
     /// The server lists a collection that the user ignores.
     Ignored { collection: String },
-    /// This log does not continue the verified one of its name.
-    LogReplaced { origin: String },
+    /// Findings for the journal.
+    Found(Vec<Finding>),
     /// The server does not list the collection of this known log.
     LogMissing { origin: String },
-    /// A witness has signed a log at this time.
-    Witnessed { time_us: i64 },
+    /// The witnesses have signed a log.
+    Witnessed(WitnessSignature),
+    /// A witness refuses a log for another reason than a second history.
+    WitnessWarning(String),
+    /// The newest checkpoint of a collection that the witnesses have not signed. `None` if the earlier one is settled.
+    Unwitnessed { collection: String, note: Option<String> },
+    /// A reserved log agrees with the trusted state, but is not read until the witnesses have signed it.
+    Postponed { collection: String },
     /// This many bytes of leaves were received and verified.
     Progress { bytes: u64 },
     /// The first `size` leaves of a log are verified. `is_up_to_checkpoint` if its checkpoint has no more.
@@ -50,7 +61,7 @@ pub enum RoundEvent {
     /// The server has listed its collections, of which `new_audit_states` are new. Others were created after `time_us`.
     CollectionsListed { new_audit_states: CollectionAuditStates, time_us: i64 },
     /// The erasures and drops in new leaves were checked against the retention rules and legal holds.
-    RemovalsChecked(RetentionFindings),
+    RemovalsChecked { origin: String, removals: RetentionFindings },
     /// The copy has begun to retain removed documents. A restore of it at `restore_time` has them.
     CopyRetainsRemoved { backup_folder: PathBuf, restore_time: Timestamp },
     /// The copy keeps the audit log from before a restore, instead of the new one.
@@ -83,6 +94,10 @@ pub struct RoundTask {
     pub verified_sizes: BTreeMap<String, u64>,
     /// Whether the state file exists. The checkpoints in `options.keys` can be older than `verified_sizes`.
     pub has_state_file: bool,
+    /// The replacing logs that the journal has, and that are not accepted.
+    pub refused_origins: BTreeSet<String>,
+    /// The checkpoints that earlier rounds have seen without the required witnesses.
+    pub unwitnessed_notes: UnwitnessedNotes,
 
     /// The rules and the waiting removals of each collection.
     pub audit_states: CollectionAuditStates,
@@ -108,10 +123,7 @@ struct RoundWorker<'a> {
     listed_ids: BTreeMap<String, CollectionId>,
     /// The origins of the checkpoints in the auditor's file that this database must have.
     required_origins: Vec<String>,
-    /// The reserved logs that the witnesses should sign.
-    reserved_logs: Vec<SignedLog>,
-    /// The wait for witnesses, which all logs share. It begins when all checkpoints are signed.
-    witness_wait: Option<WitnessWait>,
+    witnesses: WitnessProgress,
     has_newer_key: bool,
     /// The log that is being read.
     current_log: Option<CurrentLog>,
@@ -139,8 +151,7 @@ impl RoundTask {
             },
             listed_ids: BTreeMap::new(),
             required_origins: Vec::new(),
-            reserved_logs: Vec::new(),
-            witness_wait: None,
+            witnesses: WitnessProgress::default(),
             has_newer_key: false,
             current_log: None,
             events,

@@ -1,5 +1,6 @@
 //! The state of a monitor: the verified size of each log, current failures, and unresolved alarms. Decisions are
-//! functions of this state and a time. The driver in `monitor.rs` does all I/O.
+//! functions of this state and a time. The driver in `monitor.rs` does all I/O. An alarm about a contradiction or a broken
+//! rule only announces findings of the journal, and ends with them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,6 +8,10 @@ use blockdb::hosting::checker::CollectionAuditStates;
 use blockdb::proof::{Assessment, CheckStatus, LogName};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use super::journal::{
+    Finding, FindingKind, Journal, Severity, alarm_finding_id, missing_log_detail,
+};
 
 /// The subject of failures that concern no single log. Names of collections have no spaces.
 pub const SERVER_SUBJECT: &str = "the server";
@@ -65,12 +70,12 @@ struct OngoingFailure {
     why: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlarmKind {
-    /// The log contradicts itself or its signatures. Open until the user acknowledges it.
+    /// The log contradicts itself or its signatures. Open until its findings are accepted.
     Contradiction,
-    /// An erasure or a drop has broken a rule, by the clock of the monitor. Open until the user acknowledges it.
+    /// An erasure or a drop has broken a rule, by the clock of the monitor. Open until its findings are accepted.
     Retention,
     /// Something could not be verified for too long. Open until it is verified again.
     Absence,
@@ -94,6 +99,9 @@ pub struct Alarm {
     pub is_open: bool,
     /// Whether a webhook still has to receive it.
     pub is_due: bool,
+    /// The number of the last finding that it announces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finding: Option<u64>,
 }
 
 /// The results of one round.
@@ -149,6 +157,11 @@ impl MonitorState {
         self.logs.contains_key(origin) && !self.failures.contains_key(origin)
     }
 
+    /// Whether the last round has verified a log of `collection`.
+    pub fn has_verified_collection(&self, collection: &str) -> bool {
+        self.is_verified(&self.failure_subject(collection))
+    }
+
     /// Records that the map commitments at `seqs` could not be audited. The webhook gets a message, but no alarm stays
     /// open.
     pub fn record_unchecked(
@@ -175,41 +188,72 @@ impl MonitorState {
         self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != AlarmKind::Erasure);
     }
 
-    /// Raises the alarm about a removal from `collection`, also if the user ignores it. Each removal has its own.
-    pub fn raise_broken_rule(
-        &mut self,
-        collection: String,
-        detail: String,
-        now_us: i64,
-    ) -> Option<Alarm> {
-        self.raise_alarm(AlarmKind::Retention, collection, detail, now_us)
-    }
-
     /// The subject of a failure of a collection: its log with the highest number, if one is known.
-    fn failure_subject(&self, collection: &str) -> String {
+    pub fn failure_subject(&self, collection: &str) -> String {
         let logs = self.logs.iter().filter(|(_, log)| log.collection == collection);
         // A later log of the same name has a number at its end, which does not shrink.
         let newest = logs.max_by_key(|(origin, _)| (origin.len(), origin.as_str()));
         newest.map_or(collection, |(origin, _)| origin).to_owned()
     }
 
-    /// Raises the alarm for a contradiction at once. The rest of the round can take long, and a crash must not lose the alarm.
-    /// Returns `None` for other errors, and if the alarm is open already.
-    pub fn raise_contradiction(
-        &mut self,
-        collection: &str,
-        error: &Error,
-        ignored: &[String],
-        now_us: i64,
-    ) -> Option<Alarm> {
-        let subject = self.failure_subject(collection);
-        if error.code() != Code::IntegrityViolation || is_ignored(&self.logs, ignored, &subject) {
-            return None;
+    /// The subject of a failure of `collection`. `None` if the user does not expect it.
+    pub fn expected_subject(&self, collection: &str, ignored: &[String]) -> Option<String> {
+        Some(self.failure_subject(collection)).filter(|it| !is_ignored(&self.logs, ignored, it))
+    }
+
+    /// Ends the alarms whose findings are accepted, and raises one for the further failures of each log. Returns the new
+    /// alarms.
+    pub fn follow_journal(&mut self, journal: &Journal, now_us: i64) -> Vec<Alarm> {
+        let mut failures: BTreeMap<(AlarmKind, &str), Vec<&Finding>> = BTreeMap::new();
+        for finding in journal.open().filter(|it| it.severity == Severity::Failure) {
+            let kind = match finding.kind {
+                FindingKind::BrokenRule => AlarmKind::Retention,
+                _ => AlarmKind::Contradiction,
+            };
+            failures.entry((kind, &finding.subject)).or_default().push(finding);
         }
-        let reason = error.detail().to_owned();
-        let failure = OngoingFailure { since_us: now_us, why: reason.clone() };
-        self.failures.entry(subject.clone()).or_insert(failure);
-        self.raise_alarm(AlarmKind::Contradiction, subject, reason, now_us)
+        let is_of_findings = |it: &&mut Alarm| {
+            it.is_open && matches!(it.kind, AlarmKind::Contradiction | AlarmKind::Retention)
+        };
+        let mut announced_up_to = BTreeMap::new();
+        for alarm in self.alarms.iter_mut().filter(is_of_findings) {
+            let collection = LogName::of(&alarm.subject).collection();
+            let imported = || Some(journal.find(collection, &alarm_finding_id(alarm))?.number);
+            alarm.finding = alarm.finding.or_else(imported);
+            let open = failures.get(&(alarm.kind, &*alarm.subject)).into_iter().flatten();
+            alarm.is_open = open.into_iter().any(|it| Some(it.number) <= alarm.finding);
+            if alarm.is_open {
+                announced_up_to.insert((alarm.kind, alarm.subject.clone()), alarm.finding);
+            }
+        }
+
+        let mut new_alarms = Vec::new();
+        for ((kind, subject), mut findings) in failures {
+            let up_to = announced_up_to.get(&(kind, subject.to_owned())).copied().flatten();
+            findings.retain(|it| Some(it.number) > up_to);
+            let Some((first, last)) = findings.first().zip(findings.last()) else { continue };
+            let mut detail = first.detail().to_owned();
+            if findings.len() > 1 {
+                detail += &format!("; {} later findings are of this kind too", findings.len() - 1);
+            }
+            new_alarms.push(self.add_alarm(
+                kind,
+                subject.to_owned(),
+                detail,
+                Some(last.number),
+                now_us,
+            ));
+        }
+
+        // The copy keeps the documents of a reported removal until its finding is accepted.
+        let is_removal = |it: &Finding| {
+            matches!(it.kind, FindingKind::BrokenRule | FindingKind::SuspiciousRemoval)
+        };
+        if !journal.open().any(is_removal) {
+            let removals = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
+            removals.for_each(|removal| removal.has_alarm = false);
+        }
+        new_alarms
     }
 
     /// Ends a round at the time `now_us`. `server_result` is an error if the server could not be queried. Logs and
@@ -239,15 +283,11 @@ impl MonitorState {
             }
         });
         // Add the failures of this round. An ongoing one keeps its start time.
-        let mut contradictions = Vec::new();
         for (subject, error) in failed {
             if is_ignored(&subject) {
                 continue;
             }
             let reason = error.detail().to_owned();
-            if error.code() == Code::IntegrityViolation {
-                contradictions.push((subject.clone(), reason.clone()));
-            }
             let failure = self.failures.entry(subject);
             failure
                 .and_modify(|failure| failure.why.clone_from(&reason))
@@ -269,15 +309,9 @@ impl MonitorState {
             .filter(|(subject, _)| is_reachable || *subject == SERVER_SUBJECT)
             .map(|(subject, failure)| (subject.clone(), failure.why.clone()))
             .collect();
-        let mut new_alarms = Vec::new();
-        for (kind, problems) in
-            [(AlarmKind::Contradiction, contradictions), (AlarmKind::Absence, absences)]
-        {
-            for (subject, detail) in problems {
-                new_alarms.extend(self.raise_alarm(kind, subject, detail, now_us));
-            }
-        }
-        new_alarms
+        let raise =
+            |(subject, detail)| self.raise_alarm(AlarmKind::Absence, subject, detail, now_us);
+        absences.into_iter().filter_map(raise).collect()
     }
 
     /// Adds a failure for each known log that a reachable server has not shown.
@@ -291,7 +325,7 @@ impl MonitorState {
                 true => format!(
                     "the collection {name:?} has another log now; if the operator has explained this, add --ignore {origin}"
                 ),
-                false => format!("the server does not show the collection {name:?} any more"),
+                false => missing_log_detail(name),
             };
             failed.insert(origin.clone(), Error::new(Code::CollectionNotFound, reason));
         }
@@ -306,40 +340,46 @@ impl MonitorState {
         now_us: i64,
     ) -> Option<Alarm> {
         let is_known = |alarm: &Alarm| {
-            alarm.is_open
-                && alarm.subject == subject
-                && match kind {
-                    AlarmKind::Retention | AlarmKind::Erasure => alarm.detail == detail,
-                    _ => alarm.kind == kind || alarm.kind == AlarmKind::Contradiction,
-                }
+            let is_same_cause = match (kind, alarm.kind) {
+                (AlarmKind::Erasure, _) => alarm.detail == detail,
+                (_, other_kind) => other_kind == kind || other_kind == AlarmKind::Contradiction,
+            };
+            // A replaced log has its alarm under the new origin, and its failure under the earlier one.
+            let is_same_collection =
+                LogName::of(&alarm.subject).collection() == LogName::of(&subject).collection();
+            alarm.is_open && is_same_cause && is_same_collection
         };
-        if self.alarms.iter().any(is_known) {
-            return None;
-        }
+        let is_new = !self.alarms.iter().any(is_known);
+        is_new.then(|| self.add_alarm(kind, subject, detail, None, now_us))
+    }
+
+    fn add_alarm(
+        &mut self,
+        kind: AlarmKind,
+        subject: String,
+        detail: String,
+        finding: Option<u64>,
+        now_us: i64,
+    ) -> Alarm {
         let since_us = self.failures.get(&subject).map_or(now_us, |failure| failure.since_us);
         let format_time = |time_us: i64| Timestamp::from_micros(time_us).to_string();
         let since = format_time(since_us);
         let raised_at = format_time(now_us);
         let id = self.next_alarm;
         self.next_alarm += 1;
-        let alarm =
-            Alarm { id, kind, subject, detail, since, raised_at, is_open: true, is_due: true };
+        let alarm = Alarm {
+            id,
+            kind,
+            subject,
+            detail,
+            since,
+            raised_at,
+            is_open: true,
+            is_due: true,
+            finding,
+        };
         self.alarms.push(alarm.clone());
-        Some(alarm)
-    }
-
-    /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
-    pub fn acknowledge_alarms(&mut self) -> usize {
-        let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind != AlarmKind::Absence;
-        // `waiting` has the removals that the monitor's copy has not applied yet.
-        let deferred_removals = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
-        deferred_removals.for_each(|removal| removal.has_alarm = false);
-        let mut closed_count = 0;
-        for alarm in self.alarms.iter_mut().filter(is_open) {
-            alarm.is_open = false;
-            closed_count += 1;
-        }
-        closed_count
+        alarm
     }
 
     /// Removes the alarms that are closed and delivered.
@@ -347,42 +387,11 @@ impl MonitorState {
         self.alarms.retain(|alarm| alarm.is_open || alarm.is_due);
     }
 
-    /// Adds all open alarms and failures to `assessment`.
+    /// Adds what could not be verified or delivered to `assessment`. `CheckStatus::Open` means neither proven nor refuted.
     pub fn assess(&self, assessment: &mut Assessment) {
-        let open_alarms = || self.alarms.iter().filter(|alarm| alarm.is_open);
-        for Alarm { kind, subject, detail, since, .. } in open_alarms() {
-            // `CheckStatus::Open` means neither proven nor refuted.
-            let (topic, status) = match kind {
-                AlarmKind::Contradiction => ("history", CheckStatus::Failed),
-                AlarmKind::Retention => ("rules", CheckStatus::Failed),
-                AlarmKind::Absence | AlarmKind::Unchecked | AlarmKind::Erasure => {
-                    ("history", CheckStatus::Open)
-                }
-            };
-            let detail = match detail.as_str() {
-                ROLLBACK_MESSAGE if self.is_verified(subject) => {
-                    "the database was an older copy then, and has had the newer data again since"
-                }
-                FORK_MESSAGE if self.is_verified(subject) => {
-                    "the database had another history then, and has had the verified one again since"
-                }
-                ongoing => ongoing,
-            };
-            let subject = LogName::of(subject).collection();
-            assessment.add_required(
-                topic,
-                status,
-                format!("{subject}, noticed at {since}: {detail}"),
-            );
-        }
-        for (subject, failure) in &self.failures {
-            if open_alarms().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
-                assessment.add_required(
-                    "history",
-                    CheckStatus::Open,
-                    format!("{}: {}", LogName::of(subject).collection(), failure.why),
-                );
-            }
+        for (subject, OngoingFailure { why, .. }) in &self.failures {
+            let text = format!("{}: {why}", LogName::of(subject).collection());
+            assessment.add_required("history", CheckStatus::Open, text);
         }
         if self.alarms.iter().any(|alarm| alarm.is_due) {
             assessment.add_required(
@@ -438,6 +447,11 @@ impl RoundResults {
     /// Notes that a log was verified up to its newest checkpoint.
     pub fn record_verified(&mut self, origin: String, collection: String) {
         self.verified_subjects.extend([origin, collection]);
+    }
+
+    /// Notes that a log agrees with its verified part, although its new leaves were not read.
+    pub fn record_postponed(&mut self, state: &MonitorState, collection: String) {
+        self.verified_subjects.extend([state.failure_subject(&collection), collection]);
     }
 
     /// Notes that the newest state of a collection could not be verified.

@@ -1,28 +1,79 @@
-//! Builds the verdict of a round. Turns checked erasures and drops into log lines, findings and alarms. The
-//! copy is the monitor's own backup. `CheckStatus::Open` marks a finding that is neither proven nor refuted.
+//! Builds a verdict from the open findings of the journal, the current failures, and what the last round has proven. The
+//! copy is the monitor's own backup. `CheckStatus::Open` marks a line that is neither proven nor refuted.
 
-use std::collections::BTreeMap;
-
-use blockdb::hosting::checker::{RetentionEvent, RetentionFindings};
-use blockdb::proof::{Assessment, CheckStatus};
+use blockdb::proof::{Assessment, CheckStatus, Requirement};
 use blockdb::{Error, Result, Timestamp};
 
-use super::{Monitor, MonitorLogLevel, RoundPurpose};
+use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};
+use super::metrics::RoundMetrics;
+use super::round::WitnessSignature;
+use super::state::{FORK_MESSAGE, MonitorState, ROLLBACK_MESSAGE};
+use super::{Monitor, MonitorLogLevel};
 
-/// Several removals from one collection, which share one message.
-struct RemovalSummary {
-    /// The description of the first one.
-    detail: String,
-    count: usize,
+const DAY_US: i64 = 86_400_000_000;
+/// A server has each log signed again daily, so it can miss one day without a warning.
+const WITNESS_SIGNATURE_AGE_US_MAX: i64 = 2 * DAY_US;
+
+/// The open findings as a verdict shows them. Those after the number `shown_up_to` are new, and come first.
+pub fn open_findings(journal: &Journal, state: &MonitorState, shown_up_to: u64) -> Vec<Finding> {
+    let show = |finding: &Finding| {
+        let past_detail = match finding.detail() {
+            _ if !state.has_verified_collection(finding.collection()) => None,
+            ROLLBACK_MESSAGE => {
+                Some("the database was an older copy then, and has had the newer data again since")
+            }
+            FORK_MESSAGE => Some(
+                "the database had another history then, and has had the verified one again since",
+            ),
+            _ => None,
+        };
+        let past_text = past_detail.map(|it| format!("{}: {it}", finding.collection()));
+        let text = past_text.unwrap_or_else(|| finding.text.clone());
+        Finding { text, is_new: finding.number > shown_up_to, ..finding.clone() }
+    };
+    let mut findings: Vec<Finding> = journal.open().map(show).collect();
+    findings.sort_by_key(|it| (!it.is_new, std::cmp::Reverse(it.severity)));
+    findings
+}
+
+/// The verdict with `findings`, the failures of `state`, and the `other_lines`. It has each sentence once.
+pub fn assess(
+    findings: &[Finding],
+    state: &MonitorState,
+    other_lines: impl IntoIterator<Item = Requirement>,
+) -> Assessment {
+    let mut all = Assessment::default();
+    for Finding { kind, severity, text, .. } in findings {
+        match severity {
+            Severity::Failure => all.add_required(kind.topic(), CheckStatus::Failed, text),
+            _ => all.add_notice(kind.topic(), CheckStatus::Open, text),
+        }
+    }
+    state.assess(&mut all);
+    all.requirements.extend(other_lines);
+
+    let mut verdict = Assessment::default();
+    let mut index_by_text = std::collections::HashMap::new();
+    for line in all.requirements {
+        let index = *index_by_text.entry(line.text.clone()).or_insert(verdict.requirements.len());
+        match verdict.requirements.get_mut(index) {
+            Some(existing) => existing.is_required |= line.is_required,
+            None => verdict.requirements.push(line),
+        }
+    }
+    verdict
 }
 
 impl Monitor {
-    /// The verdict of the last round, with the alarms that are still open.
+    /// The verdict of the last round, with all findings that are not accepted.
     pub fn assessment(&self) -> Assessment {
-        let mut assessment = Assessment::default();
-        self.state_store.state.assess(&mut assessment);
-        assessment.requirements.extend(self.last_verdict.requirements.iter().cloned());
-        assessment
+        let lines = self.last_verdict.requirements.iter().cloned();
+        assess(&self.findings(), &self.state_store.state, lines)
+    }
+
+    /// The findings that are not accepted, the new ones first.
+    pub fn findings(&self) -> Vec<Finding> {
+        open_findings(&self.journal, &self.state_store.state, self.shown_before_round)
     }
 
     /// Returns the worst open problem, or `None` if everything is verified and all alarms are delivered.
@@ -39,43 +90,12 @@ impl Monitor {
 
     /// Ends the verdict of a round that has verified `log_count` logs.
     pub(super) fn finish_verdict(&mut self, log_count: usize, is_first_round: bool) -> Result<()> {
-        let mut verdict = std::mem::take(&mut self.findings);
-        let keys = &self.options.keys;
-        // `replacing` has the new logs that do not continue the verified ones of their names.
-        // `settings` are those of an auditor. They are `None` if the folder belongs to a plain monitor.
-        let has_losses = self
-            .settings
-            .as_ref()
-            .is_some_and(|it| !it.accepted.replacing.is_empty() || !it.accepted.dropped.is_empty());
-        let text = match is_first_round {
-            false if has_losses => {
-                "the database still has all that you have verified before, apart from the losses that you have accepted"
-            }
-            true => {
-                "this is the first state that your folder remembers, and later ones must continue it"
-            }
-            false => "the database still has all that you have verified before",
-        };
-        // A required finding decides the verdict. A notice does not, but is a warning unless it is proven. A caveat
-        // is a limit of the check, and never a warning.
-        verdict.add_required("history", CheckStatus::Proven, text);
-        if log_count == 0 {
-            verdict.add_notice("history", CheckStatus::Open, "no collection was verified");
-        } else if keys.witnesses_min() > 0 {
-            let required = keys.witnesses_min();
-            let last_witnessed_suffix = self
-                .last_witnessed_us
-                .map(|it| format!(", last at {}", Timestamp::from_micros(it)));
-            let text = format!(
-                "the required witnesses ({required}) have signed the collections{}",
-                last_witnessed_suffix.unwrap_or_default()
-            );
-            if !self.state_store.state.has_failures() {
-                verdict.add_required("witnesses", CheckStatus::Proven, text);
-            }
-        } else if keys.witness_count() > 0 {
-            let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
-            verdict.add_notice("witnesses", CheckStatus::Open, text);
+        self.record_log_beginnings()?;
+        let mut verdict = std::mem::take(&mut self.round_verdict);
+        self.assess_history(&mut verdict, is_first_round);
+        match log_count {
+            0 => verdict.add_notice("history", CheckStatus::Open, "no collection was verified"),
+            _ => self.assess_witnesses(&mut verdict),
         }
         // `watches` has the state of each collection. `waiting` are the removals that the copy has not applied yet.
         let delayed_count: usize =
@@ -96,109 +116,104 @@ impl Monitor {
             let text = format!("a reported removal is still open; examine it, and then {advice}");
             verdict.add_required("erasures", CheckStatus::Open, text);
         }
-        let state = &self.state_store.state;
-        for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
-            watch.assess_replacement(&watch.origin, keys, &mut verdict);
-        }
-        if let Some(settings) = &mut self.settings {
-            settings.remove_accepted_warnings(&mut verdict);
-            if self.purpose != RoundPurpose::InternalCheck {
-                settings.store(&self.options.folder)?;
-            }
-        }
-        // A monitor that keeps running prints no verdict, so its log names each replaced log once.
-        for warning in verdict
-            .warnings()
-            .filter(|it| it.topic == "restores" && !self.last_verdict.requirements.contains(it))
-        {
+        // A monitor that keeps running prints no verdict, so its log names each old signature once.
+        let is_new_warning = |it: &&Requirement| {
+            it.topic == "witnesses" && !self.last_verdict.requirements.contains(it)
+        };
+        for warning in verdict.warnings().filter(is_new_warning) {
             self.log(MonitorLogLevel::Warning, &warning.text);
         }
         self.last_verdict = verdict;
-        Ok(())
+        match self.command {
+            AuditCommand::Monitor | AuditCommand::MonitorOnce => self.store_outcome(log_count),
+            AuditCommand::Verify | AuditCommand::Check => Ok(()),
+        }
     }
 
-    /// Stores the result of checking erasures and drops, logs them, and raises an alarm for each collection with a
-    /// broken rule.
-    pub(super) fn handle_removals(
-        &mut self,
-        RetentionFindings { audit_states: watches, events }: RetentionFindings,
-    ) -> Result<()> {
-        self.state_store.state.watches.extend(watches);
-        let mut new_alarms = Vec::new();
-        let has_events = !events.is_empty();
-        let mut violations = BTreeMap::new();
-        let mut permitted_removals = BTreeMap::new();
-        for (name, event) in events {
-            match event {
-                RetentionEvent::Removal(text) | RetentionEvent::HoldReleased(text) => {
-                    self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
-                    self.findings.add_caveat(
-                        "erasures",
-                        CheckStatus::Proven,
-                        format!("{name}: {text}"),
-                    );
-                    permitted_removals
-                        .entry(name)
-                        .or_insert(RemovalSummary { detail: text, count: 0 })
-                        .count += 1;
-                }
-                RetentionEvent::RetentionShortened(text) => {
-                    self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
-                    self.findings.add_caveat(
-                        "retention",
-                        CheckStatus::Proven,
-                        format!("{name}: {text}"),
-                    );
-                }
-                RetentionEvent::Violation(text) => {
-                    violations
-                        .entry(name)
-                        .or_insert(RemovalSummary { detail: text, count: 0 })
-                        .count += 1
-                }
-                RetentionEvent::Unchecked(topic, text) => {
-                    let now_us = self.state_store.now_us();
-                    self.state_store.state.record_unchecked(&name, &[], text.clone(), now_us);
-                    self.report_unproven(topic, format!("{name}: {text}"), true)
-                }
-                RetentionEvent::Suspicious(topic, text) => {
-                    self.report_unproven(topic, format!("{name}: {text}"), false)
-                }
+    /// A required line decides the verdict. A notice does not, but is a warning unless it is proven. A caveat is a limit
+    /// of the check, and never a warning.
+    fn assess_history(&self, verdict: &mut Assessment, is_first_round: bool) {
+        let is_loss =
+            |it: &&Finding| matches!(it.kind, FindingKind::ReplacedLog | FindingKind::MissingLog);
+        let mut losses = self.journal.findings().iter().filter(is_loss);
+        let has_failed =
+            |it: &Finding| it.severity == Severity::Failure && it.kind.topic() == "history";
+        let text = if self.state_store.state.has_failures() || self.journal.open().any(has_failed) {
+            return;
+        } else if is_first_round {
+            "this is the first state that your folder remembers, and later ones must continue it"
+        } else if losses.clone().any(Finding::is_open) {
+            "the database still has all that you have verified before, apart from the losses in the findings"
+        } else if losses.any(|it| it.kind == FindingKind::ReplacedLog)
+            || self.journal.ended_logs().next().is_some()
+        {
+            "the database still has all that you have verified before, apart from the losses that you have accepted"
+        } else {
+            "the database still has all that you have verified before"
+        };
+        verdict.add_required("history", CheckStatus::Proven, text);
+    }
+
+    fn assess_witnesses(&self, verdict: &mut Assessment) {
+        let keys = &self.options.keys;
+        let required = keys.witnesses_min();
+        if required == 0 {
+            if keys.witness_count() > 0 {
+                let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
+                verdict.add_notice("witnesses", CheckStatus::Open, text);
             }
+            return;
         }
+        let mut text = format!("the required witnesses ({required}) have signed the collections");
+        if let Some(WitnessSignature { time_us, collection, is_renewed }) = &self.oldest_signature {
+            let time = Timestamp::from_micros(*time_us);
+            let age_us = self.state_store.now_us().saturating_sub(*time_us);
+            if *is_renewed && age_us > WITNESS_SIGNATURE_AGE_US_MAX {
+                let warning = format!(
+                    "the witnesses have last signed {collection:?} at {time}, although the server asks them daily; so \
+                     this can be an older copy that lacks later records"
+                );
+                verdict.add_notice("witnesses", CheckStatus::Open, warning);
+            }
+            text += &format!("; the oldest signature is of {time}, on {collection:?}");
+        }
+        if !self.state_store.state.has_failures() {
+            verdict.add_required("witnesses", CheckStatus::Proven, text);
+        }
+    }
+
+    /// Stores that the monitor has reported its findings, its metrics, and one check for each day and each change of its
+    /// verdict.
+    fn store_outcome(&mut self, log_count: usize) -> Result<()> {
+        self.publish_alarms(Vec::new())?;
+        self.journal.mark_shown(self.command)?;
         let now_us = self.state_store.now_us();
-        let erasure_delay_us = self.state_store.state.delay_us;
-        permitted_removals.retain(|name, _| {
-            erasure_delay_us > 0
-                && self.options.backup_folder.is_some()
-                && !violations.contains_key(name)
-        });
-        for (name, RemovalSummary { mut detail, count }) in permitted_removals {
-            if count > 1 {
-                detail += &format!("; the log of the monitor has {} more", count - 1);
-            }
-            let end = Timestamp::from_micros(now_us.saturating_add(erasure_delay_us));
-            detail += &format!("; the copy keeps removed documents at least until {end}");
-            self.state_store.state.record_delayed_removal(name, detail, now_us);
+        let time = Timestamp::from_micros(now_us).to_string();
+        let verdict = self.assessment().headline();
+        let day = |time: &str| time.split('T').next().map(str::to_owned);
+        let previous = self.journal.checks().iter().rfind(|it| it.command == self.command);
+        if previous.is_none_or(|it| it.verdict != verdict || day(&it.time) != day(&time)) {
+            let scope = "the new entries of all collections".to_owned();
+            self.journal.record_check(CheckRecord {
+                time,
+                command: self.command,
+                scope,
+                verdict,
+            })?;
         }
-        for (name, RemovalSummary { mut detail, count }) in violations {
-            if count > 1 {
-                detail += &format!("; {} later removals break a rule too", count - 1);
-            }
-            new_alarms.extend(self.state_store.state.raise_broken_rule(
-                name,
-                detail,
-                self.state_store.now_us(),
-            ));
-        }
-        if has_events { self.publish_alarms(&new_alarms) } else { Ok(()) }
+        let metrics = RoundMetrics {
+            end_us: now_us,
+            is_success: log_count > 0 && !self.state_store.state.has_failures(),
+            open_finding_count: self.journal.open().count(),
+        };
+        metrics.store(&*self.state_store.host.vfs, &self.options.folder)
     }
 
     /// Warns once in a round that the copy does not follow the audit log any more.
     pub(super) fn warn_retained_audit_log(&mut self) {
         let text = "a restore has lost events of _audit; the copy keeps them, so only a new copy gets the later events";
-        if self.findings.warnings().all(|it| it.text != text) {
-            self.findings.add_notice("restores", CheckStatus::Open, text);
+        if self.round_verdict.warnings().all(|it| it.text != text) {
+            self.round_verdict.add_notice("restores", CheckStatus::Open, text);
         }
     }
 
@@ -220,8 +235,8 @@ impl Monitor {
     pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
         self.log(MonitorLogLevel::Warning, &text);
         match is_required {
-            true => self.findings.add_required(topic, CheckStatus::Open, text),
-            false => self.findings.add_notice(topic, CheckStatus::Open, text),
+            true => self.round_verdict.add_required(topic, CheckStatus::Open, text),
+            false => self.round_verdict.add_notice(topic, CheckStatus::Open, text),
         }
     }
 }

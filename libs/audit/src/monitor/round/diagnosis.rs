@@ -1,12 +1,15 @@
 //! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
 
+use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::merkle::verify_consistency;
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
-use blockdb::{Code, Collection, Error, Reason, Result};
+use blockdb::{Code, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker};
 use crate::monitor::auditor_folder::AuditorFolder;
 use crate::monitor::state::{FORK_MESSAGE, ROLLBACK_MESSAGE};
+
+const HIDDEN_LOG_MESSAGE: &str = "your token does not show this collection any more; ask for a token with the role auditor for the whole database, and give it to `blockdb auditor init --token-file FILE`";
 
 impl RoundWorker<'_> {
     /// The logs that the auditor has verified, or has a checkpoint of.
@@ -14,31 +17,25 @@ impl RoundWorker<'_> {
         self.task.verified_sizes.keys().chain(&self.required_origins)
     }
 
-    /// Reports the known logs whose collections the server has not listed.
+    /// Reports the known logs whose collections the server has not listed. If the token cannot read `_system` any more,
+    /// they can just be hidden, so there is nothing to accept.
     pub(super) fn report_missing_logs(&self) -> Result<()> {
-        for origin in self.known_origins().filter(|it| !self.task.options.ignore.contains(it)) {
-            if !self.listed_ids.contains_key(LogName::of(origin).collection()) {
-                self.emit(RoundEvent::LogMissing { origin: origin.clone() })?;
-            }
+        let expected = self.known_origins().filter(|it| !self.task.options.ignore.contains(it));
+        let missing: Vec<_> = expected
+            .filter(|it| !self.listed_ids.contains_key(LogName::of(it).collection()))
+            .collect();
+        let is_hidden = self.task.has_auditor_folder
+            && missing.iter().any(|it| LogName::of(it).collection() == SYSTEM_COLLECTION_NAME);
+        for origin in missing {
+            self.emit(match is_hidden {
+                true => RoundEvent::Failed {
+                    collection: LogName::of(origin).collection().to_owned(),
+                    error: Error::new(Code::PermissionDenied, HIDDEN_LOG_MESSAGE),
+                },
+                false => RoundEvent::LogMissing { origin: origin.clone() },
+            })?;
         }
-        Ok(())
-    }
-
-    /// Reports when the required witnesses have signed the newest checkpoint. An older copy of a database has old signatures.
-    pub(super) fn report_witnesses(&self, collection: &Collection) -> Result<()> {
-        let keys = &self.task.options.keys;
-        if keys.witnesses_min() > 0
-            && let Some(note) = collection.last_checkpoint()?
-        {
-            for witness in VerifiedCheckpoint::verify(&note, keys)?.witnesses() {
-                let time_us =
-                    i64::try_from(witness.time_s).ok().and_then(|it| it.checked_mul(1_000_000));
-                time_us
-                    .filter(|it| *it > 0)
-                    .map_or(Ok(()), |time_us| self.emit(RoundEvent::Witnessed { time_us }))?;
-            }
-        }
-        Ok(())
+        if is_hidden { Ok(()) } else { self.report_vanished_unwitnessed() }
     }
 
     /// The server's newest verifier key as text, if the auditor trusts only earlier ones of its list.
@@ -104,16 +101,8 @@ impl RoundWorker<'_> {
         {
             return Ok(error);
         }
-        self.emit(RoundEvent::LogReplaced { origin: server_checkpoint.origin.clone() })?;
-        let detail = match name.starts_with('_') {
-            true => {
-                "a restore has lost the newest entries of this log of the database itself, as most restores do"
-            }
-            false => {
-                "it lacks entries that you have verified: it was restored from an earlier backup, which can also undo erasures, or dropped and created again"
-            }
-        };
-        Ok(Error::because(Reason::OtherHistory, detail))
+        // The next round tries again if the new log cannot be read.
+        self.report_replacement(&server_checkpoint).or_else(|cause| Ok(cause.within("its new log")))
     }
 
     /// Whether `server_checkpoint` does not continue the checkpoint of the same log in the auditor's folder, although it is not

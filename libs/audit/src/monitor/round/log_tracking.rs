@@ -2,19 +2,17 @@
 //! the copy (the monitor's own backup, `mirror`) and the monitor.
 
 use blockdb::api::leaves::{ERASURE_SEARCH_LEAVES_MAX, VerifiedLeaf};
-use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
 use blockdb::hosting::checker::{AuditInputs, AuditState, LogSummary, ResumePosition, SignedLog};
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::answer::MapCommitment;
 use blockdb::proof::{Checkpoint, CheckpointRelation, LogName};
-use blockdb::{Code, CollectionInfo, Error, Result};
+use blockdb::{Code, CollectionInfo, Db, Error, Result};
 
 use super::{RoundEvent, RoundWorker, collection_id, send_event};
 use crate::monitor::root_history::RootHistory;
 
 /// An estimate for the fields of a leaf, without its document.
-const LEAF_BYTES_ESTIMATE: u64 = 200;
+pub const LEAF_BYTES_ESTIMATE: u64 = 200;
 const RESUME_INVARIANT: &str = "the checker resumes a log before it reads it";
 
 /// The log that a round is reading.
@@ -61,16 +59,14 @@ impl AuditState for RoundWorker<'_> {
             .register_collections(user_collections.into_iter().map(|(_, id)| *id), time_us);
         self.emit(RoundEvent::CollectionsListed { new_audit_states: audit_states, time_us })?;
 
-        // `_system` shows which collections exist, so a second history of it can hide one.
-        for (name, _) in reserved {
-            if self.task.options.keys.witnesses_min() > 0
-                && (self.mirror.is_some() || name.starts_with(SYSTEM_COLLECTION_NAME))
-            {
-                // The copy reports a checkpoint that it cannot verify.
-                self.reserved_logs.extend(SignedLog::fetch(&self.db, name).ok());
-            }
-        }
-        Ok(self.listed_ids.keys().filter(|name| self.is_monitored(name)).cloned().collect())
+        let names: Vec<_> =
+            self.listed_ids.keys().filter(|name| self.is_monitored(name)).cloned().collect();
+        self.request_cosignatures(&names)?;
+        Ok(names)
+    }
+
+    fn fetch_log(&mut self, db: &Db, name: &str) -> Result<SignedLog> {
+        self.fetch_witnessed_log(db, name)
     }
 
     fn on_checkpoint(&mut self, log: Option<&SignedLog>) -> Result<()> {
@@ -88,8 +84,7 @@ impl AuditState for RoundWorker<'_> {
     fn should_track(&mut self, log: &SignedLog) -> Result<bool> {
         let is_monitored = self.is_monitored(&log.name);
         if is_monitored && !log.name.starts_with('_') {
-            self.await_witnesses(log)?;
-            self.report_witnesses(&log.collection())?;
+            self.require_witnessed(log)?;
         }
         Ok(is_monitored)
     }
@@ -212,6 +207,15 @@ impl AuditState for RoundWorker<'_> {
         self.emit(match outcome {
             Ok(log) if self.is_monitored(name) => verified_event(log, log.checkpoint().size, true),
             Ok(_) => RoundEvent::CheckpointReceived,
+            // Only a copy needs the signatures of the reserved logs.
+            Err(error)
+                if name.starts_with('_')
+                    && self.witnesses.unwitnessed.contains(name)
+                    && self.mirror.is_none()
+                    && error.code() == Code::Unverified =>
+            {
+                RoundEvent::Postponed { collection: name.to_owned() }
+            }
             Err(error) => RoundEvent::Failed {
                 collection: name.to_owned(),
                 error: self.explain_failure(name, error)?,
@@ -230,40 +234,6 @@ fn verified_event(log: &SignedLog, size: u64, is_up_to_checkpoint: bool) -> Roun
 }
 
 impl RoundWorker<'_> {
-    fn await_witnesses(&mut self, log: &SignedLog) -> Result<()> {
-        let wait =
-            self.witness_wait.get_or_insert_with(|| WitnessWait::begin(!self.db.is_embedded()));
-        let result =
-            wait.wait_until_cosigned(&log.collection(), &self.task.options.keys, log.checkpoint());
-        result.map_err(|error| match error.code() {
-            Code::Unverified if self.db.is_embedded() => Error::new(
-                Code::Unverified,
-                "the required witnesses have not signed its newest entries; without a server, the operator must run `blockdb witness ask` after the last write",
-            ),
-            // `number` is the log generation.
-            Code::Unverified if LogName::of(&log.checkpoint().origin).number > 1 => {
-                error.note("after a restore or a drop, their owners may have to accept it too")
-            }
-            _ => error,
-        })
-    }
-
-    /// Reports the reserved logs that the witnesses have not signed.
-    pub(super) fn await_reserved_cosignatures(&mut self) -> Result<()> {
-        for log in std::mem::take(&mut self.reserved_logs) {
-            match self.await_witnesses(&log) {
-                Ok(()) => {}
-                // A witness can accept only some logs of a database.
-                Err(error) if self.mirror.is_none() && error.code() == Code::Unverified => self
-                    .emit(RoundEvent::ListingUnverified(
-                        "the witnesses have not signed all of _system",
-                    ))?,
-                Err(error) => self.emit(RoundEvent::Failed { collection: log.name, error })?,
-            }
-        }
-        Ok(())
-    }
-
     /// Checks the erasures and drops in the leaves that were read. If this fails, the copy is closed, so that it does
     /// not apply them.
     fn audit_removals(
@@ -289,7 +259,9 @@ impl RoundWorker<'_> {
             is_end.then_some(self.task.started_us),
             &inputs,
         );
-        let result = findings.and_then(|findings| self.emit(RoundEvent::RemovalsChecked(findings)));
+        let origin = log.checkpoint().origin.clone();
+        let result = findings
+            .and_then(|removals| self.emit(RoundEvent::RemovalsChecked { origin, removals }));
         if result.is_err() && self.mirror.take().is_some() {
             let detail = format!(
                 "the removals from {:?} could not be judged, so the copy is unchanged",

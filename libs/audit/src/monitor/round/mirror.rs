@@ -31,6 +31,11 @@ impl RoundWorker<'_> {
 
     /// Completes the copy, and reports the result.
     pub(super) fn finish_and_report_copy(&mut self) -> Result<()> {
+        // Copying the rest would store these checkpoints as trusted.
+        if !self.witnesses.unwitnessed.is_empty() && self.mirror.take().is_some() {
+            let detail = "it is unchanged until the required witnesses have signed all logs";
+            self.mirror_failure = Some(Error::new(Code::Unavailable, detail));
+        }
         let ignored_result = self.copy_ignored();
         let result = self.finish_copy().and_then(|report| ignored_result.map(|()| report));
         match self.mirror_failure.take().map_or(result, Err) {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::monitor::{AuditCommand, FindingAcceptance};
 
 const ORIGIN: &str = "blockdb.example/shop/orders";
 
@@ -81,33 +82,30 @@ fn a_removed_collection_is_an_alarm_even_if_the_server_is_silent_in_between() {
 }
 
 #[test]
-fn a_contradiction_is_an_alarm_at_once_and_stays_until_it_is_acknowledged() {
+fn a_contradiction_is_one_alarm_at_once_and_stays_until_it_is_accepted() {
     let mut fixture = Fixture::new();
-    let mut round = RoundResults::default();
+    let folder = tempfile::tempdir().unwrap();
+    let mut journal = Journal::read(folder.path()).unwrap();
     let fork_error = Error::new(Code::IntegrityViolation, "two roots");
-    round.record_failure(&fixture.state, "orders", fork_error);
-    let new_alarms = fixture.finish_round(round, Ok(()), 10);
-    assert_eq!((new_alarms.len(), new_alarms[0].kind), (1, AlarmKind::Contradiction));
-    assert!(fixture.verified_round(20).is_empty());
-    assert_eq!(fixture.exit_status(), 3, "a server that is sound again does not close it");
-    assert_eq!((fixture.state.acknowledge_alarms(), fixture.state.acknowledge_alarms()), (1, 0));
-    assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
-}
+    assert_eq!(fixture.state.expected_subject("orders", &["orders".to_owned()]), None);
+    let subject = fixture.state.expected_subject("orders", &[]).unwrap();
+    let finding = Finding::of_error(&subject, &fork_error).unwrap();
+    journal.record(vec![finding], AuditCommand::Monitor, 10).unwrap();
+    let new_alarms = fixture.state.follow_journal(&journal, 10);
+    assert_eq!((new_alarms.len(), &*new_alarms[0].subject), (1, ORIGIN));
+    assert_eq!(
+        (new_alarms[0].kind, &*new_alarms[0].detail),
+        (AlarmKind::Contradiction, "two roots")
+    );
 
-#[test]
-fn a_contradiction_is_an_alarm_before_the_round_ends_and_only_once() {
-    let mut fixture = Fixture::new();
-    let fork_error = Error::new(Code::IntegrityViolation, "two roots");
-    let unavailable_error = Error::new(Code::Unavailable, "no answer");
-    assert_eq!(fixture.state.raise_contradiction("orders", &unavailable_error, &[], 10), None);
-    let ignored = ["orders".to_owned()];
-    assert_eq!(fixture.state.raise_contradiction("orders", &fork_error, &ignored, 10), None);
-    let alarm = fixture.state.raise_contradiction("orders", &fork_error, &[], 10).unwrap();
-    assert_eq!((&*alarm.subject, alarm.kind), (ORIGIN, AlarmKind::Contradiction));
-    assert_eq!(fixture.exit_status(), 3);
-    let mut round = RoundResults::default();
-    round.record_failure(&fixture.state, "orders", fork_error);
-    assert!(fixture.finish_round(round, Ok(()), 20).is_empty());
+    assert!(
+        fixture.verified_round(20).is_empty()
+            && fixture.state.follow_journal(&journal, 20).is_empty()
+    );
+    assert_eq!(fixture.exit_status(), 3, "a server that is sound again does not close it");
+    journal.accept(vec![1], FindingAcceptance::default()).unwrap();
+    assert!(fixture.state.follow_journal(&journal, 30).is_empty());
+    assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
 }
 
 #[test]

@@ -419,10 +419,16 @@ impl Period {
             );
         }
         for removal in &self.erased_earlier.0 {
+            let caveat = match removal.kind {
+                RemovalKind::Expired => {
+                    "; only `verify` shows whether the collection had this rule, and the records this age"
+                }
+                _ => "",
+            };
             assessment.add_caveat(
                 "erasures",
                 CheckStatus::Proven,
-                format!("from before the period, {removal}"),
+                format!("from before the period, {removal}{caveat}"),
             );
         }
         if self.unopened_erasures > 0 {

@@ -214,7 +214,8 @@ impl PeriodAccumulator {
         }
         if is_in_period && erasure.positions.first().is_some_and(|seq| seq <= self.seqs.start) {
             erasure.records = erased_elsewhere;
-            self.erased_earlier.add_erasure(&erasure, time_and_actor, None, |_| None);
+            // The proof lacks the times of these records, so their stated age is taken. The verdict says so.
+            self.erased_earlier.add_erasure(&erasure, time_and_actor, None, |_| Some(i64::MIN));
         }
         Ok(())
     }
