@@ -12,6 +12,7 @@ mod answers;
 mod buckets;
 mod certs;
 mod direct_backups;
+mod findings;
 mod follow;
 mod follow_config;
 mod init;

@@ -100,7 +100,7 @@ fn a_copy_continues_after_a_restore_that_has_lost_only_events_of_the_audit_log()
     shell.run_ok("blockdb backup saved");
     run_round(0);
     shell.run_ok("mv data lost && blockdb restore saved && cp -R lost/global_metadata/keys data/global_metadata/");
-    assert!(run_round(3).contains("as most restores do"));
+    assert!(run_round(0).contains("as most restores do"));
     shell.run_ok("blockdb auditor accept && blockdb erase users ada --reason test --yes && blockdb insert users --key bob '{}'");
     assert!(run_round(0).contains("the copy keeps them"));
     assert!(

@@ -139,7 +139,7 @@ fn the_folder_distinguishes_an_earlier_file_from_a_fork_without_the_database() {
     shell.run_ok("mv data gone && blockdb auditor export > unchecked.key");
     assert_check(&shell, "data.receipt --verifier-key unchecked.key", 0, "verdict\tproven\n");
     assert_check(&shell, "fork.receipt --verifier-key unchecked.key", 1, "does not list its state");
-    assert_check(&shell, "data.receipt", 0, "verdict\tproven\n");
+    assert_check(&shell, "data.receipt", 0, "finding 1 is not accepted");
     assert_check(&shell, "fork.receipt", 3, "another history");
     shell.run_ok("blockdb auditor export > later.key");
     assert_check(&shell, "data.receipt --verifier-key later.key", 0, "verdict\tproven\n");

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::checker::RetentionEventKind;
-use blockdb::proof::{CheckStatus, LogName, Requirement};
+use blockdb::proof::{Assessment, CheckStatus, LogName, Requirement};
 use blockdb::{Code, Db, Error, Fault, Reason, Result, Timestamp, VerifyOptions, VerifyReport};
 
 use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};
@@ -115,18 +115,20 @@ impl AuditorFolder {
         let is_new_note = |it: &&Finding| it.number > shown_up_to && it.severity == Severity::Note;
         let new_notes: Vec<Finding> =
             journal.findings().iter().filter(is_new_note).cloned().collect();
-        let mut lines = monitor.as_ref().map(round_lines).unwrap_or_default();
-        let is_history_described = monitor.is_some() && options.against.is_none();
-        lines.extend(report_lines(&report, is_history_described));
-        let mut assessment = verdict::assess(&findings, &state, lines);
+        let mut notes = Assessment::default();
         for note in &new_notes {
             let topic = match note.kind {
                 FindingKind::WeakenedRule => "retention",
                 FindingKind::Erasure | FindingKind::Unchecked => "erasures",
                 _ => "restores",
             };
-            assessment.add_caveat(topic, CheckStatus::Proven, &*note.text);
+            notes.add_caveat(topic, CheckStatus::Proven, &*note.text);
         }
+        let mut lines = notes.requirements;
+        lines.extend(monitor.iter().flat_map(round_lines));
+        let is_history_described = monitor.is_some() && options.against.is_none();
+        lines.extend(report_lines(&report, is_history_described));
+        let mut assessment = verdict::assess(&findings, &state, lines);
         if let Some(error) = error.filter(|_| !state.has_failures()) {
             assessment.add_required("records", CheckStatus::Open, error.detail());
         }

@@ -67,7 +67,8 @@ impl Monitor {
             return Ok(());
         };
         // A replaced log has a finding of its own, by which it is accepted.
-        let is_replaced = self.journal.replaced_logs().any(|it| it.is_open() && it.text == finding.text);
+        let is_replaced =
+            self.journal.replaced_logs().any(|it| it.is_open() && it.text == finding.text);
         match is_replaced {
             true => Ok(()),
             false => self.record(vec![finding]),

@@ -125,6 +125,8 @@ struct RoundWorker<'a> {
     required_origins: Vec<String>,
     witnesses: WitnessProgress,
     has_newer_key: bool,
+    /// Whether an auditor's folder has refused a log that replaces another one.
+    has_refused_log: bool,
     /// The log that is being read.
     current_log: Option<CurrentLog>,
     events: &'a Sender<RoundEvent>,
@@ -153,6 +155,7 @@ impl RoundTask {
             required_origins: Vec::new(),
             witnesses: WitnessProgress::default(),
             has_newer_key: false,
+            has_refused_log: false,
             current_log: None,
             events,
         };

@@ -6,7 +6,7 @@ use blockdb::hosting::CollectionId;
 use blockdb::hosting::checker::{AuditInputs, AuditState, LogSummary, ResumePosition, SignedLog};
 use blockdb::proof::answer::MapCommitment;
 use blockdb::proof::{Checkpoint, CheckpointRelation, LogName};
-use blockdb::{Code, CollectionInfo, Db, Error, Result};
+use blockdb::{Code, CollectionInfo, Db, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker, collection_id, send_event};
 use crate::monitor::root_history::RootHistory;
@@ -204,6 +204,8 @@ impl AuditState for RoundWorker<'_> {
     }
 
     fn finish_collection(&mut self, name: &str, outcome: Result<&SignedLog>) -> Result<()> {
+        self.has_refused_log |= self.task.has_auditor_folder
+            && outcome.as_ref().is_err_and(|it| it.reason() == Some(Reason::OtherHistory));
         self.emit(match outcome {
             Ok(log) if self.is_monitored(name) => verified_event(log, log.checkpoint().size, true),
             Ok(_) => RoundEvent::CheckpointReceived,

@@ -31,9 +31,10 @@ impl RoundWorker<'_> {
 
     /// Completes the copy, and reports the result.
     pub(super) fn finish_and_report_copy(&mut self) -> Result<()> {
-        // Copying the rest would store these checkpoints as trusted.
-        if !self.witnesses.unwitnessed.is_empty() && self.mirror.take().is_some() {
-            let detail = "it is unchanged until the required witnesses have signed all logs";
+        // Copying the rest would store unwitnessed checkpoints as trusted, and report a refused log a second time.
+        let must_wait = !self.witnesses.unwitnessed.is_empty() || self.has_refused_log;
+        if must_wait && self.mirror.take().is_some() {
+            let detail = "it is unchanged until all logs are verified";
             self.mirror_failure = Some(Error::new(Code::Unavailable, detail));
         }
         let ignored_result = self.copy_ignored();

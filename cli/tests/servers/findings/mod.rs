@@ -1,0 +1,267 @@
+//! The journal of an auditor's folder: all that any check has seen is in every later verdict, until it is accepted.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
+
+mod lives;
+mod witnessed;
+
+use blockdb::{CollectionOptions, doc};
+use blockdb_audit::monitor::{AuditorFolder, Monitor};
+use blockdb_test_support::ports;
+use blockdb_test_support::server::ServerProcess;
+
+use crate::operator::open_with_clock_ahead;
+use crate::shell::Shell;
+
+const PLAIN_VERDICT: &str = "verdict\tproven\n";
+
+/// A database with one payment, after the command line `setup`, and an auditor who has verified it.
+fn audited_database(setup: &str) -> Shell {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create pay && blockdb configure pay compression=none");
+    shell.run_ok(r#"blockdb insert pay --key p-1 '{"amount":"100 euros"}'"#);
+    shell.run_ok(&format!("{setup} && blockdb verifier-key > log.key"));
+    shell.run_ok("blockdb auditor init --verifier-key log.key");
+    shell
+}
+
+/// Replaces the database by its backup, with the same signing keys.
+fn restore(shell: &Shell, backup: &str) {
+    shell.run_ok(&format!("mv data lost && blockdb restore {backup}"));
+    shell.run_ok("cp -R lost/global_metadata/keys data/global_metadata/ && rm -r lost");
+    shell.run_ok("blockdb verifier-key --checkpoints");
+}
+
+/// Replaces a text in the ledger that has it.
+fn change_amount(shell: &Shell, old: &str, new: &str) {
+    let mut change_count = 0;
+    for (path, mut bytes) in shell.database_files() {
+        let is_ledger = path.to_string_lossy().contains("blockchain_");
+        if let Some(offset) = memchr::memmem::find(&bytes, old.as_bytes()).filter(|_| is_ledger) {
+            bytes[offset..offset + new.len()].copy_from_slice(new.as_bytes());
+            std::fs::write(path, bytes).unwrap();
+            change_count += 1;
+        }
+    }
+    assert_eq!(change_count, 1);
+}
+
+/// Runs `blockdb`, which must end with `status` and print all `texts`. Returns its standard output.
+#[track_caller]
+fn assert_prints(shell: &Shell, arguments: &str, status: i32, texts: &[&str]) -> String {
+    let output = shell.run(&format!("blockdb {arguments}"));
+    let has_texts = texts.iter().all(|text| output.stdout.contains(text));
+    assert!(output.status == status && has_texts, "{arguments}: {texts:?}: {output:?}");
+    output.stdout
+}
+
+#[test]
+fn each_restore_has_its_own_finding_and_is_accepted_separately() {
+    let shell = audited_database("blockdb backup first");
+    shell.run_ok("blockdb insert pay --key lost '{}'");
+    restore(&shell, "first");
+    shell.run_ok("blockdb backup second");
+    restore(&shell, "second");
+    let restore_row = |number| format!("finding {number}\twarning: \"pay\" was restored at");
+    assert_prints(&shell, "verify", 0, &["new\t2 findings", &restore_row(1), &restore_row(2)]);
+    assert_prints(&shell, "auditor accept 2", 0, &["(finding 2)"]);
+    let stdout =
+        assert_prints(&shell, "verify", 0, &["new\tno finding", &restore_row(1), "(seen on 20"]);
+    assert!(!stdout.contains("finding 2"), "{stdout}");
+    assert_eq!(shell.run("blockdb auditor accept 2").status, 2);
+}
+
+#[test]
+fn a_change_that_was_undone_fails_until_it_is_accepted_also_while_the_database_is_away() {
+    let shell = audited_database("true");
+    let failure = ["verdict\tfailed", "finding 1\tfailed: pay: stored data was changed"];
+    change_amount(&shell, "100 euros", "900 euros");
+    assert_prints(&shell, "verify", 3, &failure);
+    shell.run_ok("blockdb auditor accept");
+    assert_prints(&shell, "verify", 3, &["failed: pay: stored data was changed"]);
+    change_amount(&shell, "900 euros", "100 euros");
+    assert_prints(&shell, "verify", 3, &["failed: pay: stored data was changed"]);
+    shell.run_ok("mv data away");
+    assert_prints(
+        &shell,
+        "verify",
+        3,
+        &["verdict\tfailed", "failed: pay: stored data was changed"],
+    );
+    shell.run_ok("blockdb auditor accept");
+    assert_prints(&shell, "verify", 4, &["verdict\tnot proven"]);
+    shell.run_ok("mv away data");
+    assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+}
+
+#[test]
+fn a_collection_that_a_narrow_token_hides_is_not_accepted_as_gone() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create pay && blockdb create orders && blockdb verifier-key > log.key");
+    shell.write("full", shell.run_ok("blockdb token create full --role auditor"));
+    shell.write("narrow", shell.run_ok("blockdb token create narrow --role auditor --on pay"));
+    let server = ServerProcess::start_with(&shell.path(""), &["--auth"]);
+    let init = format!("--db {} auditor init --verifier-key log.key --token-file", server.url);
+    assert_prints(&shell, &format!("{init} full"), 0, &[PLAIN_VERDICT]);
+    assert_prints(&shell, &format!("{init} narrow"), 1, &["orders: your token does not show"]);
+    assert_eq!(shell.run_ok("blockdb auditor accept"), "");
+    assert_prints(&shell, &format!("{init} full"), 0, &[PLAIN_VERDICT]);
+}
+
+#[test]
+fn a_dropped_collection_that_a_restore_brings_back_is_verified_again() {
+    let shell = audited_database("blockdb backup saved");
+    shell.run_ok("blockdb create other && blockdb drop pay --yes");
+    assert_prints(
+        &shell,
+        "verify",
+        1,
+        &["not proven: pay: the server does not show", "was dropped at"],
+    );
+    shell.run_ok("blockdb auditor accept");
+    assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+    restore(&shell, "saved");
+    assert_prints(
+        &shell,
+        "verify",
+        1,
+        &[r#""pay" was restored at"#, r#"the collection "other" any more"#],
+    );
+    shell.run_ok("blockdb auditor accept && blockdb prove pay p-1 -o receipt");
+    assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+    assert_prints(&shell, "check receipt", 0, &[PLAIN_VERDICT]);
+}
+
+#[test]
+fn a_purge_by_a_clock_that_is_ahead_breaks_the_minimum_age() {
+    let shell =
+        audited_database("blockdb create other && blockdb configure pay retain_min_days=365");
+    let db = open_with_clock_ahead(&shell.path("data"), 400);
+    db.drop_collection("pay", true).unwrap();
+    db.close().unwrap();
+    assert_prints(&shell, "verify", 3, &["failed: pay: the drop at", "must be kept for 365 days"]);
+}
+
+#[test]
+fn the_drop_of_records_that_were_erased_before_the_minimum_age_breaks_no_rule() {
+    let erase = "blockdb erase pay p-1 --reason request --yes";
+    let shell = audited_database(&format!("{erase} && blockdb configure pay retain_min_days=365"));
+    shell.run_ok("blockdb create other && blockdb drop pay --purge --yes");
+    assert_prints(&shell, "verify", 1, &["verdict\tnot proven"]);
+}
+
+#[test]
+fn a_restore_that_loses_only_rules_is_a_warning_that_names_them() {
+    let rules = "blockdb hold set pay case-7 && blockdb configure pay retain_min_days=30";
+    let shell = audited_database(&format!("blockdb backup saved && {rules}"));
+    restore(&shell, "saved");
+    let lost_rules =
+        [r#"has lost the legal hold "case-7""#, "has lost the rule retain_min_days=30"];
+    assert_prints(&shell, "monitor --once", 0, &lost_rules);
+    assert_prints(&shell, "verify", 0, &lost_rules);
+    shell.run_ok("blockdb auditor accept");
+    assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+}
+
+#[test]
+fn a_shortened_retention_is_a_warning_once_it_removes_earlier_records() {
+    let shell = Shell::new();
+    let db = open_with_clock_ahead(&shell.path("data"), -3);
+    db.create_collection("pay", CollectionOptions::new()).unwrap().insert(doc! {}).unwrap();
+    db.close().unwrap();
+    shell.run_ok("blockdb configure pay retain_max_days=1 --yes && blockdb expire --yes");
+    shell.run_ok("blockdb configure pay retain_max_days=0 && blockdb verifier-key > log.key");
+    let warning = ["warning: pay: records were set to expire after 1 day"];
+    assert_prints(&shell, "auditor init --verifier-key log.key", 0, &warning);
+    assert_prints(&shell, "verify", 0, &warning);
+    shell.run_ok("blockdb auditor accept");
+    let stdout = assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+    assert!(!stdout.contains("set to expire"), "{stdout}");
+}
+
+#[test]
+fn a_period_calls_the_expiry_of_earlier_records_an_expiry() {
+    let shell = Shell::new();
+    let db = open_with_clock_ahead(&shell.path("data"), -3);
+    let pay = db.create_collection("pay", CollectionOptions::new().set("retain_max_days", 1));
+    pay.unwrap().insert(doc! {}).unwrap();
+    db.close().unwrap();
+    shell.run_ok("blockdb expire --yes && blockdb verifier-key > log.key");
+    shell.run_ok("blockdb evidence pay --since 1h -o hour.period");
+    let texts = ["from before the period, 1 record expired at", "only `verify` shows"];
+    assert_prints(&shell, "check hour.period --verifier-key log.key", 0, &texts);
+}
+
+#[test]
+fn verify_and_accept_work_next_to_a_running_monitor_which_then_follows_the_acceptance() {
+    let shell = audited_database("true");
+    let folder = AuditorFolder::open(&shell.path("blockdb-auditor")).unwrap().unwrap();
+    let options = folder.monitor_options(folder.database_address().unwrap()).unwrap();
+    let mut monitor = Monitor::open(options, |_, _| {}).unwrap();
+    let mut run_round = || {
+        monitor.run_once(&Default::default()).unwrap();
+        monitor.outcome_error().map_or(0, |it| it.code().exit_status())
+    };
+    change_amount(&shell, "100 euros", "900 euros");
+    assert_prints(&shell, "verify", 3, &["finding 1"]);
+    change_amount(&shell, "900 euros", "100 euros");
+    assert_eq!(run_round(), 3);
+    shell.run_ok("blockdb auditor accept");
+    assert_eq!(run_round(), 0);
+}
+
+#[test]
+fn the_report_has_the_checks_the_findings_with_their_acceptance_and_the_erasures() {
+    let shell = audited_database("blockdb create gone && blockdb create users");
+    shell.run_ok(
+        "blockdb erase pay p-1 --reason '<b>request</b> 17' --yes && blockdb drop gone --yes",
+    );
+    assert_prints(&shell, "verify", 1, &["erasures\tnote: pay: 1 record erased at"]);
+    shell.run_ok("blockdb auditor accept --by 'Ada L.' --reason 'ticket 4711'");
+    shell.run_ok("blockdb insert pay '{}' && blockdb evidence pay --since 1h -o hour.period");
+    shell.run_ok("blockdb check hour.period");
+    let stdout = assert_prints(&shell, "verify --report report.html", 0, &[PLAIN_VERDICT]);
+    assert!(!stdout.contains("request"), "an erasure is new only once: {stdout}");
+
+    let page = String::from_utf8(shell.read("report.html")).unwrap();
+    let section = |title: &str| {
+        let rest = page.split_once(&format!("<h2>{title}</h2>")).unwrap().1;
+        rest.split("<h2>").next().unwrap().to_owned()
+    };
+    assert!(
+        page.contains("Verdict: proven<") && section("Open findings").contains("None."),
+        "{page}"
+    );
+    let accepted = section("Accepted findings");
+    assert!(
+        accepted.contains("was dropped at") && accepted.contains("by Ada L.: ticket 4711"),
+        "{page}"
+    );
+    let erasures = section("Erasures");
+    assert!(
+        erasures.contains(">p-1<") && erasures.contains("&lt;b&gt;request&lt;/b&gt; 17"),
+        "{page}"
+    );
+    let checks = section("Checks so far");
+    assert!(checks.matches(">verify<").count() == 3 && checks.contains("hour.period"), "{page}");
+    assert_eq!(shell.run("blockdb verify --verifier-key log.key --report other.html").status, 2);
+}
+
+#[test]
+fn the_metric_of_a_monitor_keeps_the_time_of_its_last_good_round() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create pay && blockdb verifier-key > log.key");
+    let address = ports::reserve_address();
+    let last_success_after_round = |status| {
+        let arguments =
+            format!("monitor http://{address} --verifier-key log.key --folder seen --once");
+        assert_prints(&shell, &arguments, status, &[]);
+        let metrics = String::from_utf8(shell.read("seen/metrics.prom")).unwrap();
+        let prefix = "blockdb_monitor_last_success_timestamp_seconds ";
+        metrics.lines().find_map(|it| it.strip_prefix(prefix)).unwrap().parse::<u64>().unwrap()
+    };
+    assert_eq!(last_success_after_round(1), 0);
+    let server = ServerProcess::start(&shell.path(""), &address);
+    let success_s = last_success_after_round(0);
+    server.terminate();
+    assert!(success_s > 0 && last_success_after_round(1) == success_s);
+}
