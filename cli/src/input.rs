@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::Read;
 use std::path::Path;
 
+use blockdb::proof::answer::is_answer;
 use blockdb::proof::period::stream::{PERIOD_FILE_MAGIC, is_period_file};
 use blockdb::{Error, Result};
 use blockdb_transfer::files;
@@ -43,9 +44,16 @@ pub fn open_proof(name: &Path) -> Result<ProofInput> {
         )));
     }
     let is_period = is_period_file(&leading_bytes);
-    let source = std::io::Cursor::new(leading_bytes).chain(source);
+    let is_completeness_proof = is_answer(&leading_bytes);
+    let mut source = std::io::Cursor::new(leading_bytes).chain(source);
     Ok(if is_period {
         ProofInput::PeriodFile(Box::new(source))
+    } else if is_completeness_proof {
+        // It can hold all records of a month, so the limit of a document does not apply.
+        let mut bytes = Vec::new();
+        let read_result = source.read_to_end(&mut bytes);
+        read_result.map_err(|error| Error::storage("read", input_display_name(name), error))?;
+        ProofInput::Buffered(bytes)
     } else {
         ProofInput::Buffered(read_rest(source, name)?)
     })

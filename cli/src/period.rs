@@ -15,10 +15,10 @@ use crate::output::{OutputFormat, print_note};
 /// A period of commit times. The default is all time.
 #[derive(Args, Clone, Debug, Default)]
 pub struct PeriodArgs {
-    /// Only records at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
+    /// Only records at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03, 2026-03-03 or 2026-03-03T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
     pub since: Option<PeriodBound>,
-    /// Only records up to this time, or to the end of this day
+    /// Only records up to this time, or to the end of this day or month
     #[arg(long, value_name = "TIME", value_parser = option_parser(PeriodBound::parse))]
     pub until: Option<PeriodBound>,
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]

@@ -188,6 +188,54 @@ test('the histogram can use a time of the documents, and pages continue', async 
   await counts(page, '4 records')
 })
 
+test('a month is chosen in the calendar or by its name, in any zone', async () => {
+  const now = new Date()
+  const lastMonth = new Date(Date.UTC(now.getUTCFullYear(), now.getUTCMonth() - 1, 15))
+  await create('months', [
+    ['late', { at: '2020-03-31T20:00:00Z' }],
+    ['early', { at: '2020-03-02T12:00:00Z' }],
+    ['recent', { at: lastMonth.toISOString() }],
+  ])
+  await ask(page, { collection: 'months', time: 'at', from: '2020-02-01' })
+  await button(page, 'Time range').click()
+  await button(page, 'Next month').click()
+  await button(page, 'March 2020').click()
+  await assertAccessible(page)
+  await button(page, 'Apply').click()
+  await counts(page, '2 records')
+
+  await button(page, 'Time range').click()
+  await page.getByLabel('Time zone').selectOption('Asia/Tokyo')
+  await button(page, 'Apply').click()
+  await counts(page, '1 record')
+  assert.deepEqual(await cells(page, 'at (Asia/Tokyo)'), ['2020-03-02 21:00:00'])
+
+  await button(page, 'Time range').click()
+  await button(page, '3 March 2020').click()
+  await button(page, 'Next month').click()
+  await button(page, '1 April 2020').click()
+  await button(page, 'Apply').click()
+  await page.getByRole('cell', { name: 'late', exact: true }).waitFor()
+  await counts(page, '1 record')
+
+  await button(page, 'Time range').click()
+  await button(page, 'Last month').click()
+  await page.getByRole('cell', { name: 'recent', exact: true }).waitFor()
+  await counts(page, '1 record')
+})
+
+test('an export of a period says that the evidence has more revisions, and offers them', async () => {
+  await create('revised', [['a', { n: 1 }]])
+  await store('revised', [['a', { n: 2 }]])
+  await ask(page, { collection: 'revised', from: '2020-01-01' })
+  await counts(page, '1 record')
+  await button(page, 'Export').click()
+  await download(page, page.getByRole('button', { name: 'CSV' }))
+  await page.getByText('The evidence has all 2 revisions').waitFor()
+  await page.getByRole('link', { name: 'Include old revisions' }).click()
+  await counts(page, '2 records')
+})
+
 test('typed words are searched in all texts, and stay words in the box', async () => {
   await create('words', [
     ['a', { message: 'Payment failed', user: 'Zoë' }],

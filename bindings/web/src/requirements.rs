@@ -40,15 +40,18 @@ impl Requirements {
                 continue;
             }
             // A day can have an offset, as in `2026-03-01+01:00`.
-            let day_bound = text.split_at_checked("2026-03-01".len()).and_then(|(day, offset)| {
+            let day_bound = text.split_at_checked("2026-03-01".len()).map(|(day, offset)| {
                 let offset = if offset.is_empty() { "Z" } else { offset.trim() };
-                Timestamp::parse(&format!("{day}T{time_of_day}{offset}")).ok()
+                format!("{day}T{time_of_day}{offset}")
             });
-            let time = day_bound.or_else(|| Timestamp::parse_loosely(text));
-            let time = time.ok_or_else(|| {
+            let bound = day_bound.filter(|it| Timestamp::parse(it).is_ok()).unwrap_or(text.clone());
+            let time = Timestamp::parse_loosely(&bound).ok_or_else(|| {
                 Error::invalid(format!("{text:?} is not a day; write it like 2026-03-01"))
             })?;
-            time_bounds.insert(operator, Value::Timestamp(time));
+            // The offset says which days are meant if a field has local days.
+            let keeps_offset = !["", "$time"].contains(&&*fields.time);
+            time_bounds
+                .insert(operator, if keeps_offset { Value::from(bound) } else { time.into() });
         }
         let mut filter = match &*fields.filter {
             "" => None,

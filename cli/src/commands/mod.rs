@@ -101,3 +101,25 @@ pub fn run(cli: &Cli, output: &mut Output) -> CommandResult {
         Command::Man(args) => args.run(output),
     }
 }
+
+#[cfg(feature = "server")]
+impl Command {
+    /// Whether the command only reads a database or proves its records. Legal holds are part of an audit too.
+    pub fn is_for_auditors(&self) -> bool {
+        use Command::{
+            Aggregate, Checkpoint, Collections, Count, Describe, Diff, Erasures, Evidence, Export,
+            ExportTlog, Find, Get, History, Hold, Index, Prove, Scan, Schema, Search, Sql, Stats,
+            Top, Trace, Ui, Unusual, VerifierKey, Watch,
+        };
+        match self {
+            Collections(_) | Describe(_) | Stats(_) | Top(_) | Ui(_) => true,
+            Get(_) | History(_) | Diff(_) | Scan(_) | Export(_) | Watch(_) | Trace(_) => true,
+            Find(_) | Search(_) | Count(_) | Aggregate(_) | Unusual(_) | Sql(_) => true,
+            Checkpoint(_) | Prove(_) | Evidence(_) | ExportTlog(_) | VerifierKey(_) => true,
+            Hold(_) | Erasures(_) => true,
+            Index(index) => index.only_reads(),
+            Schema(schema) => schema.only_reads(),
+            _ => false,
+        }
+    }
+}

@@ -13,6 +13,7 @@ mod deployment;
 mod errors;
 mod golden;
 mod kill;
+mod months;
 mod processes;
 mod readme;
 mod retention;

@@ -31,7 +31,7 @@ export interface Saved {
 }
 
 /** Whether a search asks for all that was stored in a period, and for nothing else. */
-function isPeriod({ filter, as_of }: Answer['selection']): boolean {
+export function isPeriod({ filter, as_of }: Answer['selection']): boolean {
   const range = filter.$time ?? filter['$time(_change.time)']
   if (as_of || Object.keys(filter).length !== 1 || typeof range !== 'object' || !range) return false
   const isLimit = ([operator, time]: [string, unknown]) =>
@@ -85,7 +85,7 @@ async function savePage(
   const name = `${source.name}-evidence.html`
   save(name, data)
   const lack = isCut
-    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches. A range of the time of storing, without other conditions, is proven at any size.`
+    ? `It has only the first ${formatCount(RECORDS_MAX)} of ${formatCount(matches)}. Narrow the search to get all matches. A range of the time of storing, without other conditions, is proven at any size. For another time, the command “blockdb evidence --time FIELD” does this.`
     : decodeURIComponent(headers.get('blockdb-incomplete') ?? '')
   const records = headers.get('blockdb-records')
   if (records === null)

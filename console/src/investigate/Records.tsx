@@ -26,10 +26,15 @@ interface Props {
   narrow: Narrow
 }
 
+/** The time of a record in the question's zone. A day without a time is the same in all zones. */
+function timeOf(record: StoredRecord, question: Question): string {
+  const time = timeField(question) ? record.eventTime : record.timestamp
+  if (!time || time.length === 'YYYY-MM-DD'.length) return time ?? 'No time'
+  return formatTime(toClock(Date.parse(time.replace(' ', 'T')), question.zone))
+}
+
 function Opener({ question, record }: { question: Question; record: StoredRecord }): JSX.Element {
-  const time = timeField(question)
-    ? (record.eventTime?.slice(0, 'YYYY-MM-DD hh:mm:ss'.length) ?? 'No time')
-    : formatTime(toClock(Date.parse(record.timestamp), question.zone))
+  const time = timeOf(record, question)
   return (
     <a
       class="opener"

@@ -10,6 +10,7 @@ import { save } from '../ui/save'
 import { Text } from '../ui/Text'
 import { useLoad } from '../ui/useLoad'
 import { Meaning, PeriodMeaning, ReadersFile, type Saved, saveEvidence } from './Evidence'
+import { countRevisions, OldRevisions } from './OldRevisions'
 import type { Inquiry } from './useAnswer'
 
 type Format = 'csv' | 'jsonl' | 'evidence'
@@ -54,6 +55,11 @@ export function useSaving(
         save(name, await source.client.blob(source.path('export'), call))
         return { name }
       }),
+    [wish],
+    { work },
+  )
+  const revisions = useLoad(
+    answer && format && (signal => countRevisions(source, answer, signal)),
     [wish],
     { work },
   )
@@ -106,9 +112,10 @@ export function useSaving(
   const outcome = format !== undefined && (
     <div class="saved" role="status">
       {saved.error && <Failure error={saved.error} retry={saved.reload} />}
+      {revisions.error && <Failure error={revisions.error} retry={revisions.reload} />}
       {saved.isLoading && <Notice>The server is writing the file.</Notice>}
       {saved.value && (
-        <Notice tone={saved.value.proof?.lack ? 'warn' : 'neutral'}>
+        <Notice tone={saved.value.proof?.lack || revisions.value ? 'warn' : 'neutral'}>
           <p>
             Saved as{' '}
             <b>
@@ -116,6 +123,7 @@ export function useSaving(
             </b>
             .
           </p>
+          {revisions.value && <OldRevisions counts={revisions.value} question={inquiry.question} />}
           {saved.value.proof && <Meaning proof={saved.value.proof} />}
           {saved.value.command && <PeriodMeaning command={saved.value.command} />}
           {format === 'evidence' && (

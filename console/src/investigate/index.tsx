@@ -17,6 +17,7 @@ import { Hits, hitsOf } from './question/hits'
 import { defaultColumns, loadLayout } from './question/layout'
 import { CollectionChoice, QuestionBar } from './question/QuestionBar'
 import { type Ask, linkTo, type Question, readQuestion, timeField } from './question/question'
+import { isZone } from './question/zone'
 import { Results } from './Results'
 import { RecordPanel } from './record/RecordPanel'
 import { Source } from './Source'
@@ -73,7 +74,7 @@ function Investigation({ names, asked }: { names: string[]; asked: Question }): 
   const question = {
     ...asked,
     time: asked.time || (layout?.time_field ?? ''),
-    zone: layout?.time_zone ?? asked.zone,
+    zone: isZone(asked.time_zone) ? asked.time_zone : (layout?.time_zone ?? asked.zone),
   }
   const decimals = new Map(Object.entries(layout?.decimals ?? {}))
   const { load, inquiry, isBusy, liveError } = useAnswer(source, question, !described.isLoading)

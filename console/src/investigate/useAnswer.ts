@@ -31,8 +31,8 @@ export interface Inquiry {
 export function useAnswer(source: Source, question: Question, isReady: boolean) {
   const [isBusy, setBusy] = useState(false)
   const work = useMemo(() => Object.assign(new Work(), { onChange: setBusy }), [])
-  const { query, filter, time, from, to, as_of, revisions } = question
-  const subject = JSON.stringify([query, filter, time, from, to, as_of, revisions])
+  const { query, filter, time, from, to, time_zone, as_of, revisions } = question
+  const subject = JSON.stringify([query, filter, time, from, to, time_zone, as_of, revisions])
 
   async function ask(signal: AbortSignal): Promise<Answer> {
     const translation = query ? await source.translate(query, signal) : undefined

@@ -9,6 +9,7 @@ const MARGIN = 8
 export function Menu(props: {
   label: ComponentChildren
   class?: string
+  width?: number
   children: (close: () => void) => ComponentChildren
 }): JSX.Element {
   const id = useId()
@@ -20,9 +21,11 @@ export function Menu(props: {
     setOpen(newState === 'open')
     if (!button.current || !panel.current) return
     const { left, bottom } = button.current.getBoundingClientRect()
-    const leftMax = document.documentElement.clientWidth - WIDTH - MARGIN
+    const { clientWidth } = document.documentElement
+    const width = Math.min(props.width ?? WIDTH, clientWidth - 2 * MARGIN)
+    const leftMax = clientWidth - width - MARGIN
     Object.assign(panel.current.style, {
-      width: `${WIDTH}px`,
+      width: `${width}px`,
       left: `${Math.max(MARGIN, Math.min(left, leftMax)) + scrollX}px`,
       top: `${bottom + 6 + scrollY}px`,
     })

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::host::Host;
 use crate::proof::answer::{AnswerOptions, AnswerVerdict, FoundRecord, Totals};
 use crate::proof::{Assessment, Reader, Replacement, VerifierKeys};
+use crate::query::EventTime;
 
 /// Options of [`Collection::prove_find`](crate::Collection::prove_find).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -269,6 +270,9 @@ pub fn check_answer_of(
     let complete_until_us = complete_until.map(|time| time.micros());
     // A `Reader` is the party that checks a proof, with its keys and expectations.
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(keys) };
+    let filter = options.filter.map(|it| EventTime::resolve_filter(it.try_to_object()?, None));
+    let filter = filter.transpose()?.as_ref().map(Document::from_value).transpose()?;
+    let options = AnswerOptions { filter: filter.as_ref(), ..options };
     // `answer` verifies the completeness proof, and assesses it by the reader's expectations.
     let (verdict, assessment) = reader.answer(answer, options)?;
     assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))

@@ -108,6 +108,15 @@ impl EventTime {
         Timestamp::from_nanos(self.to_nanos(value)?)
     }
 
+    /// The time as text with the offset of the zone. It stays a timestamp if that offset has seconds, which such a
+    /// text cannot express.
+    pub(super) fn to_local_text(&self, time: Timestamp) -> Value {
+        let text = jiff::Timestamp::from_microsecond(time.micros())
+            .map(|it| it.display_with_offset(self.zone.to_offset(it)).to_string());
+        let text = text.ok().filter(|text| Timestamp::nanos_of_text(text) == Some(time.nanos()));
+        text.map_or(Value::Timestamp(time), Value::from)
+    }
+
     /// The time in nanoseconds since 1970. A day begins at midnight.
     pub(super) fn to_nanos(&self, value: &Value) -> Option<i128> {
         self.to_nanos_with_date_zone(value, &self.zone)

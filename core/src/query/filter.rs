@@ -17,6 +17,7 @@ mod render;
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests;
+mod time_conditions;
 pub(super) mod type_mismatch;
 
 use std::cmp::Ordering;

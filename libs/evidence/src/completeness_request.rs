@@ -142,7 +142,8 @@ pub(crate) fn request_completeness(
     // Check the proof as a reader would, and apply the limits of an evidence file.
     let query = request.proven_query()?;
     let expected = AnswerOptions {
-        filter: Some(&query.filter),
+        // The database spells the times of a filter as its index sorts them.
+        filter: Some(&query.filter).filter(|_| request.period),
         form: Some(query.form),
         as_of_seq: query.as_of_seq,
         ..AnswerOptions::default()
@@ -221,7 +222,7 @@ fn completeness_from_period(
     })
 }
 
-fn fetch_answer_chunk(db: &Db, request: &ProveFind) -> Result<CompletenessProofChunk> {
+pub(crate) fn fetch_answer_chunk(db: &Db, request: &ProveFind) -> Result<CompletenessProofChunk> {
     let json = db.perform_named("collection.prove_find", &Document::from_serialize(request)?)?;
     serde_json::from_str(&json).map_err(|error| {
         Error::new(Code::Internal, format!("invalid piece of a completeness proof: {error}"))

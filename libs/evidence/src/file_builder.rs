@@ -32,7 +32,7 @@ const MEMORY_PER_RECEIPT_BYTE: usize = 6;
 
 /// The error for records that do not fit into a page.
 pub(crate) fn too_large_error(detail: &str) -> Error {
-    let advice = "narrow the filter, or prove a whole period of any size with `blockdb evidence NAME --since DAY --until DAY -o FILE.period`";
+    let advice = "narrow the filter, or prove all its records in a file of any size: give `blockdb evidence` the same period, --time and --filter, and -o FILE.period";
     Error::new(Code::TooLarge, detail).note(advice)
 }
 

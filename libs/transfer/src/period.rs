@@ -1,6 +1,6 @@
 //! The options `since` and `until`, which limit an export or a command to the records of a period.
 //!
-//! Both ends are inclusive. A day stands for all its moments, so `since` takes its first one and `until` its last one.
+//! Both ends are inclusive. A day or a month stands for all its moments, so `since` takes its first one and `until` its last one.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,12 +13,14 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use crate::option_names::{AFTER, Caller, OptionName, SINCE, UNTIL};
 
-const TIME_FORMS_HINT: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a day such as \
-                     2026-03-03, or a time such as 2026-03-03T12:00:00Z";
+const TIME_FORMS_HINT: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a month such as \
+                     2026-03, a day such as 2026-03-03, or a time such as 2026-03-03T12:00:00Z";
 /// The name of the commit time in a filter.
 pub const COMMIT_TIME_FIELD: &str = "$time";
 /// The length of a day in ISO 8601.
 const ISO_DATE_CHARS: usize = 10;
+/// The length of a month such as `2026-03`.
+const ISO_MONTH_CHARS: usize = 7;
 
 /// A period of commit times, or of the times in a field. The default is all time.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +47,8 @@ enum TimeSpec {
     Local(DateTime),
     /// A day.
     Day(Date),
+    /// A month, as its first day.
+    Month(Date),
     /// Today (0) or yesterday (1).
     DaysAgo(i64),
     /// Microseconds before the present.
@@ -54,8 +58,8 @@ enum TimeSpec {
 }
 
 impl PeriodBound {
-    /// Parses `today`, `yesterday`, `now`, a time ago such as `15m`, `2h` or `7d`, a day such as `2026-03-03`, a time with or
-    /// without an offset, or a position in a log.
+    /// Parses `today`, `yesterday`, `now`, a time ago such as `15m`, `2h` or `7d`, a month such as `2026-03`, a day
+    /// such as `2026-03-03`, a time with or without an offset, or a position in a log.
     pub fn parse(text: &str) -> Result<PeriodBound> {
         let when = match text.to_ascii_lowercase().as_str() {
             "now" => Some(TimeSpec::MicrosAgo(0)),
@@ -91,6 +95,9 @@ impl TimeSpec {
     fn parse_calendar_time(text: &str) -> Option<TimeSpec> {
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
             return Some(TimeSpec::Time(Timestamp::from_micros(time.as_microsecond())));
+        }
+        if text.len() == ISO_MONTH_CHARS {
+            return format!("{text}-01").parse().ok().map(TimeSpec::Month);
         }
         // The parser of local times would ignore the zone in `2026-03-03T12:00[Asia/Tokyo]`.
         let local: DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
@@ -230,7 +237,7 @@ impl Period {
         })
     }
 
-    /// The moment that `option` names. Of a day, it is the last one if `is_end` is true.
+    /// The moment that `option` names. Of a day or a month, it is the last one if `is_end` is true.
     fn resolve_time(
         &self,
         option: OptionName,
@@ -248,6 +255,7 @@ impl Period {
             TimeSpec::Time(time) => Some(time.micros()),
             TimeSpec::Local(local) => local_to_us(local),
             TimeSpec::Day(day) => day_to_us(day),
+            TimeSpec::Month(first) => day_to_us(if is_end { first.last_of_month() } else { first }),
             TimeSpec::DaysAgo(days) => {
                 jiff::Timestamp::from_microsecond(now_us).ok().and_then(|now| {
                     let today = zone.to_datetime(now).date();
@@ -337,6 +345,14 @@ mod tests {
         let short_day = ["2026-03-28T23:00:00.000000Z", "2026-03-29T21:59:59.999999Z"];
         assert_eq!(bounds_of("yesterday", Some("Europe/Zurich")), short_day);
         assert_eq!(bounds_of("Today", Some("Europe/Zurich"))[0], "2026-03-29T22:00:00.000000Z");
+    }
+
+    #[test]
+    fn a_month_lasts_from_its_first_day_to_the_end_of_its_last_one() {
+        let march = ["2026-02-28T23:00:00.000000Z", "2026-03-31T21:59:59.999999Z"];
+        assert_eq!(bounds_of("2026-03", Some("Europe/Zurich")), march);
+        assert_eq!(bounds_of("2028-02", None)[1], "2028-02-29T23:59:59.999999Z");
+        assert!(PeriodBound::parse("2026-13").is_err());
     }
 
     #[test]

@@ -1,6 +1,8 @@
 // Connects the fields of a page and dropped files with its session.
 
+import { withOffsets } from './days.js'
 import { byId, visible } from './elements.js'
+import { hasOnlyWitnessKeys, lacksWitnessKeys } from './keys.js'
 import type { Session } from './session.js'
 import { examine } from './verifier.js'
 
@@ -14,24 +16,22 @@ export async function bytesOf(file: Blob): Promise<Uint8Array> {
   return new Uint8Array(await file.arrayBuffer())
 }
 
-/** Lets the button `choose-NAME` open a dialog. Returns a function that shows the name of a file and calls `take`. */
-export function fileField(name: string, take: (file: File) => void): (file: File) => void {
+/** Lets the button `choose-NAME` open a dialog, and calls `take` for each chosen file. */
+export function fileField(name: string, take: (file: File) => void): void {
   const input = byId<HTMLInputElement>(`${name}-input`)
-  const accept = (file: File) => {
-    byId(`${name}-name`).replaceChildren(visible(file.name))
-    take(file)
-  }
   byId(`choose-${name}`).addEventListener('click', () => input.click())
   input.addEventListener('change', () => {
-    const file = input.files?.[0]
+    const files = [...(input.files ?? [])]
     // Otherwise the same file could not be chosen again after a change.
     input.value = ''
-    if (file) accept(file)
+    for (const file of files) take(file)
   })
-  return accept
 }
 
-/** Connects the fields for the key. The text or the file counts, whichever came last. Returns the taker of key files. */
+/**
+ * Connects the fields for the key. The text or the file counts, whichever came last. A file with only the keys of a
+ * witness is added to it. Returns the taker of key files.
+ */
 export function keyFields(session: Session): (file: File) => void {
   const text = byId<HTMLTextAreaElement>('key')
   // A browser can restore an earlier text, which the user has not given for this file.
@@ -40,10 +40,20 @@ export function keyFields(session: Session): (file: File) => void {
     byId('key-name').replaceChildren()
     session.setKeys(Promise.resolve(new TextEncoder().encode(text.value)))
   })
-  return fileField('key', file => {
-    text.value = ''
-    session.setKeys(bytesOf(file))
-  })
+  const take = (file: File) => {
+    const bytes = bytesOf(file)
+    session.addKeyFile(bytes)
+    // The session reports a file that cannot be read.
+    void bytes
+      .then(hasOnlyWitnessKeys, () => false)
+      .then(isOfWitness => {
+        if (isOfWitness) return byId('witness-names').append(' + ', visible(file.name))
+        text.value = ''
+        byId('key-name').replaceChildren(visible(file.name))
+      })
+  }
+  fileField('key', take)
+  return take
 }
 
 /** Connects the fields for what the reader has asked for. */
@@ -52,7 +62,8 @@ export function askedFields(session: Session): void {
   for (const input of inputs) {
     input.value = ''
     input.addEventListener('input', () => {
-      session.setAsked(Object.fromEntries(inputs.map(it => [it.name, it.value.trim()])))
+      const fields = Object.fromEntries(inputs.map(it => [it.name, it.value.trim()]))
+      session.setAsked(withOffsets(fields))
     })
   }
 }
@@ -71,9 +82,11 @@ export function onDrop(take: (file: File, isOnKey: boolean) => void): void {
 
 /** Whether a file contains verifier keys. The session reports a file that cannot be read. */
 export async function hasKeys(file: File): Promise<boolean> {
-  const report = bytesOf(file).then(bytes => examine(bytes, new Uint8Array()))
-  return report.then(
-    ({ givenKeys }) => givenKeys.length > 0,
-    () => false,
-  )
+  const areKeys = async (bytes: Uint8Array) =>
+    hasOnlyWitnessKeys(bytes) ||
+    lacksWitnessKeys(bytes) ||
+    (await examine(bytes, new Uint8Array())).givenKeys.length > 0
+  return bytesOf(file)
+    .then(areKeys)
+    .catch(() => false)
 }

@@ -2,27 +2,44 @@
 
 import { type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
 import type { Change, CheckedRecord, Report, Row, Verdict } from './report.js'
+import { recordTable } from './table.js'
 
 const MARKS: { [verdict in Verdict]?: [tag: string, mark: string] } = {
   proven: ['good', 'Proven'],
   warned: ['open', 'See the warning'],
 }
 
-/** Each record is marked, so that a single printed sheet shows the verdict too. */
-export function recordList({ verdict, records }: Report): HTMLElement {
-  const section = element(
-    'section.records',
-    element('h2', records.length > 1 ? 'Records' : 'Record'),
-  )
+/** Up to this many records are shown in full at once. Of more, the table is shown first. */
+const OPEN_RECORDS_MAX = 5
+
+export function recordList(report: Report): HTMLElement {
+  const { verdict, records } = report
   const [tag, mark] = MARKS[verdict] ?? ['open', 'Not proven']
-  for (const [index, record] of records.entries()) {
+  if (records.length === 1) {
+    return element('section.records', element('h2', 'Record'), ...cards(records, tag, mark))
+  }
+  const details = element('details', element('summary', 'Each record in full'))
+  const fill = () => details.append(...cards(records, tag, mark))
+  // Only the cards show what a change of a followed table has changed.
+  if (records.length <= OPEN_RECORDS_MAX || records.some(it => it.change !== undefined)) {
+    details.setAttribute('open', '')
+    fill()
+  } else {
+    details.addEventListener('toggle', fill, { once: true })
+  }
+  const heading = element('h2', 'Records ', element(`span.tag.${tag}`, mark))
+  return element('section.records', heading, ...recordTable(report, mark), details)
+}
+
+/** Each record is marked, so that a single printed sheet shows the verdict too. */
+function cards(records: CheckedRecord[], tag: string, mark: string): HTMLElement[] {
+  return records.map((record, index) => {
     const number = records.length > 1 && element('span.number', `${index + 1}`)
     const key = record.key === '' ? element('i', 'Name not disclosed') : visible(record.key)
     const header = element('header', element('h3', number, key), element(`span.tag.${tag}`, mark))
     const changed = record.change !== undefined && changes(record.change)
-    section.append(element('article', header, facts(record), changed, content(record)))
-  }
-  return section
+    return element('article', header, facts(record), changed, content(record))
+  })
 }
 
 function facts(record: CheckedRecord): HTMLElement {

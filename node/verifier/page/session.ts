@@ -2,6 +2,7 @@
 
 import { answerSection } from './answer.js'
 import { byId, counted, element, visible } from './elements.js'
+import { hasOnlyWitnessKeys, joinKeys, lacksWitnessKeys } from './keys.js'
 import { recordList } from './records.js'
 import type { Asked, Report } from './report.js'
 import { selection, signedLog } from './scope.js'
@@ -9,12 +10,15 @@ import { announce, showVerdict } from './verdict.js'
 import { examine } from './verifier.js'
 
 const NOTHING = new Uint8Array()
+const WITNESS_KEYS_ADVICE =
+  'Your key file requires a witness. Also choose the file with the keys of the witness, which you get from its owner.'
 
 export class Session {
   /** The hashes of the pages that BlockDB writes. Only the checker has them: a page cannot vouch for itself. */
   readonly #knownPages: string | undefined
   #file: Promise<Uint8Array> | undefined
   #keys: Promise<Uint8Array> = Promise.resolve(NOTHING)
+  #witnessFiles: Promise<Uint8Array[]> = Promise.resolve([])
   #asked: Asked = {}
   /** Counts changes, so that the result of an earlier check is dropped. */
   #version = 0
@@ -33,6 +37,17 @@ export class Session {
     void this.#check()
   }
 
+  /** A file with only the keys of a witness is added to the user's keys. Any other file replaces them. */
+  addKeyFile(file: Promise<Uint8Array>): void {
+    const earlierKeys = this.#keys
+    // The check below reports a file that cannot be read.
+    const isOfWitness = file.then(hasOnlyWitnessKeys, () => false)
+    this.#witnessFiles = this.#witnessFiles.then(async files =>
+      (await isOfWitness) ? [...files, await file] : files,
+    )
+    this.setKeys(isOfWitness.then(it => (it ? earlierKeys : file)))
+  }
+
   setAsked(asked: Asked): void {
     this.#asked = asked
     void this.#check()
@@ -46,8 +61,9 @@ export class Session {
     if (this.#file) announce('neutral', 'Checking…')
     try {
       const file = (await this.#file) ?? NOTHING
-      const report = await examine(await this.#keys, file, this.#knownPages, this.#asked)
-      if (version === this.#version) this.#show(report)
+      const keys = joinKeys(await this.#keys, await this.#witnessFiles)
+      const report = await examine(keys, file, this.#knownPages, this.#asked)
+      if (version === this.#version) this.#show(report, lacksWitnessKeys(keys))
     } catch (error) {
       if (version !== this.#version) return
       const advice = 'Use a current browser, or the command “blockdb check”.'
@@ -57,12 +73,13 @@ export class Session {
     }
   }
 
-  #show(report: Report): void {
+  #show(report: Report, needsWitnessKeys: boolean): void {
     const { complete, keyError, log, remarks, records } = report
     byId('key').setAttribute('aria-invalid', String(keyError !== null))
-    byId('key-error').replaceChildren(
-      ...(keyError === null ? [] : ['This is not a verifier key: ', visible(keyError)]),
-    )
+    const fault = needsWitnessKeys
+      ? [WITNESS_KEYS_ADVICE]
+      : ['This is not a verifier key: ', visible(keyError ?? '')]
+    byId('key-error').replaceChildren(...(keyError === null ? [] : fault))
     if (!this.#file) {
       document.body.dataset['state'] = 'empty'
       return

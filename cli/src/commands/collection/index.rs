@@ -76,6 +76,11 @@ amount in the field of --sum.")]
 }
 
 impl IndexCommand {
+    #[cfg(feature = "server")]
+    pub fn only_reads(&self) -> bool {
+        matches!(self.act, IndexOp::List { .. })
+    }
+
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         match &self.act {
             IndexOp::Create { name, index, fields, unique, sparse, provable, sum } => {

@@ -49,6 +49,11 @@ The schema is rejected if the newest revision of an existing record violates it.
 }
 
 impl SchemaCommand {
+    #[cfg(feature = "server")]
+    pub fn only_reads(&self) -> bool {
+        matches!(self.act, SchemaOp::Show { .. })
+    }
+
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         // `act` is the subcommand.
         match &self.act {

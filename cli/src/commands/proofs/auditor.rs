@@ -10,7 +10,7 @@ use blockdb_transfer::files::check_output_path;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::args::{Cli, Command};
+use crate::args::Cli;
 use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::verify::VerifyCommand;
 use crate::exit::{CommandFailure, CommandResult};
@@ -268,11 +268,10 @@ pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> Co
 impl Cli {
     /// Gives the database of the auditor's folder to the commands that an auditor needs, if they would have none.
     pub fn default_to_audited_database(&mut self) -> Result<()> {
-        let is_for_auditors = matches!(
-            self.command,
-            Command::Hold(_) | Command::Erasures(_) | Command::Evidence(_) | Command::Prove(_)
-        );
-        if !is_for_auditors || !self.uses_default_db_path || self.has_database() {
+        let has_own_database = !self.uses_default_db_path
+            || self.has_database()
+            || blockdb_server::setup::ServerFolder::detect(&self.db).is_some();
+        if !self.command.is_for_auditors() || has_own_database {
             return Ok(());
         }
         let from_env = std::env::var_os("BLOCKDB_AUDITOR").filter(|it| !it.is_empty());

@@ -156,7 +156,7 @@ impl CheckCommand {
         if self.period_start().is_some() {
             print_note(
                 output.format(),
-                "if the file was made with --time-zone or --time, give the same here",
+                "if the file was made with --time-zone or --time, give the same here; with --time, also give the time_zone of the collection",
             );
         }
         verdict::exit_outcome(output, &assessment)

@@ -11,10 +11,11 @@ use blockdb::proof::period::period_time_range;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient};
 use blockdb_transfer::files::{check_output_path, replace_file_with};
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use blockdb_transfer::suggestions;
 use clap::Args;
 
-use crate::args::{AsOfArgs, Cli, shell_quote};
+use crate::args::{AsOfArgs, Cli};
 use crate::commands::proofs::prove::{proof_recipient, warn_if_unwitnessed};
 use crate::commands::records::find::parse_filter;
 use crate::exit::{CommandFailure, CommandResult};
@@ -27,8 +28,9 @@ use crate::period::LogPeriodArgs;
 Example:
   blockdb evidence orders --filter '{\"customer\": \"c-4\"}' -o case-17.html
   blockdb evidence people --filter '{\"$key\": \"ada\"}' --all-revisions -o ada.html
-  blockdb evidence orders --since 2026-03-01 --until 2026-03-31 -o march.html
-  blockdb evidence orders --since 2026-03-01 --until 2026-03-31 -o march.period
+  blockdb evidence orders --since 2026-03 --until 2026-03 -o march.html
+  blockdb evidence orders --since 2026-03 --until 2026-03 -o march.period
+  blockdb evidence orders --since 2026-03 --until 2026-03 --time paid_at -o paid.period
   blockdb check case-17.html --verifier-key auditor.key
 
 A period without a filter has every revision and erasure in it, and the proof
@@ -36,6 +38,9 @@ that none is missing. FILE.period has any size, and is for blockdb check.
 FILE.html holds at most 5,000 records and 20 MiB. It also opens offline in a
 browser, and checks itself with the reader's verifier key. Other names get a
 page if the records fit.
+
+With --time, the period is that of the times in a field. Its proof needs a
+provable index, and the command names the one to create.
 
 With a filter, the page has the records that find shows. If the collection can
 prove the filter as for prove --filter, the file also proves that no other
@@ -173,7 +178,12 @@ impl EvidenceCommand {
         path: Option<&Path>,
         output: &mut Output,
     ) -> CommandResult<blockdb_evidence::Evidence> {
-        let filter = period_filter.ok_or_else(|| Error::invalid("a period file has all that was stored between --since and --until; give at least one of them, and no filter, sort, limit, earlier state or other time than --time '$time'"))?;
+        let filter = period_filter.ok_or_else(|| {
+            Error::invalid(
+                "a period file has all records between --since and --until; give at least one of them, and no sort, \
+                 limit or earlier state; with --time FIELD, it can have a filter, but not --all-revisions",
+            )
+        })?;
         if path.is_none() && output.is_terminal() {
             return Err(Error::invalid("a period file is binary and cannot be shown in a terminal: write it with -o FILE.period").into());
         }
@@ -191,6 +201,10 @@ impl EvidenceCommand {
         };
         let result = cli.read_or_sign_if_needed(|_| Ok(None), write);
         bar.finish_and_clear();
+        if result.as_ref().is_ok_and(|evidence| evidence.period.is_none()) {
+            let db = cli.open_for_reading()?;
+            print_type_mismatch_notes(&db.collection(&self.name).find(filter)?, cli.output);
+        }
         result
     }
 
@@ -322,31 +336,17 @@ impl EvidenceCommand {
         {
             let limitation = "the file does not prove that no other record matches";
             print_note(cli.output, &format!("{limitation}: {}", reason.detail));
-            if let Some(time_expression) =
-                self.period.time_field().map(|field| format!("$time({field})"))
-                && collection
-                    .indexes()?
-                    .iter()
-                    .any(|it| it.provable && it.fields.contains(&time_expression))
-            {
-                print_note(
-                    cli.output,
-                    &format!(
-                        "a provable index has {time_expression}, so give --time {} here and to check",
-                        shell_quote(&time_expression)
-                    ),
-                );
-            }
         }
         evidence
     }
 }
 
-/// The filter of a selection that asks for all records of a period, and for nothing else.
+/// The filter of a selection that a file of any size can prove: a range of the log, or all newest revisions that match.
 fn period_only_filter(selection: &Selection) -> blockdb::Result<Option<Document>> {
-    let Selection { filter, sort, limit, as_of, as_of_seq, .. } = selection;
+    let Selection { filter, sort, limit, as_of, as_of_seq, all_revisions } = selection;
     let is_unrestricted =
         sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
+    let can_use_index = !filter.is_empty() && !filter.contains(COMMIT_TIME_FIELD) && !all_revisions;
     Ok(Some(Document::from_value(filter)?)
-        .filter(|it| is_unrestricted && period_time_range(it).is_some()))
+        .filter(|it| is_unrestricted && (can_use_index || period_time_range(it).is_some())))
 }

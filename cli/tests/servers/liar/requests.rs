@@ -229,12 +229,8 @@ fn a_period_of_a_field_is_required_with_the_options_that_have_made_it() {
     shell.run_ok("blockdb index create pay at '$time(at)' --provable");
     shell.run_ok(r#"blockdb put pay p-1 '{"at":"2026-03-05T10:00:00Z"}'"#);
     let march = "--since 2026-03-01 --until 2026-03-31";
-    let plain_field_output =
-        shell.run(&format!("blockdb evidence pay {march} --time at -o a.html"));
-    assert!(
-        plain_field_output.stderr.contains("a provable index has $time(at)"),
-        "{plain_field_output:?}"
-    );
+    shell.run_ok(&format!("blockdb evidence pay {march} --time at -o a.html"));
+    assert_check(&shell, &format!("a.html {march} --time at"), 0, "verdict\tproven\n");
     shell.run_ok(&format!("blockdb evidence pay {march} --time '$time(at)' -o a.html"));
     assert_check(&shell, &format!("a.html {march} --time '$time(at)'"), 0, "verdict\tproven\n");
     assert_check(&shell, "a.html --since 2026-02-01 --time '$time(at)'", 1, "another query");

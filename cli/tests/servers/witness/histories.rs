@@ -418,6 +418,28 @@ fn a_server_whose_witness_has_signed_another_history_raises_a_critical_alert() {
 }
 
 #[test]
+fn a_server_on_an_older_copy_with_valid_cosignatures_reports_that_the_witness_refuses_it() {
+    let audited = AuditedDatabase::new();
+    let (shell, ask_command) = (&audited.shell, &audited.witness_ask_command);
+    shell.run_ok("blockdb create events && blockdb insert events '{}'");
+    shell.run_ok(&format!("{ask_command} && cp -r data older"));
+    shell.run_ok(&format!("blockdb insert orders --key o-3 '{{}}' && {ask_command}"));
+    shell.run_ok("mv data original && mv older data");
+    let witness_spec = ask_command.split('\'').nth(1).unwrap();
+    shell.write("config.toml", format!("[witness]\nwitnesses = [{witness_spec:?}]\n"));
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "config.toml"]);
+
+    let db = Db::connect(&server.url).unwrap();
+    let refusals = |name: &str| {
+        let json = db.perform_named("collection.last_cosigned", &doc! { "collection": name });
+        serde_json::from_str::<serde_json::Value>(&json.unwrap()).unwrap()["refusals"].clone()
+    };
+    let refusal = wait::until_some("the witness refuses", || refusals("orders").get(0).cloned());
+    assert!(refusal["witness"] == "w1.example" && refusal["is_other_history"] == true, "{refusal}");
+    assert_eq!(refusals("events"), serde_json::json!([]));
+}
+
+#[test]
 fn a_monitor_announces_a_key_rotation_and_names_it_in_the_alarm() {
     let audited = AuditedDatabase::new();
     assert!(!audited.run_monitor("").stderr.contains("rotation"));

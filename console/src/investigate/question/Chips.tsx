@@ -81,6 +81,7 @@ export function Chips({ question, ask }: { question: Question; ask: Ask }): JSX.
               </b>
             </>
           )}
+          {question.time_zone && ` in ${question.zone}`}
         </Chip>
       )}
       {as_of && (

@@ -17,6 +17,8 @@ const PARTS = [
   /** The range: `from` is included, and `to` is not. */
   'from',
   'to',
+  /** The zone that the user has chosen. */
+  'time_zone',
   'as_of',
   /** `all` includes old revisions. */
   'revisions',
@@ -32,7 +34,7 @@ const PARTS = [
 
 export type Question = Record<(typeof PARTS)[number], string> & {
   columns: string[]
-  /** The zone of the collection. It is not part of the address. */
+  /** The chosen zone, or else that of the collection. It is not part of the address. */
   zone: string
 }
 

@@ -36,3 +36,13 @@ export function fromClock(clock: number, zone: string): number {
 export function momentIn(time: number, zone: string): string {
   return new Date(toClock(time, zone)).toISOString().slice(0, -5) + offsetAt(time, zone)
 }
+
+/** Whether the browser knows a zone of this name. An address can contain any text. */
+export function isZone(name: string): boolean {
+  try {
+    return name !== '' && offsetAt(0, name) !== ''
+  } catch (error) {
+    if (error instanceof RangeError) return false
+    throw error
+  }
+}

@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::proofs::CheckpointResponse;
 use super::registry::GRPC_PERFORM_METHOD;
 use super::{
     Operation, OperationContext, OperationRegistration, OperationResponse, OperationSpec,
@@ -12,6 +11,7 @@ use super::{
 use crate::access::Permission;
 use crate::error::{Code, Error, Result};
 use crate::proof::{VerifierKey, VerifierKeys};
+pub use crate::shard::signing::WitnessRefusal;
 
 /// The HTTP route that stores cosignatures.
 const ADD_COSIGNATURES_ROUTE: &str = "POST /collections/{collection}/cosignatures";
@@ -102,8 +102,21 @@ pub struct GetLastCosigned {
     pub collection: String,
 }
 
+/// The last cosigned checkpoint of a log, and the witnesses that refuse its newest one.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct LastCosignedResponse {
+    /// A C2SP signed note. Null if nothing was signed yet.
+    pub note: Option<String>,
+    /// The present refusals. Missing if the server is of a release that does not have its logs signed again daily.
+    #[serde(default)]
+    pub refusals: Option<Vec<WitnessRefusal>>,
+}
+
+impl OperationResponse for LastCosignedResponse {}
+
 impl Operation for GetLastCosigned {
-    type Answer = CheckpointResponse;
+    type Answer = LastCosignedResponse;
 
     // It counts as a write, because in a cluster only the leader has the newest cosignatures.
     const FACTS: OperationSpec = collection_operation_spec(
@@ -119,9 +132,11 @@ impl Operation for GetLastCosigned {
         Some(&self.collection)
     }
 
-    fn run(&self, context: &OperationContext<'_>) -> Result<CheckpointResponse> {
-        let note = context.database.prover().last_cosigned_checkpoint(&self.collection)?;
-        Ok(CheckpointResponse { note: note.map(|note| note.text.clone()) })
+    fn run(&self, context: &OperationContext<'_>) -> Result<LastCosignedResponse> {
+        let prover = context.database.prover();
+        let note = prover.last_cosigned_checkpoint(&self.collection)?;
+        let refusals = Some(prover.witness_refusals(&self.collection)?);
+        Ok(LastCosignedResponse { note: note.map(|note| note.text.clone()), refusals })
     }
 }
 

@@ -3,13 +3,16 @@
 //! A collection keeps one cosigned checkpoint. A newer one replaces it when enough witnesses have signed that. So
 //! receipts satisfy the policy while a witness is absent, if their records are old enough.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::collection::CollectionId;
 use crate::database::proofs::{LeafInclusion, Prover, is_checkpoint_of_log};
 use crate::error::{Code, Error, Result};
 use crate::proof::timestamp::is_timestamp;
 use crate::proof::{self, Checkpoint, Note, NoteSignature, VerifierKey};
 use crate::shard::entry::signed::{SignedNote, TreeHead};
+use crate::shard::signing::WitnessRefusal;
 use crate::shard::state::CollectionView;
 
 impl Prover<'_> {
@@ -92,6 +95,17 @@ impl Prover<'_> {
             Some(newest) => self.cosigned_with_same_keys(&view, &newest),
             None => Ok(None),
         }
+    }
+
+    /// Replaces the refusals of witnesses that this group reports to auditors. They are not stored.
+    pub fn set_witness_refusals(&self, refusals: BTreeMap<CollectionId, Vec<WitnessRefusal>>) {
+        *self.shard.signer.witness_refusals.lock() = refusals;
+    }
+
+    /// The witnesses that refuse the newest checkpoint of the collection `name`.
+    pub fn witness_refusals(&self, name: &str) -> Result<Vec<WitnessRefusal>> {
+        let id = self.shard.snapshot().by_name(name)?.collection.id;
+        Ok(self.shard.signer.witness_refusals.lock().get(&id).cloned().unwrap_or_default())
     }
 
     /// The last checkpoint of a collection that a witness or an authority has signed on this node.

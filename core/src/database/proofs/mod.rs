@@ -6,7 +6,7 @@
 //!
 //! This folder also has the signing keys (`keyring.rs`), the additions of witnesses and time stamp authorities to a
 //! receipt (`cosignatures.rs`, `timestamps.rs`), proofs of whole ranges and logs (`range.rs`, `export_tlog.rs`), and
-//! proofs of completeness (`completeness.rs`, `period.rs`).
+//! proofs of completeness (`completeness.rs`, `time_query.rs`, `period.rs`).
 
 pub mod completeness;
 pub(super) mod cosignatures;
@@ -18,6 +18,7 @@ mod period;
 pub mod period_file;
 mod period_range;
 pub mod range;
+mod time_query;
 pub mod timestamps;
 
 use std::sync::Arc;

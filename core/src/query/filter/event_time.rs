@@ -64,7 +64,7 @@ impl Filter {
 }
 
 /// The nodes that each match of `node` must satisfy.
-fn required_nodes(node: &FilterNode) -> &[FilterNode] {
+pub(super) fn required_nodes(node: &FilterNode) -> &[FilterNode] {
     match node {
         FilterNode::And(nodes) => nodes,
         single => std::slice::from_ref(single),

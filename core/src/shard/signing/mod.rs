@@ -18,6 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
@@ -72,6 +75,20 @@ pub struct ShardSigner {
     sign_lock: Mutex<()>,
     /// Whether a crash has left leaves that are still not signed.
     has_crash_backlog: AtomicBool,
+    /// The witnesses that refuse the checkpoint of each collection. The server that asks them keeps this current.
+    pub witness_refusals: Mutex<BTreeMap<CollectionId, Vec<WitnessRefusal>>>,
+}
+
+/// Why a witness does not sign the newest checkpoint of a collection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct WitnessRefusal {
+    /// The name of the witness.
+    pub witness: String,
+    /// Whether it has signed a longer or another history of the log.
+    pub is_other_history: bool,
+    /// The reason in words.
+    pub detail: String,
 }
 
 impl ShardSigner {

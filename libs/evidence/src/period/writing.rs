@@ -15,6 +15,7 @@ use blockdb::proof::period::stream::{END_FRAME, RUN_LEAVES_MAX, StreamSummary, e
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Collection, Db, Document, Error, Result};
 
+use super::indexed::IndexedWriter;
 use super::reading::WORKERS_MAX;
 use crate::file_builder::{Evidence, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
@@ -22,9 +23,65 @@ use crate::reader::proofs::fingerprints_of_signers;
 /// The target size of a chunk. The database truncates a chunk at twice this size.
 const TARGET_CHUNK_BYTES: u64 = 1 << 20;
 
+/// The file of a period of any size, whose range and checkpoint are chosen.
+#[derive(Debug)]
+pub struct PeriodWriter(PeriodSource);
+
+#[derive(Debug)]
+enum PeriodSource {
+    /// A range of commit times.
+    Log(Box<LogRangeWriter>),
+    /// Any other filter.
+    Index(Box<IndexedWriter>),
+}
+
+impl PeriodWriter {
+    /// Begins the file for `filter`. A range of `$time` gives a period file. Any other filter, such as a range of a time
+    /// field, gives a completeness proof, and needs a provable index.
+    ///
+    /// Errors are those of [`ProofRecipient::issue_witnessed_proof`], [`ProofRecipient::consistency_proof_to`] and
+    /// [`Collection::prove_find`].
+    pub fn begin(
+        db: &Db,
+        name: &str,
+        filter: &Document,
+        recipient: ProofRecipient<'_>,
+    ) -> Result<PeriodWriter> {
+        Ok(PeriodWriter(match period::period_time_range(filter) {
+            Some(_) => {
+                PeriodSource::Log(LogRangeWriter::begin(db, name, filter, recipient)?.into())
+            }
+            None => PeriodSource::Index(IndexedWriter::begin(db, name, filter, recipient)?.into()),
+        }))
+    }
+
+    /// Uses only the calling thread, as a server does for each request.
+    pub fn on_one_thread(mut self) -> PeriodWriter {
+        if let PeriodSource::Log(writer) = &mut self.0 {
+            writer.workers = Workers::single();
+        }
+        self
+    }
+
+    /// Writes the file to `out`, which errors call `path`. For a range of commit times, `progress` gets the number of
+    /// leaves that are written, and the total. After an error, the file lacks its end, so that no check accepts it. The
+    /// result has no `html`.
+    pub fn write(
+        self,
+        out: &mut dyn Write,
+        path: &Path,
+        progress: &dyn Fn(u64, u64),
+    ) -> Result<Evidence> {
+        match self.0 {
+            PeriodSource::Log(writer) => writer.write(out, path, progress),
+            PeriodSource::Index(writer) => writer.write(out, path),
+        }
+    }
+}
+
 /// A period file whose range and checkpoint are chosen.
 #[derive(Debug)]
-pub struct PeriodWriter {
+struct LogRangeWriter {
     collection: Collection,
     cursor: PeriodCursor,
     header: AnswerHeader,
@@ -33,15 +90,13 @@ pub struct PeriodWriter {
     lacks_witnesses: bool,
 }
 
-impl PeriodWriter {
-    /// Begins the file for `filter`, which is a range of `$time`. Errors are those of [`ProofRecipient::issue_witnessed_proof`] and
-    /// [`ProofRecipient::consistency_proof_to`].
-    pub fn begin(
+impl LogRangeWriter {
+    fn begin(
         db: &Db,
         name: &str,
         filter: &Document,
         recipient: ProofRecipient<'_>,
-    ) -> Result<PeriodWriter> {
+    ) -> Result<LogRangeWriter> {
         let collection = db.collection(name);
         let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
             // `last` asks for the last cosigned checkpoint instead of a new one.
@@ -62,7 +117,7 @@ impl PeriodWriter {
         // `question` is the proven query, and `since` the consistency proof from the reader's checkpoint.
         head.question.filter = filter.clone();
         head.since = recipient.consistency_proof_to(&collection, signed.checkpoint())?;
-        Ok(PeriodWriter {
+        Ok(LogRangeWriter {
             collection,
             cursor: witnessed.proof.cursor,
             header: head,
@@ -72,14 +127,7 @@ impl PeriodWriter {
         })
     }
 
-    /// Uses only the calling thread, as a server does for each request.
-    pub fn on_one_thread(self) -> PeriodWriter {
-        PeriodWriter { workers: Workers::single(), ..self }
-    }
-
-    /// Writes the file to `out`, which errors call `path`. `progress` gets the number of leaves that are written, and the total. After
-    /// an error, the file lacks its end, so that no check accepts it. The result has no `html`.
-    pub fn write(
+    fn write(
         self,
         out: &mut dyn Write,
         path: &Path,

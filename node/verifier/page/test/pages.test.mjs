@@ -89,6 +89,67 @@ test('markup and hidden characters stay visible text, and large integers exact',
     assert.equal(await page.locator('img').count(), 0)
   }))
 
+test('many records are a table with exact sums, and a CSV file without formulas', () => {
+  const amounts = ['0.10', '0.20', '-3.05', '9007199254740993', '1', '2']
+  const line = (amount, id) => JSON.stringify({ id, amount, text: '=1+1, "a"', cents: id || 'n/a' })
+  write('pay.jsonl', amounts.map(line).join('\n'))
+  blockdb('create', 'pay', '--revisions')
+  blockdb('import', 'pay', 'pay.jsonl', '--key-field', 'id')
+  blockdb('put', 'pay', '5', '{"amount": 2.5}')
+  blockdb('evidence', 'pay', '--since', '2020-01', '-o', 'pay.html')
+  return withPage('pay.html', async page => {
+    const save = page.getByRole('button', { name: 'Download as CSV' })
+    assert.equal(await state(page), 'needs-key')
+    assert.equal(await save.count(), 0)
+    assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
+    assert.equal(await page.locator('.overview tbody tr').count(), 8)
+    const sums = await page.locator('.sums td').allTextContents()
+    assert.deepEqual(sums.slice(0, 2), ['9007199254740993.75', 'not all are numbers'])
+    await page.getByText('It leaves out 1 revision').waitFor()
+    await assertAccessible(page)
+
+    const [file] = await Promise.all([page.waitForEvent('download'), save.click()])
+    const lines = readFileSync(await file.path(), 'utf8').split('\r\n')
+    assert.equal(lines[0], '\ufeff$key,$seq,$revision,$time,$actor,amount,cents,id,text')
+    assert.match(lines[3], /^2,\d+,1,\S+Z,,-3\.05,2,2,"'=1\+1, ""a"""$/)
+    assert.equal(await page.locator('article').count(), 0)
+    await page.getByText('Each record in full').click()
+    await page.locator('article').nth(6).waitFor()
+  })
+})
+
+test('a month of local days is required by its name and zone', () => {
+  write('days.jsonl', '{"on": "2026-03-31"}\n{"on": "2026-04-01"}')
+  blockdb('import', 'days', 'days.jsonl')
+  blockdb('configure', 'days', 'time_field=on', 'time_zone=Europe/Zurich')
+  blockdb('index', 'create', 'days', 'by_on', 'on', '--provable')
+  const march = ['--since', '2026-03', '--until', '2026-03', '--time', 'on']
+  blockdb('evidence', 'days', ...march, '-o', 'days.html')
+  return withPage('days.html', async page => {
+    await choose(page, 'key', 'auditor.key')
+    const ask = async fields => {
+      for (const [name, text] of Object.entries(fields)) await page.fill(`[name=${name}]`, text)
+      return state(page)
+    }
+    const asked = { since: '2026-03', until: '2026-03', zone: 'Europe/Zurich', time: 'on' }
+    assert.equal(await ask(asked), 'proven')
+    assert.equal(await ask({ until: '2026-04' }), 'other-query')
+    assert.equal(await ask({ zone: 'Mars' }), 'unclear')
+  })
+})
+
+test('the keys of a required witness come in a second file', () =>
+  withPage('case-17.html', async page => {
+    write('required.key', `${key}witnesses 1\n`)
+    write('witness.keys', blockdb('witness', 'serve', 'w', '--name', 'w.example', '--print-key'))
+    assert.equal(await choose(page, 'key', 'required.key'), 'needs-key')
+    assert.match(await page.locator('#key-error').innerText(), /requires a witness/)
+    // This witness has not signed the file.
+    assert.equal(await choose(page, 'key', 'witness.keys'), 'open')
+    assert.equal(await page.locator('#key-error').innerText(), '')
+    assert.match(await page.locator('#verdict').innerText(), /witness/)
+  }))
+
 test('the page, the checker and the command refuse the same changed files', async () => {
   const place = html.indexOf('\nreceipt ') + 40
   const block = html.slice(html.lastIndexOf('<script'), html.lastIndexOf('</body>'))

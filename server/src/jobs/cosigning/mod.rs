@@ -3,7 +3,7 @@
 //! ```text
 //!   snapshot ─▶ targets: new checkpoints ─▶ a task for each witness ─▶ cosignature ─▶ the database
 //!                                                   │
-//!                                                   └─▶ status ─▶ alert, metrics
+//!                                                   └─▶ status ─▶ alert, metrics, refusals for auditors
 //! ```
 //!
 //! Nothing waits for a witness, and no witness waits for another one. One that does not respond is asked again after a
@@ -13,6 +13,7 @@ pub mod settings;
 mod status;
 mod targets;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -85,6 +86,7 @@ impl AttestationJob for CosigningJob {
             witnesses.inspect_err(|error| tracing::error!(%error, "no witness is asked")).ok();
         let members = witnesses.as_ref().map(|witnesses| witnesses.members.clone());
         jobs.witnesses.store(Arc::new(members.unwrap_or_default()));
+        report_refusals(&[], &jobs.db);
         let witnesses = Arc::new(witnesses.filter(|witnesses| !witnesses.members.is_empty())?);
         Some(CosigningJob {
             witnesses,
@@ -103,12 +105,23 @@ impl AttestationJob for CosigningJob {
         let CosigningJob { witnesses, targets, requests } = self;
         *targets = refresh_targets(witnesses, &jobs.db, std::mem::take(targets)).await;
         spawn_requests(witnesses, &jobs.db, targets, requests);
+        report_refusals(&witnesses.members, &jobs.db);
     }
 
-    fn tick_as_follower(&mut self, _: &AttestationJobs) {
+    fn tick_as_follower(&mut self, jobs: &AttestationJobs) {
+        report_refusals(&[], &jobs.db);
         self.witnesses.members.iter().for_each(|witness| witness.retain_logs(|_| false));
         self.targets = CosignTargets::default();
     }
+}
+
+/// Passes the refusals to the database, which returns them with the last cosigned checkpoint of a collection.
+fn report_refusals(witnesses: &[Arc<WitnessStatus>], db: &Db) {
+    let mut by_collection: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (id, refusal) in witnesses.iter().flat_map(|witness| witness.refusals()) {
+        by_collection.entry(id).or_default().push(refusal);
+    }
+    db.database().prover().set_witness_refusals(by_collection);
 }
 
 async fn refresh_targets(
@@ -118,8 +131,9 @@ async fn refresh_targets(
 ) -> CosignTargets {
     let db = db.clone();
     let witnesses = witnesses.clone();
+    let now = Instant::now();
     let task = spawn_blocking(move || {
-        targets.refresh(&db, &witnesses.members);
+        targets.refresh(&db, &witnesses.members, now);
         targets
     });
     // After a panic, which is logged, everything is read again.

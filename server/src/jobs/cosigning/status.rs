@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use blockdb::api::operation::witnesses::WitnessRefusal;
 use blockdb::hosting::system::Backoff;
 use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::{Code, Error};
@@ -39,9 +40,17 @@ pub struct WitnessStatus {
 pub struct CosignProgress {
     /// The last checkpoint that the witness has cosigned, as far as this is known.
     last_cosigned: Option<TreeHead>,
+    /// Whether the witness has to sign that checkpoint again.
+    is_expired: bool,
     /// Whether a request is under way.
     is_in_flight: bool,
     failure: Option<CosignFailure>,
+}
+
+impl CosignProgress {
+    fn has_cosigned(&self, head: TreeHead) -> bool {
+        self.last_cosigned == Some(head) && !self.is_expired
+    }
 }
 
 /// Why the witness has not cosigned the newest checkpoint of a log.
@@ -97,7 +106,7 @@ impl WitnessStatus {
             let refused = log.failure.as_ref().and_then(|failure| failure.refused_checkpoint);
             let is_refused =
                 refused.is_some_and(|(refused_head, until)| refused_head == head && now < until);
-            !log.is_in_flight && !is_refused && log.last_cosigned != Some(head)
+            !log.is_in_flight && !is_refused && !log.has_cosigned(head)
         };
         !self.status.is_backing_off(now) && self.lock_log_progress().get(&id).is_none_or(is_due)
     }
@@ -109,7 +118,12 @@ impl WitnessStatus {
 
     /// Whether the witness has cosigned the checkpoint `head` of the collection `id`.
     pub fn has_cosigned(&self, id: CollectionId, head: TreeHead) -> bool {
-        self.lock_log_progress().get(&id).is_some_and(|log| log.last_cosigned == Some(head))
+        self.lock_log_progress().get(&id).is_some_and(|log| log.has_cosigned(head))
+    }
+
+    /// Makes the witness sign the log of the collection `id` again, also if the log has not grown.
+    pub fn expire_cosignature(&self, id: CollectionId) {
+        self.lock_log_progress().entry(id).or_default().is_expired = true;
     }
 
     /// The size of the last checkpoint of the collection `id` that it has cosigned, or 0 if this is not known.
@@ -131,6 +145,7 @@ impl WitnessStatus {
         let mut logs = self.lock_log_progress();
         let log = logs.entry(id).or_default();
         log.failure = None;
+        log.is_expired = false;
         if log.last_cosigned.is_none_or(|last| last.size <= head.size) {
             log.last_cosigned = Some(head);
         }
@@ -173,6 +188,21 @@ impl WitnessStatus {
     /// Forgets the logs of collections for which `is_live` returns false.
     pub fn retain_logs(&self, is_live: impl Fn(CollectionId) -> bool) {
         self.lock_log_progress().retain(|id, log| log.is_in_flight || is_live(*id));
+    }
+
+    /// The logs that the witness refuses until an operator acts.
+    pub fn refusals(&self) -> Vec<(CollectionId, WitnessRefusal)> {
+        let logs = self.lock_log_progress();
+        let refusals = logs.iter().filter_map(|(id, log)| {
+            let failure = log.failure.as_ref().filter(|failure| failure.is_permanent)?;
+            let refusal = WitnessRefusal {
+                witness: self.name().to_owned(),
+                is_other_history: failure.is_fork,
+                detail: failure.reason.clone(),
+            };
+            Some((*id, refusal))
+        });
+        refusals.collect()
     }
 
     /// A message for operators if the witness has cosigned another history of a log.

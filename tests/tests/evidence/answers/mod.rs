@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "the tests read and write files of the checkout")]
 
 mod audits;
+mod equivalence;
 mod forged_log;
 mod forgeries;
 mod meaning;

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::checkpoint_relation_name;
+use blockdb::hosting::collections::EventTime;
 use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, Form};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object, Reason};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
 use blockdb_transfer::steps::input_display_name;
@@ -107,7 +108,9 @@ impl AnswerRequirements {
         let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let period =
             Period::new(since, self.until, self.time_zone.clone()).with_field(self.time.as_deref());
-        if self.time.is_some() && period.is_unbounded() {
+        let has_time_in_filter =
+            filter.as_ref().zip(period.field()).is_some_and(|(it, field)| it.contains(field));
+        if self.time.is_some() && period.is_unbounded() && !has_time_in_filter {
             return Err(Error::invalid(
                 "--time names the field of a period; add --since or --until",
             )
@@ -121,7 +124,7 @@ impl AnswerRequirements {
         if !period.is_unbounded() {
             filter = Some(period.add_to_filter(filter.unwrap_or_default())?);
         }
-        let filter = filter.as_ref().map(Document::from_value).transpose()?;
+        let filter = filter.map(|it| self.resolve_times(it, period.field())).transpose()?;
         let auditor = self.read_auditor_files()?;
         let receipt = self.expected_receipt(keys)?;
         let options = AnswerOptions {
@@ -135,6 +138,19 @@ impl AnswerRequirements {
             expect: receipt.as_ref(),
         };
         check(options.with_form(requires_history, self.totals)?)
+    }
+
+    /// Reads the conditions on `time_field` and on each `$time(…)` as a query reads those on an event time.
+    fn resolve_times(&self, filter: Object, time_field: Option<&str>) -> blockdb::Result<Document> {
+        let zone = self.time_zone.as_deref();
+        let mut filter = EventTime::resolve_filter(filter, zone)?;
+        if let Some(field) = time_field
+            && let Some(condition) = filter.get_mut(field)
+            && let Some(range) = EventTime::new(field, None, zone)?.resolve_condition(condition)
+        {
+            *condition = range;
+        }
+        Document::from_value(&filter)
     }
 
     /// The auditor's key and audits.

@@ -5,7 +5,7 @@
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
 use blockdb::proof::answer::followed::{ColumnChange, changed_columns, committed, revision_author};
-use blockdb::proof::period::PeriodVerdict;
+use blockdb::proof::period::{Period, PeriodVerdict};
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
 use blockdb_audit::timestamp::TimestampAuthority;
 use blockdb_evidence::{CheckedEvidence, Completeness};
@@ -13,7 +13,7 @@ use blockdb_evidence::{CheckedEvidence, Completeness};
 use super::{CheckCommand, CheckRequest, answer, json_line};
 use crate::commands::proofs::verdict;
 use crate::exit::{CommandFailure, CommandResult};
-use crate::output::{Output, RecordColumns};
+use crate::output::{Output, RecordColumns, print_note};
 
 const FORGERY_ADVICE: &str = "this file proves nothing; keep it, and ask its sender";
 
@@ -56,6 +56,11 @@ impl CheckCommand {
         let previous_documents = evidence.previous_documents()?;
         let previous_document = |seq: u64| previous_documents.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
+        if let Completeness::Period(verdict) = &findings.completeness
+            && verdict.period.count == 0
+        {
+            self.suggest_time_field(&verdict.period, output);
+        }
         let mut records = findings.records;
         if !records.first().map_or(&assessment, |first| &first.assessment).is_proven() {
             return verdict::exit_outcome(output, &assessment);
@@ -105,6 +110,15 @@ impl CheckCommand {
             )?;
         }
         verdict::exit_outcome(output, &assessment)
+    }
+
+    /// Explains an empty period of commit times. The file does not say whether its collection has an event time.
+    pub(super) fn suggest_time_field(&self, period: &Period, output: &Output) {
+        if !period.uses_source_times() {
+            let text = "this is the period in which records were stored; for records that are dated in it, such as imported \
+                        ones, ask for a file that is made with --time FIELD";
+            print_note(output.format(), text);
+        }
     }
 
     /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.

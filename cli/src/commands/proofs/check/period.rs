@@ -60,6 +60,7 @@ impl CheckCommand {
         let mut rows = vec![("collection", checked.verdict.collection.clone())];
         if checked.verdict.period.count == 0 {
             rows.push(("records", "the file has none".to_owned()));
+            self.suggest_time_field(&checked.verdict.period, output);
         }
         rows.extend(checked.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
         verdict::print_assessment(output, assessment, rows)?;

@@ -194,12 +194,20 @@ impl AnswerOptions<'_> {
         let StatedMap { definition, kinds, .. } = &checker.map;
         let ProvenQuery { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
-        let window = |filter: &Document| {
-            ProvenQuery { filter: filter.clone(), ..claim.question }.window(definition, kinds).ok()
+        let windows = |filter: &Document, with_days: bool| -> Vec<Range<Bound>> {
+            let query = ProvenQuery { filter: filter.clone(), ..claim.question };
+            let in_timestamps = query.spelled_for(definition, &[]);
+            let in_days = query.spelled_for(definition, kinds).filter(|_| with_days);
+            let spellings = [Some(query), in_timestamps, in_days].into_iter().flatten();
+            spellings.filter_map(|it| it.window(definition, kinds).ok()).collect()
+        };
+        let proven_windows = windows(filter, false);
+        let is_other_filter = |expected: &Document| {
+            !windows(expected, true).iter().any(|window| proven_windows.contains(window))
         };
         let has_expectation =
             self.filter.is_some() || self.log.key.is_some() || self.as_of_seq.is_some();
-        let difference = if self.filter.is_some_and(|expected| window(expected) != window(filter))
+        let difference = if self.filter.is_some_and(is_other_filter)
             || self.log.key.is_some_and(|key| claim.question.key().as_deref() != Some(key))
         {
             format!("the filter {filter}")
@@ -334,6 +342,7 @@ impl Checker {
             facts: LogFacts::from_note(&head.checkpoint, &signed_tree, end)?,
             other_types: BTreeSet::new(),
         };
+        claim.question.check_time_operands()?;
         claim.check_log_facts()?;
         claim.add_claimed_types(&head.checkpoint)?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;

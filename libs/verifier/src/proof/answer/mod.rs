@@ -35,6 +35,7 @@ mod map_commitment;
 mod page;
 pub mod period;
 mod query;
+mod time_range;
 mod type_mismatch;
 
 pub use amount::{Amount, Sum, Totals};

@@ -172,7 +172,7 @@ fn sole_field<'o>(object: &'o Object, name: &str) -> Option<&'o Value> {
 }
 
 /// The operand, if the condition is an equality.
-fn equality_operand(condition: &Value) -> Option<&Value> {
+pub(super) fn equality_operand(condition: &Value) -> Option<&Value> {
     match condition.as_object() {
         Some(object) if sole_field(object, "$decimal").is_none() => sole_field(object, "$eq"),
         _ => Some(condition),

@@ -1,0 +1,273 @@
+//! Completeness proofs of queries for times. A proof has the records that the query finds, or is refused.
+//!
+//! A query reads the event time with the format and the zone of its collection, but a map does not know these settings.
+//! So the bounds are converted as for a query, and spelled as the map sorts its values. Only the records show whether
+//! the map reads their times like the query, so they are compared once for each proof.
+
+use super::completeness::CompletenessProofRequest;
+use crate::collection::CollectionDescriptor;
+use crate::document::{Document, Object, Value};
+use crate::error::{Code, Error, Result};
+use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
+use crate::query::path::argument;
+use crate::query::{Filter, Sort};
+use crate::shard::read::find::{ShardQuery, to_encoded_record};
+use crate::shard::state::CollectionView;
+
+/// The characters of a field's name in the name of a suggested index.
+const SUGGESTED_NAME_CHARS_MAX: usize = 40;
+
+/// How a proof spells its query.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Spelling {
+    /// As the caller has written it.
+    Original,
+    /// As the map at this position of the commitment sorts its values.
+    OfMap(usize),
+}
+
+/// The request for a proof whose filter selects times.
+pub(super) struct TimeQuery<'a> {
+    request: &'a CompletenessProofRequest<'a>,
+    /// The filter with the meaning that it has in a query.
+    query_filter: Filter,
+    /// The query with explicit bounds for the event time.
+    resolved: ProvenQuery,
+    /// The conditions that select no times.
+    other_conditions: Object,
+    reads_event_time: bool,
+}
+
+impl<'a> TimeQuery<'a> {
+    /// `None` if the filter selects no times.
+    pub(super) fn new(
+        request: &'a CompletenessProofRequest<'a>,
+        descriptor: &CollectionDescriptor,
+    ) -> Result<Option<Self>> {
+        request.query.check()?;
+        let mut filter = request.query.filter.try_to_object()?;
+        // The validation of the request names the fault of a malformed filter.
+        let Ok(plain_filter) = Filter::parse(&filter) else { return Ok(None) };
+        let event_time = descriptor.settings.event_time()?;
+        let query_filter = plain_filter.clone().with_event_time(event_time.as_ref());
+        let reads_event_time = query_filter != plain_filter;
+        let mut time_fields = request.query.time_fields();
+        if let Some(event_time) = event_time.filter(|_| reads_event_time) {
+            let field = event_time.field().as_str();
+            let names = [field.to_owned(), format!("$time({field})")];
+            if let [name] = names.iter().filter(|it| filter.contains(it)).collect::<Vec<_>>()[..]
+                && let Some(range) =
+                    filter.get(name).and_then(|it| event_time.resolve_condition(it))
+            {
+                filter.remove(name);
+                filter.insert(field, range);
+            }
+            time_fields.extend(names);
+        }
+        if time_fields.is_empty() || filter.contains("$time") {
+            return Ok(None);
+        }
+        let resolved = ProvenQuery { filter: Document::from_value(&filter)?, ..request.query };
+        for field in &time_fields {
+            filter.remove(field);
+        }
+        let other_conditions = filter;
+        Ok(Some(TimeQuery { request, query_filter, resolved, other_conditions, reads_event_time }))
+    }
+
+    /// Refuses a query that no map can prove in any spelling, before a commitment is made for it.
+    pub(super) fn validate(&self, view: &CollectionView) -> Result<()> {
+        let descriptor = &view.descriptor;
+        let Err(error) = self.request.validate(descriptor) else { return Ok(()) };
+        let maps = descriptor.map_definitions()?;
+        let mut spellings = maps.iter().filter_map(|map| self.request_for(map, &[]));
+        match spellings.any(|request| request.validate(descriptor).is_ok()) {
+            true => Ok(()),
+            false => Err(self.advise(view, error)?),
+        }
+    }
+
+    /// The first spelling for which a map of `commitment` has exactly the records of the query.
+    pub(super) fn choose_spelling(
+        &self,
+        view: &CollectionView,
+        commitment: &MapCommitment,
+    ) -> Result<Spelling> {
+        let end_seq = self.request.query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
+        let view = &view.clone().truncated_to(end_seq.min(commitment.end));
+        let detail = "no provable index of the last statement can prove this range of times";
+        let mut refusal = Error::new(Code::PreconditionFailed, detail);
+        let mut tried_filters = Vec::new();
+        let of_maps = (0..commitment.maps.len()).map(Spelling::OfMap);
+        for spelling in [Spelling::Original].into_iter().chain(of_maps) {
+            let Some(request) = self.spelled_request(spelling, commitment) else { continue };
+            let query = &request.query;
+            if tried_filters.contains(&query.filter) || query.check_time_operands().is_err() {
+                continue;
+            }
+            tried_filters.push(query.filter.clone());
+            let maps = commitment.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
+            let map = match request.choose_map(maps) {
+                Ok(Some(index)) => &commitment.maps[index],
+                Ok(None) => continue,
+                Err(error) => {
+                    refusal = error;
+                    continue;
+                }
+            };
+            // Without the event time, the window of a map means the same as the filter of a query.
+            if matches!(spelling, Spelling::Original) && !self.reads_event_time {
+                return Ok(spelling);
+            }
+            match self.first_difference(view, query, &map.definition, &map.kinds)? {
+                None => return Ok(spelling),
+                Some(seq) => refusal = misread_error(seq),
+            }
+        }
+        Err(self.advise(view, refusal)?)
+    }
+
+    /// The request in this spelling. `None` if the map cannot express it.
+    pub(super) fn spelled_request(
+        &self,
+        spelling: Spelling,
+        commitment: &MapCommitment,
+    ) -> Option<CompletenessProofRequest<'a>> {
+        let Spelling::OfMap(index) = spelling else { return Some(self.request.clone()) };
+        let map = commitment.maps.get(index)?;
+        self.request_for(&map.definition, &map.kinds)
+    }
+
+    fn request_for(
+        &self,
+        definition: &Definition,
+        kinds: &[ValueKinds],
+    ) -> Option<CompletenessProofRequest<'a>> {
+        let query = self.resolved.spelled_for(definition, kinds)?;
+        Some(CompletenessProofRequest { query, ..self.request.clone() })
+    }
+
+    /// The position of a record that either the caller's query or the proof of `spelled` has, but not both.
+    fn first_difference(
+        &self,
+        view: &CollectionView,
+        spelled: &ProvenQuery,
+        definition: &Definition,
+        kinds: &[ValueKinds],
+    ) -> Result<Option<u64>> {
+        let window = spelled.window(definition, kinds)?;
+        let filter = Filter::parse(&self.other_conditions)?;
+        let candidates = ShardQuery { filter, sort: Sort::default(), limit: None, after_seq: None };
+        for leaf in view.find(&candidates)? {
+            let leaf = leaf?;
+            let Some(document) = leaf.record_document() else { continue };
+            let record = to_encoded_record(&leaf, &document)?;
+            let mut entry = Bound { bytes: Vec::new(), seq: leaf.seq };
+            // A record that the map cannot contain, such as one with an array, is in no window.
+            let is_proven = definition
+                .encode_value(document.borrowed(), record.provenance.actor, &mut entry.bytes)
+                .is_ok_and(|()| window.contains(&entry));
+            if is_proven != self.query_filter.accepts_record(&record)? {
+                return Ok(Some(leaf.seq));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces `refusal` by an error that names the index which would prove the query, or says that none would.
+    fn advise(&self, view: &CollectionView, mut refusal: Error) -> Result<Error> {
+        let [time_field] = &self.resolved.time_fields()[..] else { return Ok(refusal) };
+        let plain_field = argument("$time", time_field).unwrap_or(time_field);
+        let converted_field = format!("$time({plain_field})");
+        let existing_maps = view.descriptor.map_definitions()?;
+        let exists = |wanted: &Definition| {
+            existing_maps.iter().any(|map| {
+                map.fields().eq(wanted.fields())
+                    && wanted.sum().is_none_or(|it| map.sum() == Some(it))
+            })
+        };
+        let mut misread_seq = None;
+        for (field, kind) in [(&*converted_field, 0), (plain_field, ValueKinds::TEXT)] {
+            let mut fields: Vec<&str> = self.other_conditions.iter().map(|it| it.0).collect();
+            let mut kinds = vec![ValueKinds::default(); fields.len()];
+            fields.push(field);
+            kinds.push(ValueKinds(kind));
+            let Ok(definition) = Definition::new(&fields, self.request.sum_field) else { continue };
+            let spelled = self.resolved.spelled_for(&definition, &kinds);
+            let Some(spelled) = spelled.filter(|it| it.window(&definition, &kinds).is_ok()) else {
+                continue;
+            };
+            match self.first_difference(view, &spelled, &definition, &kinds)? {
+                Some(seq) => misread_seq = misread_seq.or(Some(seq)),
+                None if exists(&definition) && !self.counts_soft_deleted(view) => {
+                    return Ok(refusal);
+                }
+                None => return Ok(self.missing_index_error(view, plain_field, fields)),
+            }
+        }
+        if let Some(seq) = misread_seq {
+            refusal = misread_error(seq);
+        }
+        Ok(refusal)
+    }
+
+    fn counts_soft_deleted(&self, view: &CollectionView) -> bool {
+        let field = view.descriptor.settings.ended_field.as_deref();
+        field.is_some_and(|field| self.resolved.counts_soft_deleted(field))
+    }
+
+    /// The error with the command that creates a provable index on `fields`.
+    fn missing_index_error(
+        &self,
+        view: &CollectionView,
+        time_field: &str,
+        fields: Vec<&str>,
+    ) -> Error {
+        let descriptor = &view.descriptor;
+        let soft_delete_field =
+            descriptor.settings.ended_field.as_deref().filter(|_| self.counts_soft_deleted(view));
+        let fields: Vec<&str> = soft_delete_field.into_iter().chain(fields).collect();
+        let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let name = &descriptor.name;
+        let sum = self.request.sum_field.map(|sum| format!(" --sum {}", quote(sum)));
+        let mut detail = format!(
+            "collection {name:?} has no provable index for the times in {time_field:?}; its operator must first run \
+             `blockdb index create {name} {} {} --provable{}`",
+            index_name(descriptor, time_field, &fields),
+            quote(&fields.join(",")),
+            sum.unwrap_or_default()
+        );
+        if let Some(field) = soft_delete_field {
+            let condition = Value::Object(Object::from_iter([(field, Value::Null)]));
+            detail += &format!(
+                "; maps have soft-deleted records, so then add {} to the filter",
+                serde_json::json!(condition)
+            );
+        }
+        Error::new(Code::PreconditionFailed, detail)
+    }
+}
+
+/// The name of the ordinary index on `fields`, or else an unused one.
+fn index_name(descriptor: &CollectionDescriptor, time_field: &str, fields: &[&str]) -> String {
+    let mut ordinary = descriptor.indexes.iter().filter(|it| !it.unique && !it.sparse);
+    if let Some(index) = ordinary.find(|it| it.fields == fields && it.sum_field.is_none()) {
+        return index.name.clone();
+    }
+    let letters = time_field.chars().take(SUGGESTED_NAME_CHARS_MAX);
+    let letters = letters.map(|it| if it.is_ascii_alphanumeric() { it } else { '_' });
+    let mut name = format!("by_{}", letters.collect::<String>());
+    while descriptor.index(&name).is_some() {
+        name += "_2";
+    }
+    name
+}
+
+fn misread_error(seq: u64) -> Error {
+    let detail = format!(
+        "no index reads the time of the record with seq {seq} as the query does, so a proof would have other records; a \
+         period can be proven if all times of the field have an offset, or if all are written like 2026-03-01 or \
+         2026-03-01 09:30 and the period has whole days in the collection's time zone"
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}
