@@ -30,8 +30,7 @@ export function OldRevisions(props: { counts: RevisionCounts; question: Question
     <p>
       <b>An export and the evidence of this period differ.</b> The screen and an export have{' '}
       {counted(shown, 'record')}. The evidence has all {formatCount(stored)} revisions of the
-      period, including {formatCount(stored - shown)} that a later revision has replaced or that
-      mark a deletion.{' '}
+      period, including those that were replaced later or that mark a deletion.{' '}
       <a href={linkTo({ ...props.question, revisions: 'all' })}>Include old revisions</a>
     </p>
   )

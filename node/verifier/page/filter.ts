@@ -24,7 +24,7 @@ export function filterTerm(filter: string): [term: string, value: Child] {
 }
 
 /** The period in words. Null if the filter has any other condition, which the words would hide. */
-function periodOf(filter: string): string | null {
+export function periodOf(filter: string): string | null {
   let fields: [string, unknown][]
   try {
     fields = entriesOf(JSON.parse(filter))
@@ -33,8 +33,11 @@ function periodOf(filter: string): string | null {
     return null
   }
   const [field, range] = fields[0] ?? ['', null]
-  const verb = TIME_FIELDS.get(field)
-  if (fields.length !== 1 || verb === undefined) return null
+  // Any other name could imitate the words around it.
+  const [, converted, plain] = /^(?:\$time\(([\w.]+)\)|([\w.]+))$/.exec(field) ?? []
+  const name = converted ?? plain
+  const verb = TIME_FIELDS.get(field) ?? (name && `“${name}” is`)
+  if (fields.length !== 1 || !verb) return null
 
   const bounds: string[] = []
   for (const [operator, operand] of entriesOf(range)) {
@@ -42,8 +45,9 @@ function periodOf(filter: string): string | null {
     const parts = entriesOf(operand)
     const [type, time] = parts[0] ?? ['', null]
     const isTime = parts.length === 1 && type === '$timestamp' && typeof time === 'string'
-    if (words === undefined || !isTime) return null
-    bounds.push(`${words} ${readableTime(time)}`)
+    const isDay = typeof operand === 'string' && /^\d{4}-\d\d-\d\d$/.test(operand)
+    if (words === undefined || !(isTime || isDay)) return null
+    bounds.push(`${words} ${isTime ? readableTime(time) : operand}`)
   }
   return bounds.length > 0 ? `${verb} ${bounds.join(' and ')}` : null
 }

@@ -9,13 +9,16 @@ import { formatAmount, newestRevisions, sumOf } from './sums.js'
 /** More fields or longer values would not fit on a sheet of paper. */
 const FIELDS_MAX = 10
 const VALUE_LENGTH_MAX = 80
+/** A key, an amount or a time is only readable in one piece. */
+const UNBROKEN = /^\S{1,25}$/
 
 type Fact = [head: string, value: (record: CheckedRecord) => Child]
 
 /** The table, and the notes that belong to it. */
 export function recordTable({ verdict, records, log }: Report, mark: string): HTMLElement[] {
   const allColumns = columnsOf(records)
-  const columns = allColumns.slice(0, FIELDS_MAX)
+  const fields = allColumns.filter(column => !repeatsKey(column))
+  const columns = fields.slice(0, FIELDS_MAX)
   const facts = factsOf(records)
   const summed = newestRevisions(records)
   // A sum that leaves out a record would be wrong.
@@ -42,7 +45,7 @@ export function recordTable({ verdict, records, log }: Report, mark: string): HT
   const sumCells = sums.map((sum, index) =>
     sum === 'mixed'
       ? cell('td', index, element('span.kind', 'not all are numbers'))
-      : cell('td', index, sum !== null && formatAmount(sum)),
+      : cell('td', index, sum !== null && element('span.unbroken', formatAmount(sum))),
   )
   // The head is repeated on each printed sheet, so it has the verdict.
   const verdictCell = element('th.on-sheet', mark)
@@ -59,7 +62,7 @@ export function recordTable({ verdict, records, log }: Report, mark: string): HT
   frame.setAttribute('aria-label', 'Table of the records')
 
   const replacedCount = records.length - summed.length
-  const hiddenCount = allColumns.length - columns.length
+  const hiddenCount = fields.length - columns.length
   const notes = [
     hasSums && 'A sum adds the values of its column, even if their currencies or units differ.',
     hasSums &&
@@ -80,14 +83,25 @@ export function recordTable({ verdict, records, log }: Report, mark: string): HT
 /** The columns with signed facts. Those that say nothing about these records are left out. */
 function factsOf(records: CheckedRecord[]): Fact[] {
   const facts: Fact[] = [
-    ['Key', ({ key }) => (key === '' ? element('span.kind', 'not disclosed') : visible(key))],
-    ['Stored at (UTC)', ({ time }) => element('span.moment', time.slice(0, 19).replace('T', ' '))],
+    ['Key', ({ key }) => (key === '' ? element('span.kind', 'not disclosed') : cellText(key))],
+    [
+      'Stored at (UTC)',
+      ({ time }) => element('span.unbroken', time.slice(0, 19).replace('T', ' ')),
+    ],
   ]
   if (records.some(it => it.actor !== null)) {
     facts.push(['Written by', ({ actor }) => actor !== null && visible(actor)])
   }
   if (records.some(it => it.revision !== '1')) facts.push(['Revision', it => it.revision])
   return facts
+}
+
+function repeatsKey({ values }: Column): boolean {
+  return [...values].every(([record, row]) => row[2] === record.key)
+}
+
+function cellText(text: string): HTMLElement {
+  return UNBROKEN.test(text) ? element('span.unbroken', visible(text)) : visible(text)
 }
 
 function heading({ label }: Column): HTMLElement {
@@ -98,6 +112,6 @@ function shortValue(row: Row | undefined): Child {
   if (row === undefined) return null
   const [, kind, text] = row
   if (kind === 'time') return readableTime(text)
-  if (text.length <= VALUE_LENGTH_MAX) return visible(text)
+  if (text.length <= VALUE_LENGTH_MAX) return cellText(text)
   return element('span', visible(text.slice(0, VALUE_LENGTH_MAX)), element('span.kind', '…'))
 }

@@ -2,6 +2,7 @@
 
 import { resultOf } from './answer.js'
 import { byId, type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import { periodOf } from './filter.js'
 import type { Line, Report } from './report.js'
 
 type Tone = 'good' | 'open' | 'bad' | 'neutral'
@@ -118,13 +119,13 @@ function question(report: Report): Child {
     complete.filter.length > 200
       ? 'the filter below'
       : element('code', element('bdi', escapedJson(complete.filter)))
+  const period = periodOf(complete.filter)
   const result = resultOf(report, complete)
   const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
   const parts = [
     `The sender has queried ${complete.form === 'history' ? 'all' : 'only the newest'} revisions of `,
     element('code', visible(log.collection)),
-    ' for ',
-    filter,
+    ...(period === null ? [' for ', filter] : [' in which ', visible(period)]),
   ]
   return element('p', ...parts, `. According to the file: ${result}`, sum)
 }
