@@ -31,11 +31,13 @@ mod deadline;
 mod export;
 mod full_verify;
 mod journal;
+mod losses;
 mod metrics;
 mod options;
 mod recording;
 mod root_history;
 mod round;
+mod scratch_state;
 mod state;
 mod state_store;
 mod unwitnessed;
@@ -78,6 +80,8 @@ const CHECKPOINTS_FILE: &str = "checkpoints";
 /// Limit of the rounds that have timed out, and whose threads still wait for the server. Above it, no new round
 /// begins.
 const ABANDONED_ROUNDS_MAX: usize = 20;
+/// Limit of the passes of one round: the first, one for replaced logs, and one for missing logs.
+const PASSES_MAX: usize = 3;
 /// How often the request to stop is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for each response of the webhook.
@@ -203,6 +207,16 @@ impl Monitor {
         Ok(monitor)
     }
 
+    /// Creates the journal of an auditor's folder, and stores that it exists, so that its loss is noticed.
+    fn require_journal(&mut self) -> Result<()> {
+        let Some(settings) = self.settings.as_mut().filter(|it| !it.has_journal) else {
+            return Ok(());
+        };
+        self.journal.create()?;
+        settings.has_journal = true;
+        settings.store(&self.options.folder)
+    }
+
     /// Sets `options` for the next round. An auditor can have accepted findings since the last one.
     fn apply_journal(&mut self) -> Result<()> {
         self.journal.refresh()?;
@@ -288,18 +302,20 @@ impl Monitor {
         let mut new_leaf_count = 0;
         self.has_webhook_failed = false;
         self.round_verdict = Assessment::default();
-        self.shown_before_round = self.journal.monitored_up_to();
+        self.shown_before_round =
+            self.journal.monitored_up_to().max(self.journal.shown_up_to(AuditCommand::Verify));
         self.store_whether_webhook_exists()?;
+        self.require_journal()?;
         let is_first_round = self.state_store.state.logs.is_empty()
             || !self.options.folder.join(CHECKPOINTS_FILE).exists();
-        // A second pass verifies the logs that have replaced others without the loss of a record.
+        // A further pass follows if the journal has settled a replaced or a missing log without the auditor.
         let mut server_result = Ok(());
-        for _ in 0..2 {
+        for _ in 0..PASSES_MAX {
             self.apply_journal()?;
             self.publish_alarms(Vec::new())?;
             self.oldest_signature = None;
             round = RoundResults::default();
-            let followed_count = self.journal.followed_logs().count();
+            let settled_count = self.journal.settled_log_count();
             let notes_before = self.unwitnessed_notes.clone();
             let outcome =
                 self.drive_round(&mut round, &mut new_leaf_count, full_scan.as_deref_mut(), stop);
@@ -309,7 +325,11 @@ impl Monitor {
             }
             let Some(result) = outcome? else { return Ok(()) };
             server_result = result;
-            if self.journal.followed_logs().count() == followed_count {
+            if self.journal.settled_log_count() == settled_count {
+                // The system collections, which show the drops, are verified as far as they can be.
+                self.record_missing_logs(&round.missing_origins, round.has_read_system_logs())?;
+            }
+            if self.journal.settled_log_count() == settled_count {
                 break;
             }
         }
@@ -393,6 +413,8 @@ impl Monitor {
             has_state_file: stored_checkpoints.is_some(),
             refused_origins: (self.journal.replaced_logs())
                 .filter(|it| it.is_open() && it.severity == Severity::Failure)
+                // Version 0.2 has not looked for the rules that a restore has lost.
+                .filter(|it| it.seen_by.is_some())
                 .map(|it| it.subject.clone())
                 .collect(),
             unwitnessed_notes: self.unwitnessed_notes.clone(),
@@ -447,8 +469,11 @@ impl Monitor {
                     );
                     self.report_unproven("ignored", text, false);
                 }
-                Ok(RoundEvent::Found(findings)) => self.record(findings)?,
-                Ok(RoundEvent::LogMissing { origin }) => self.record_missing_log(&origin)?,
+                Ok(RoundEvent::Found(mut findings)) => {
+                    findings.extend(losses::lost_erasures(&self.journal, &findings));
+                    self.record(findings)?;
+                }
+                Ok(RoundEvent::LogMissing { origin }) => round.missing_origins.push(origin),
                 Ok(RoundEvent::Witnessed(signature)) => {
                     let earlier = self.oldest_signature.take();
                     self.oldest_signature = earlier.into_iter().chain([signature]).min();

@@ -142,6 +142,12 @@ impl AuditorCommand {
                     || ["USER", "USERNAME", "LOGNAME"].iter().find_map(|it| std::env::var(it).ok());
                 options.auditor = by.clone().or_else(user_name);
                 options.reason.clone_from(reason);
+                if options.auditor.is_none() {
+                    print_note(
+                        cli.output,
+                        "your user name is unknown, so the report has no name; --by gives one",
+                    );
+                }
                 accept(&folder.open()?, options, output)
             }
             AuditorOp::Export(folder) => {

@@ -265,3 +265,76 @@ fn the_metric_of_a_monitor_keeps_the_time_of_its_last_good_round() {
     server.terminate();
     assert!(success_s > 0 && last_success_after_round(1) == success_s);
 }
+
+#[test]
+fn an_erasure_that_a_hold_has_postponed_is_shown_until_it_is_done() {
+    let shell = audited_database("true");
+    shell.write("schema.json", r#"{"properties": {"name": {"x-subject": true}}}"#);
+    shell.run_ok("blockdb create users --schema schema.json");
+    shell.run_ok(
+        r#"blockdb insert users --key u-1 '{"name":"ada"}' && blockdb hold set users case-7"#,
+    );
+    shell.run("blockdb erase --subject ada --reason 'request 18' --yes");
+    let request = r#"reason "request 18", waits for the end of a rule or a hold"#;
+    for _ in 0..2 {
+        assert_prints(
+            &shell,
+            "verify --report report.html",
+            0,
+            &["users: the erasure of 1 record", request],
+        );
+    }
+    assert!(String::from_utf8(shell.read("report.html")).unwrap().contains(">u-1<"));
+    shell.run_ok("blockdb hold release users case-7 --yes && blockdb expire --yes");
+    assert!(!assert_prints(&shell, "verify", 0, &["1 record erased"]).contains(request));
+}
+
+#[test]
+fn a_signed_file_with_entries_that_the_database_lacks_is_a_finding() {
+    for (reader_option, check_status) in
+        [("--verifier-key log.key", 3), ("--verifier-key sent.key", 0)]
+    {
+        let shell = audited_database("true");
+        shell.run_ok("blockdb auditor export > sent.key && cp -R data older");
+        shell.run_ok("blockdb insert pay --key p-2 '{}'");
+        shell.run_ok(&format!(
+            "blockdb prove pay p-2 {reader_option} -o receipt && rm -r data && mv older data"
+        ));
+        assert_prints(&shell, "check receipt", check_status, &[]);
+        assert_prints(&shell, "verify", 3, &["that you have checked is of another history"]);
+    }
+}
+
+#[test]
+fn a_restore_names_a_lost_collection_with_its_hold_and_an_undone_erasure_also_next_to_a_monitor() {
+    for has_monitor in [false, true] {
+        let late =
+            "blockdb create late && blockdb insert late '{}' && blockdb hold set late case-7";
+        let erase = "blockdb erase pay p-1 --reason gdpr --yes";
+        let shell = audited_database(&format!("blockdb backup saved && {late} && {erase}"));
+        let folder = AuditorFolder::open(&shell.path("blockdb-auditor")).unwrap().unwrap();
+        let options = folder.monitor_options(folder.database_address().unwrap()).unwrap();
+        let monitor = has_monitor.then(|| Monitor::open(options, |_, _| {}).unwrap());
+        restore(&shell, "saved");
+        let texts = [
+            "failed: late: the collection is gone",
+            r#"the legal hold "case-7""#,
+            "has undone an erasure",
+        ];
+        assert_prints(&shell, "verify", 3, &texts);
+        shell.run_ok("blockdb auditor accept && blockdb create later && blockdb checkpoint later");
+        assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+        drop(monitor);
+        assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+    }
+}
+
+#[test]
+fn a_folder_that_has_lost_its_journal_is_refused() {
+    let shell = audited_database("true");
+    shell.run_ok("rm blockdb-auditor/journal.jsonl");
+    let output = shell.run("blockdb verify");
+    assert!(output.status == 3 && output.stderr.contains("is missing"), "{output:?}");
+    shell.write("blockdb-auditor/journal.jsonl", "");
+    assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+}

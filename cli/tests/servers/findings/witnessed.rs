@@ -2,12 +2,14 @@
 
 use blockdb::Db;
 use blockdb::proof::{Note, WitnessKey};
+use blockdb_test_support::server::ServerProcess;
+use blockdb_test_support::wait;
 
 use super::{PLAIN_VERDICT, assert_prints};
 use crate::shell::Shell;
 
-/// 2026-09-21T14:13:20Z.
-const FIRST_SIGNATURE_S: u64 = 1_790_000_000;
+/// 2023-11-14T22:13:20Z.
+const FIRST_SIGNATURE_S: u64 = 1_700_000_000;
 
 fn witness_key() -> WitnessKey {
     WitnessKey::from_seed("w1.example", &[7; 32]).unwrap()
@@ -44,7 +46,7 @@ fn a_verdict_shows_the_oldest_signature_of_a_witness() {
     shell.run_ok("blockdb insert events '{}'");
     cosign(&shell, &["events"], FIRST_SIGNATURE_S + 86_400);
     // Without a server, nothing signs again, so the age is not a warning.
-    let oldest = r#"the oldest signature is of 2026-09-21T14:13:20.000000Z, on "pay""#;
+    let oldest = r#"the oldest signature is of 2023-11-14T22:13:20.000000Z, on "pay""#;
     assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT, oldest]);
 }
 
@@ -75,4 +77,39 @@ fn a_checkpoint_that_the_witness_signs_late_leaves_no_finding() {
     shell.run_ok("blockdb insert pay '{}'");
     cosign(&shell, &["pay"], FIRST_SIGNATURE_S);
     assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+}
+
+#[test]
+fn an_old_signature_is_a_warning_if_the_server_should_have_renewed_it() {
+    let shell = witnessed_database();
+    let server = ServerProcess::start(&shell.path(""), "127.0.0.1:0");
+    let verify = format!("--db {} verify --folder blockdb-auditor", server.url);
+    assert_prints(&shell, &verify, 0, &["warning below", "although the server asks them daily"]);
+}
+
+#[test]
+fn the_refusal_of_a_witness_to_sign_an_older_copy_again_stays_a_finding() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create pay && blockdb verifier-key > log.key");
+    let keys = shell.run_ok("blockdb witness serve witness --name w1.example --print-key");
+    shell.write("witness.keys", &keys);
+    let witness =
+        shell.blockdb_command("witness serve witness --logs log.key --listen 127.0.0.1:0");
+    let witness = ServerProcess::from_command_keeping_log_format(witness);
+    let address = format!("{} {}", witness.url, keys.lines().next().unwrap());
+    shell.write("server.toml", format!("[witness]\nwitnesses = [\"{address}\"]\n"));
+    let ask = format!("blockdb witness ask pay --witness '{address}'");
+    shell.run_ok(&format!(
+        "{ask} && blockdb auditor init --verifier-key log.key --witness-keys witness.keys"
+    ));
+    shell.run_ok(&format!("cp -R data older && blockdb insert pay '{{}}' && {ask}"));
+    shell.run_ok("mv data newer && mv older data");
+
+    let refusal = "warning: pay: the witness w1.example refuses to sign it";
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "server.toml"]);
+    let verify = format!("blockdb --db {} verify --folder blockdb-auditor", server.url);
+    wait::until("the verdict has the refusal", || shell.run(&verify).stdout.contains(refusal));
+    server.terminate();
+    shell.run_ok("mv data older && mv newer data");
+    assert!(shell.run("blockdb verify").stdout.contains(refusal));
 }

@@ -75,11 +75,15 @@ impl AuditorFolder {
     fn summary_rows(&self, audit: &Audit) -> Result<Vec<Vec<String>>> {
         let mut rows = vec![vec!["database".to_owned(), audit.address.clone()]];
         for key in self.settings.trusted_keys()?.iter() {
-            let role = if key.kind() == KeyKind::Log { "verifier key" } else { "witness key" };
+            let role = if key.kind() == KeyKind::Witness { "witness key" } else { "verifier key" };
             rows.push(vec![
                 role.to_owned(),
                 format!("{}+{}", key.name(), key_id(&key.to_string())),
             ]);
+        }
+        if self.settings.trusted_keys()?.witnesses_min() == 0 {
+            let limit = "none is required, so records that were added and lost between two checks go unnoticed";
+            rows.push(vec!["witnesses".to_owned(), limit.to_owned()]);
         }
         let mut assessment = audit.report.assessment.clone();
         let findings = || audit.findings.iter().chain(&audit.new_notes);

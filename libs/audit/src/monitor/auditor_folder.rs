@@ -15,6 +15,7 @@ use super::auditor_settings::{AuditorSettings, DatabaseAddress};
 use super::journal::{AuditCommand, CheckRecord, DATABASE_SUBJECT, Finding, Journal};
 use super::options::successor_origin;
 use super::root_history::RootHistory;
+use super::state::MonitorState;
 use super::state_store::{self, MonitorStateStore};
 use super::{CHECKPOINTS_FILE, Monitor, MonitorOptions};
 
@@ -188,12 +189,11 @@ impl AuditorFolder {
             .map(|_| true)
     }
 
-    /// Runs one round. Returns its worst problem.
-    fn catch_up(&self, address: &DatabaseAddress) -> Result<()> {
+    /// Runs one round. Returns its state, and its worst open problem.
+    fn catch_up(&self, address: &DatabaseAddress) -> Result<(MonitorState, Option<Error>)> {
         let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
         monitor.run_single_round(AuditCommand::Check, None, &AtomicBool::new(false))?;
-        // `outcome_error` is the worst open problem, if there is one.
-        monitor.outcome_error().map_or(Ok(()), Err)
+        Ok((monitor.state_store.state.clone(), monitor.outcome_error()))
     }
 }
 
@@ -211,7 +211,12 @@ impl assessment::VerifiedHistory for AuditorFolder {
         let mut reason = "the database does not show this state".to_owned();
         if is_in_history.is_none() && is_needed {
             match self.catch_up(address) {
-                Ok(()) => {}
+                // The file was signed before the round, so the database is an older copy.
+                Ok((state, _)) if state.lacks_entries_of(checkpoint) => {
+                    self.record_other_history(checkpoint)?;
+                    return Ok(HistoryMatch::Other);
+                }
+                Ok((_, None)) => {}
                 Err(error) if error.code() == Code::Locked => {
                     match self.is_proven_continuation(checkpoint, address) {
                         Ok(true) => return Ok(HistoryMatch::Continues),
@@ -221,7 +226,7 @@ impl assessment::VerifiedHistory for AuditorFolder {
                         Err(error) => reason = error.detail().to_owned(),
                     }
                 }
-                Err(error) => {
+                Ok((_, Some(error))) | Err(error) => {
                     reason = format!("the database could not be verified now ({})", error.detail())
                 }
             }

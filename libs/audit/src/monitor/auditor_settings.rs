@@ -67,6 +67,9 @@ pub struct AuditorSettings {
     pub accepted: HistoryIncidents,
     /// Whether the last monitor of this folder had a webhook.
     pub has_webhook: bool,
+    /// Whether the folder must have a journal. One of version 0.2 has none.
+    #[serde(default)]
+    pub has_journal: bool,
 }
 
 impl AuditorSettings {

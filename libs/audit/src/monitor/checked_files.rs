@@ -13,6 +13,8 @@ use blockdb::{Error, Reason, Result};
 use super::AuditorFolder;
 use super::journal::{AuditCommand, DATABASE_SUBJECT, Finding, FindingKind, Journal, Severity};
 
+use super::state::MonitorState;
+
 const CHECKED_DIR: &str = "checked";
 const EXTENSION: &str = "checkpoint";
 
@@ -46,11 +48,20 @@ impl AuditorFolder {
         Ok(())
     }
 
-    /// The findings about the checked files whose checkpoints contradict the verified history of the database.
-    pub(super) fn findings_of_checked_files(&self) -> Result<Vec<Finding>> {
+    /// The findings about the checked `files` that are not a part of the verified history. `current_state` is that of a
+    /// round which has begun after their check.
+    pub(super) fn findings_of_checked_files(
+        &self,
+        files: Vec<KeptCheckpoint>,
+        current_state: Option<&MonitorState>,
+    ) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
-        for KeptCheckpoint { checkpoint, note } in self.saved_checkpoints()? {
-            if self.history_contains(&checkpoint)? == Some(false) {
+        for KeptCheckpoint { checkpoint, note } in files {
+            let is_lacking = || current_state.is_some_and(|it| it.lacks_entries_of(&checkpoint));
+            if self
+                .history_contains(&checkpoint)?
+                .map_or_else(is_lacking, |is_contained| !is_contained)
+            {
                 findings
                     .push(Finding { evidence: Some(note), ..other_history_finding(&checkpoint) });
             }
@@ -87,7 +98,7 @@ impl AuditorFolder {
         Journal::read(&self.path)?.record(vec![finding], AuditCommand::Check, now_us)
     }
 
-    fn saved_checkpoints(&self) -> Result<Vec<KeptCheckpoint>> {
+    pub(super) fn saved_checkpoints(&self) -> Result<Vec<KeptCheckpoint>> {
         let folder = self.path.join(CHECKED_DIR);
         let to_error = |error| Error::storage("read", &folder, error);
         let mut checkpoints = Vec::new();

@@ -9,8 +9,9 @@ use blockdb::{Code, Db, Error, Fault, Reason, Result, Timestamp, VerifyOptions, 
 
 use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};
 use super::recording::{findings_of_full_read, is_settled};
-use super::state::{MonitorState, SERVER_SUBJECT};
-use super::{AuditorFolder, Monitor, MonitorOptions, state_store, verdict};
+use super::scratch_state::ScratchState;
+use super::state::MonitorState;
+use super::{AuditorFolder, Monitor, MonitorOptions, verdict};
 
 /// Limit of the findings that one run makes of the faults of one collection. A damaged file can have millions.
 const FAULT_FINDINGS_MAX: usize = 5;
@@ -81,14 +82,22 @@ impl AuditorFolder {
         options: &VerifyOptions,
         progress: ProgressFn<'_>,
     ) -> Result<Audit> {
+        // A file that is checked during the round can be newer than its checkpoints.
+        let checked_files = self.saved_checkpoints()?;
+        let mut scratch_state = None;
         let mut monitor = match Monitor::open(monitor_options.clone(), |_, _| {}) {
-            Err(error) if error.code() == Code::Locked => None,
-            opened => Some(opened?),
+            Err(error) if error.code() == Code::Locked => {
+                let folder = scratch_state.insert(ScratchState::copy_of(&self.path)?).path.clone();
+                let mut monitor =
+                    Monitor::open(MonitorOptions { folder, ..monitor_options.clone() }, |_, _| {})?;
+                monitor.journal = Journal::read(&self.path)?;
+                monitor
+            }
+            opened => opened?,
         };
-        let report = match &mut monitor {
-            Some(monitor) => self.verify_in_round(monitor, &monitor_options, options, progress),
-            None => self.verify_read_only(&monitor_options, options, true, progress),
-        };
+        let round_folder = AuditorFolder { path: monitor.options.folder.clone(), ..self.clone() };
+        let report =
+            round_folder.verify_in_round(&mut monitor, &monitor_options, options, progress);
         let (mut report, database) = match report {
             Ok(report) => (report, monitor_options.open_database()),
             Err(error) if is_usage_error(&error) => return Err(error),
@@ -97,15 +106,13 @@ impl AuditorFolder {
 
         // Store what the report has beyond the round.
         let now_us = monitor_options.clock.wall_us();
-        let state = state_store::read_state(&self.path)?;
+        let state = monitor.state_store.state.clone();
         let mut journal = Journal::read(&self.path)?;
         let mut findings = self.findings_of_report(&report, &state, &journal)?;
-        findings.extend(self.findings_of_checked_files()?);
         let error = database.as_ref().err();
+        let is_current = error.is_none() && report.interrupted.is_none();
         findings.extend(
-            error
-                .filter(|_| monitor.is_none())
-                .and_then(|it| Finding::of_error(SERVER_SUBJECT, it)),
+            round_folder.findings_of_checked_files(checked_files, is_current.then_some(&state))?,
         );
         journal.record(findings, AuditCommand::Verify, now_us)?;
 
@@ -125,8 +132,8 @@ impl AuditorFolder {
             notes.add_caveat(topic, CheckStatus::Proven, &*note.text);
         }
         let mut lines = notes.requirements;
-        lines.extend(monitor.iter().flat_map(round_lines));
-        let is_history_described = monitor.is_some() && options.against.is_none();
+        lines.extend(round_lines(&monitor));
+        let is_history_described = options.against.is_none();
         lines.extend(report_lines(&report, is_history_described));
         let mut assessment = verdict::assess(&findings, &state, lines);
         if let Some(error) = error.filter(|_| !state.has_failures()) {
@@ -210,7 +217,7 @@ impl AuditorFolder {
         if !monitor_options.is_remote() {
             // The check of a folder's files reads the remembered records, and its tables and indexes too.
             locked_monitor.run_single_round(AuditCommand::Verify, None, &stop)?;
-            return self.verify_read_only(monitor_options, options, false, progress);
+            return self.verify_files(locked_monitor, monitor_options, options, progress);
         }
         // The round itself checks the witnesses and the stored checkpoints.
         let mut keys = locked_monitor.options.keys.without_requirements().into_owned();
@@ -231,21 +238,17 @@ impl AuditorFolder {
         full_verification.report
     }
 
-    /// Verifies the database with the checkpoints of this folder, which is not changed.
-    fn verify_read_only(
+    /// Verifies the files of the database with the checkpoints that the round of `monitor` has verified.
+    fn verify_files(
         &self,
+        monitor: &Monitor,
         monitor_options: &MonitorOptions,
         options: &VerifyOptions,
-        needs_witnesses: bool,
         progress: ProgressFn<'_>,
     ) -> Result<VerifyReport> {
-        let state = state_store::read_state(&self.path)?;
-        let mut keys = self.keys_with_checkpoints(&Journal::read(&self.path)?)?;
-        keys.retain_checkpoints(|it| state.is_verified(&it.checkpoint.origin));
-        match needs_witnesses {
-            true => keys.require_witnesses(monitor_options.witnesses_min)?,
-            false => keys.remove_witnesses(),
-        }
+        let mut keys = self.keys_with_checkpoints(&monitor.journal)?;
+        keys.retain_checkpoints(|it| monitor.state_store.state.is_verified(&it.checkpoint.origin));
+        keys.remove_witnesses();
         monitor_options
             .open_database()?
             .verify(&VerifyOptions { verifier_keys: Some(keys), ..options.clone() }, progress)

@@ -1,6 +1,6 @@
 //! Writes what a round or a full verification has seen into the journal, and logs it. The copy is the monitor's own backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::checker::{RetentionEvent, RetentionEventKind, RetentionFindings};
 use blockdb::proof::{CheckStatus, LogName, VerifierKeys};
@@ -25,7 +25,7 @@ pub fn findings_of_full_read(events: &[(String, RetentionEvent)]) -> impl Iterat
 }
 
 /// Whether the restore or the empty log of `event` is settled outside of its own finding: by a line `accept` in the
-/// user's `keys`, or by the finding about the log that it has replaced.
+/// user's `keys`, or by the finding about a restore or about the log that it has replaced.
 pub fn is_settled(
     event: &RetentionEvent,
     origin: &str,
@@ -37,12 +37,27 @@ pub fn is_settled(
         return false;
     };
     let log = LogName { number, ..LogName::of(origin) };
-    let is_replacement = || {
-        journal.find(log.collection(), &format!("replaced {log}")).is_some()
+    // Each collection that is created after a restore has the number of that restore.
+    let restore_id = format!("restore {number} ");
+    let is_explained = || {
+        journal.findings().iter().any(|it| it.id.starts_with(&restore_id))
+            || journal.find(log.collection(), &format!("replaced {log}")).is_some()
             || journal.ended_logs().any(|it| LogName::of(it).name == log.name)
     };
     keys.separates(LogName { number: number.saturating_sub(1), ..log }, log)
-        || matches!(event.kind, RetentionEventKind::EmptyLog(_)) && is_replacement()
+        || matches!(event.kind, RetentionEventKind::EmptyLog(_)) && is_explained()
+}
+
+/// Leaves out each drop whose purge is a finding too.
+fn without_purged_drops(mut findings: Vec<Finding>, journal: &Journal) -> Vec<Finding> {
+    let ids: BTreeSet<String> = findings.iter().map(|it| it.id.clone()).collect();
+    findings.retain(|finding| {
+        let purge_id = finding.id.strip_prefix("drop ").map(|rest| format!("purge {rest}"));
+        purge_id.is_none_or(|id| {
+            !ids.contains(&id) && journal.find(finding.collection(), &id).is_none()
+        })
+    });
+    findings
 }
 
 impl Monitor {
@@ -73,15 +88,6 @@ impl Monitor {
             true => Ok(()),
             false => self.record(vec![finding]),
         }
-    }
-
-    /// Stores that the server does not show the known log `origin`.
-    pub(super) fn record_missing_log(&mut self, origin: &str) -> Result<()> {
-        if self.settings.is_none() || !self.missing_origins.insert(origin.to_owned()) {
-            return Ok(());
-        }
-        let id = format!("missing {}", self.journal.last_number());
-        self.record(vec![Finding::of_missing_log(origin, id)])
     }
 
     /// Stores that the log `origin` is verified again, if it was missing.
@@ -144,6 +150,7 @@ impl Monitor {
         let RetentionFindings { audit_states, events } = removals;
         let findings =
             events.iter().filter_map(|(name, it)| self.weigh_event(name, origin, it)).collect();
+        let findings = without_purged_drops(findings, &self.journal);
         let now_us = self.state_store.now_us();
         // First the findings, because no round sees these leaves again once the state has passed them.
         self.journal.record(findings, self.command, now_us)?;

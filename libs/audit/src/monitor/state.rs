@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::checker::CollectionAuditStates;
-use blockdb::proof::{Assessment, CheckStatus, LogName};
+use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
+use blockdb::proof::{Assessment, CheckStatus, Checkpoint, LogName};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +111,9 @@ pub struct RoundResults {
     /// The logs that were verified up to their newest checkpoint: their origins, and the names of their collections.
     verified_subjects: BTreeSet<String>,
     failed_subjects: BTreeMap<String, Error>,
+    /// The known logs that the server has not listed.
+    pub missing_origins: Vec<String>,
+    has_postponed_log: bool,
 }
 
 impl Default for MonitorState {
@@ -155,6 +159,15 @@ impl MonitorState {
     /// Whether the last round has verified the log `origin`.
     pub fn is_verified(&self, origin: &str) -> bool {
         self.logs.contains_key(origin) && !self.failures.contains_key(origin)
+    }
+
+    /// Whether the last round has read the log of `checkpoint` to its end, and has found fewer entries. The reading of a
+    /// reserved log can wait for witnesses.
+    pub fn lacks_entries_of(&self, checkpoint: &Checkpoint) -> bool {
+        let log = self.logs.get(&checkpoint.origin);
+        log.is_some_and(|it| it.size < checkpoint.size && !it.collection.starts_with('_'))
+            && self.is_verified(&checkpoint.origin)
+            && !self.failures.contains_key(SERVER_SUBJECT)
     }
 
     /// Whether the last round has verified a log of `collection`.
@@ -266,7 +279,7 @@ impl MonitorState {
         absence_timeout_us: i64,
         now_us: i64,
     ) -> Vec<Alarm> {
-        let RoundResults { verified_subjects: verified, failed_subjects: mut failed } = round;
+        let RoundResults { verified_subjects: verified, failed_subjects: mut failed, .. } = round;
         match server_result {
             Ok(()) => self.add_missing_logs(&verified, &mut failed),
             Err(error) => drop(failed.insert(SERVER_SUBJECT.to_owned(), error)),
@@ -451,12 +464,22 @@ impl RoundResults {
 
     /// Notes that a log agrees with its verified part, although its new leaves were not read.
     pub fn record_postponed(&mut self, state: &MonitorState, collection: String) {
+        self.has_postponed_log = true;
         self.verified_subjects.extend([state.failure_subject(&collection), collection]);
     }
 
     /// Notes that the newest state of a collection could not be verified.
     pub fn record_failure(&mut self, state: &MonitorState, collection: &str, error: Error) {
         self.failed_subjects.insert(state.failure_subject(collection), error);
+    }
+
+    /// Whether all system collections were read to their ends.
+    pub fn has_read_system_logs(&self) -> bool {
+        let is_system =
+            |it: &String| LogName::of(it).collection().starts_with(SYSTEM_COLLECTION_NAME);
+        self.verified_subjects.contains(SYSTEM_COLLECTION_NAME)
+            && !self.has_postponed_log
+            && !self.failed_subjects.keys().any(is_system)
     }
 
     /// The number of verified logs.

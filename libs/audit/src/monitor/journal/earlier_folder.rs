@@ -3,25 +3,32 @@
 
 use blockdb::Result;
 
-use super::DATABASE_SUBJECT;
 use super::{
     AuditCommand, Finding, FindingAcceptance, FindingKind, Journal, JournalEntry, Severity,
 };
+use super::{DATABASE_SUBJECT, LOST_RECORDS_DETAIL};
 use crate::monitor::auditor_settings::{AuditorSettings, HistoryIncidents};
 use crate::monitor::state::{Alarm, AlarmKind, MonitorState};
 use crate::monitor::state_store;
 
 impl Journal {
-    pub(super) fn import_earlier_folder(&mut self) -> Result<()> {
+    pub(super) fn import_earlier_folder(
+        &mut self,
+        settings: Option<AuditorSettings>,
+    ) -> Result<()> {
         let state = state_store::read_state(&self.folder)?;
         let mut findings = Vec::new();
-        if let Some(settings) = AuditorSettings::read(&self.folder)? {
+        if let Some(settings) = settings {
             let accepted = Some(FindingAcceptance::default());
             let with_acceptance = |it| Finding { accepted: accepted.clone(), ..it };
             findings.extend(incident_findings(&settings.accepted).map(with_acceptance));
             findings.extend(incident_findings(&settings.reported));
         }
-        findings.extend(state.alarms.iter().filter_map(alarm_finding));
+        // The alarm about a replaced log repeats its finding.
+        let sentences: Vec<String> =
+            findings.iter().filter(|it| it.is_open()).map(|it| it.text.clone()).collect();
+        let alarms = state.alarms.iter().filter_map(alarm_finding);
+        findings.extend(alarms.filter(|it| !sentences.contains(&it.text)));
         if self.stored_bytes == 0 {
             findings.extend(suspicious_removals(&state));
         }
@@ -49,13 +56,10 @@ pub fn alarm_finding_id(alarm: &Alarm) -> String {
 }
 
 fn incident_findings(incidents: &HistoryIncidents) -> impl Iterator<Item = Finding> + '_ {
-    let replaced = incidents.replacing.iter().map(|origin| {
-        Finding::of_replaced_log(
-            origin,
-            Severity::Failure,
-            "it lacks entries that you have verified",
-        )
-    });
+    let replaced = incidents
+        .replacing
+        .iter()
+        .map(|origin| Finding::of_replaced_log(origin, Severity::Failure, LOST_RECORDS_DETAIL));
     let missing =
         incidents.dropped.iter().map(|it| Finding::of_missing_log(it, format!("missing {it}")));
     let warnings = incidents.warnings.iter().map(|sentence| {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The subject of a finding that belongs to no single collection. Names of collections have no spaces.
 pub const DATABASE_SUBJECT: &str = "the database";
+/// The sentence about a log that has replaced another one, and lacks verified records of it.
+pub const LOST_RECORDS_DETAIL: &str = "it lacks entries that you have verified: it was restored from an earlier backup, which can also undo erasures, or dropped and created again";
 
 /// The weight of a finding. A later value is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -26,9 +26,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::earlier_folder::alarm_finding_id;
 pub use self::finding::{
-    AuditCommand, DATABASE_SUBJECT, Finding, FindingAcceptance, FindingKind, Severity,
-    missing_log_detail,
+    AuditCommand, DATABASE_SUBJECT, Finding, FindingAcceptance, FindingKind, LOST_RECORDS_DETAIL,
+    Severity, missing_log_detail,
 };
+
+use super::auditor_settings::AuditorSettings;
 
 const JOURNAL_FILE: &str = "journal.jsonl";
 const LOCK_FILE: &str = "journal.lock";
@@ -118,7 +120,12 @@ impl Journal {
             journal.apply(entry);
             journal.stored_bytes += line.len() as u64;
         }
-        journal.import_earlier_folder()?;
+        let settings = AuditorSettings::read(folder)?;
+        if bytes.is_none() && settings.as_ref().is_some_and(|it| it.has_journal) {
+            let detail = "the journal with your findings is missing; put your copy of this file back, or create it empty to continue without them";
+            return Err(Error::corrupt(&path, 0, detail));
+        }
+        journal.import_earlier_folder(settings)?;
         Ok(journal)
     }
 
@@ -168,6 +175,14 @@ impl Journal {
             return Ok(());
         }
         self.update(|journal| journal.add(JournalEntry::Shown { command, up_to }))
+    }
+
+    /// Makes sure that the file exists.
+    pub fn create(&mut self) -> Result<()> {
+        self.update(|journal| {
+            let command = AuditCommand::Monitor;
+            journal.add(JournalEntry::Shown { command, up_to: journal.shown_up_to(command) })
+        })
     }
 
     pub fn record_check(&mut self, check: CheckRecord) -> Result<()> {
@@ -244,6 +259,11 @@ impl Journal {
         let followed =
             self.replaced_logs().filter(|it| it.severity < Severity::Failure || !it.is_open());
         followed.map(|it| &*it.subject)
+    }
+
+    /// The number of logs that rounds follow in the place of others, or do not expect any more.
+    pub fn settled_log_count(&self) -> usize {
+        self.followed_logs().count() + self.ended_logs().count()
     }
 
     /// Adds a line `accept` to `keys` for each followed log.

@@ -10,10 +10,8 @@ use blockdb::{Code, Error, Reason, Result, Trust};
 
 use super::log_tracking::LEAF_BYTES_ESTIMATE;
 use super::{RoundEvent, RoundWorker};
-use crate::monitor::journal::{Finding, Severity};
+use crate::monitor::journal::{Finding, LOST_RECORDS_DETAIL, Severity};
 use crate::monitor::root_history::RootHistory;
-
-const LOST_RECORDS_DETAIL: &str = "it lacks entries that you have verified: it was restored from an earlier backup, which can also undo erasures, or dropped and created again";
 
 impl RoundWorker<'_> {
     /// Reports the log of `checkpoint`, with its restores and the rules that they have lost. Returns the error with
