@@ -6,10 +6,10 @@ mod answer;
 #[cfg(feature = "server")]
 mod evidence;
 #[cfg(feature = "server")]
+mod folder;
+#[cfg(feature = "server")]
 mod period;
 
-#[cfg(feature = "server")]
-use std::cell::Cell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -22,8 +22,6 @@ use blockdb::proof::{
 };
 use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
 #[cfg(feature = "server")]
-use blockdb_audit::monitor::{AuditCommand, AuditorFolder};
-#[cfg(feature = "server")]
 use blockdb_audit::timestamp::TimestampAuthority;
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::files::check_output_path;
@@ -32,7 +30,7 @@ use clap::Args;
 
 use crate::args::shell_quote;
 #[cfg(feature = "server")]
-use crate::commands::proofs::auditor::{self, AuditorFolderArg};
+use crate::commands::proofs::auditor::AuditorFolderArg;
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
@@ -221,49 +219,6 @@ impl CheckCommand {
             .require_key()
             .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
         self.check_with_reader(Reader::new(trust.keys()), &|_, _| Ok(()), path, output)
-    }
-
-    /// Checks the file with the history in `folder`, and stores the check in its journal.
-    #[cfg(feature = "server")]
-    fn check_with_folder(
-        &self,
-        folder: &AuditorFolder,
-        path: &Path,
-        output: &mut Output,
-    ) -> CommandResult {
-        let keys = folder.trusted_keys()?;
-        // `memory` is the history that the auditor has verified before.
-        let reader = Reader { memory: Some(folder), ..Reader::new(&keys) };
-        let headline = Cell::new(None);
-        let save_checkpoint = |assessment: &Assessment, note: Option<&str>| {
-            headline.set(Some(assessment.headline()));
-            note.map_or(Ok(()), |note| folder.save_checkpoint(note))
-        };
-        let result = self.check_with_reader(reader, &save_checkpoint, path, output);
-
-        let file_name = path.file_name().unwrap_or_default().to_string_lossy();
-        let record = |verdict: &str| {
-            folder.record_check(AuditCommand::Check, &format!("the file {file_name:?}"), verdict)
-        };
-        let recorded = match &result {
-            Ok(()) => headline.take().map_or(Ok(()), |it| record(&it)),
-            Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) => {
-                let is_failed = error.code() == Code::IntegrityViolation
-                    && !matches!(
-                        error.reason(),
-                        Some(Reason::OtherQuestion | Reason::UnknownSigner)
-                    );
-                let verdict = if is_failed { "failed" } else { "not proven" };
-                folder.record_refused_file(&file_name, error).and_then(|()| record(verdict))
-            }
-            Err(_) => Ok(()),
-        };
-        if let Err(error) = recorded {
-            let text =
-                format!("your folder does not remember this check: {}", error.detail_with_place());
-            print_note(output.format(), &text);
-        }
-        result.map_err(|it| auditor::with_folder_advice(it, folder))
     }
 
     /// Checks the file against the keys of `reader`, with the check that fits the format of the file.
