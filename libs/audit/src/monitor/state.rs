@@ -233,8 +233,8 @@ impl MonitorState {
             let collection = LogName::of(&alarm.subject).collection();
             let imported = || Some(journal.find(collection, &alarm_finding_id(alarm))?.number);
             alarm.finding = alarm.finding.or_else(imported);
-            let open = failures.get(&(alarm.kind, &*alarm.subject)).into_iter().flatten();
-            alarm.is_open = open.into_iter().any(|it| Some(it.number) <= alarm.finding);
+            let mut open = failures.get(&(alarm.kind, &*alarm.subject)).into_iter().flatten();
+            alarm.is_open = open.any(|it| Some(it.number) <= alarm.finding);
             if alarm.is_open {
                 announced_up_to.insert((alarm.kind, alarm.subject.clone()), alarm.finding);
             }

@@ -83,7 +83,7 @@ impl RoundWorker<'_> {
         Ok(verify_consistency(size, &root, checkpoint.size, &checkpoint.root, &path).is_ok())
     }
 
-    /// Reads the new log without trusting it, so that the auditor decides with all its findings at hand.
+    /// Reads the new log without trusting it, so that the auditor knows all its findings before deciding.
     fn read_findings(&self, name: &str, replaced: &CollectionAuditState) -> Result<Vec<Finding>> {
         let keys = self.task.options.keys.without_requirements().into_owned();
         let db = self.db.trusting(Arc::new(Trust::new(keys, None)?));
