@@ -6,6 +6,8 @@ mod answer;
 #[cfg(feature = "server")]
 mod evidence;
 #[cfg(feature = "server")]
+mod folder;
+#[cfg(feature = "server")]
 mod period;
 
 use std::ffi::OsString;
@@ -28,7 +30,7 @@ use clap::Args;
 
 use crate::args::shell_quote;
 #[cfg(feature = "server")]
-use crate::commands::proofs::auditor::{self, AuditorFolderArg};
+use crate::commands::proofs::auditor::AuditorFolderArg;
 use crate::commands::proofs::prove::read_checkpoint;
 use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
@@ -113,11 +115,11 @@ struct CheckRequest<'a> {
     /// The party that checks: its trusted keys, its clock and its requirements.
     checking_party: Reader<'a>,
     options: CheckOptions<'a>,
-    /// Stores a signed checkpoint in the auditor's folder, if there is one.
+    /// Gives the verdict, and a signed checkpoint to store, to the auditor's folder, if there is one.
     save_checkpoint: SaveCheckpoint<'a>,
 }
 
-type SaveCheckpoint<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
+type SaveCheckpoint<'a> = &'a dyn Fn(&Assessment, Option<&str>) -> blockdb::Result<()>;
 
 impl CheckRequest<'_> {
     /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
@@ -128,10 +130,10 @@ impl CheckRequest<'_> {
         assessment: &Assessment,
         output: &Output,
     ) {
-        if assessment.is_proven()
-            && assessment.warnings().all(|it| it.topic != "history")
-            && let Err(error) = (self.save_checkpoint)(signed_note)
-        {
+        let is_of_verified_history =
+            assessment.is_proven() && assessment.warnings().all(|it| it.topic != "history");
+        let note = Some(signed_note).filter(|_| is_of_verified_history);
+        if let Err(error) = (self.save_checkpoint)(assessment, note) {
             print_note(
                 output.format(),
                 &format!("your folder does not remember this file: {}", error.detail_with_place()),
@@ -156,7 +158,7 @@ impl CheckCommand {
         if self.period_start().is_some() {
             print_note(
                 output.format(),
-                "if the file was made with --time-zone or --time, give the same here",
+                "if the file was made with --time-zone or --time, give the same here; with --time, also give the time_zone of the collection",
             );
         }
         verdict::exit_outcome(output, &assessment)
@@ -211,17 +213,12 @@ impl CheckCommand {
         let trust = load_trust(self.verifier_key.as_deref(), None)?;
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
-            let keys = folder.trusted_keys()?;
-            // `memory` is the history that the auditor has verified before.
-            let reader = Reader { memory: Some(&folder), ..Reader::new(&keys) };
-            return self
-                .check_with_reader(reader, &|note| folder.save_checkpoint(note), path, output)
-                .map_err(|it| auditor::with_folder_advice(it, &folder));
+            return self.check_with_folder(&folder, path, output);
         }
         trust
             .require_key()
             .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
-        self.check_with_reader(Reader::new(trust.keys()), &|_| Ok(()), path, output)
+        self.check_with_reader(Reader::new(trust.keys()), &|_, _| Ok(()), path, output)
     }
 
     /// Checks the file against the keys of `reader`, with the check that fits the format of the file.

@@ -31,6 +31,12 @@ impl RoundWorker<'_> {
 
     /// Completes the copy, and reports the result.
     pub(super) fn finish_and_report_copy(&mut self) -> Result<()> {
+        // Copying the rest would store unwitnessed checkpoints as trusted, and report a refused log a second time.
+        let must_wait = !self.witnesses.unwitnessed.is_empty() || self.has_refused_log;
+        if must_wait && self.mirror.take().is_some() {
+            let detail = "it is unchanged until all logs are verified";
+            self.mirror_failure = Some(Error::new(Code::Unavailable, detail));
+        }
         let ignored_result = self.copy_ignored();
         let result = self.finish_copy().and_then(|report| ignored_result.map(|()| report));
         match self.mirror_failure.take().map_or(result, Err) {
