@@ -61,7 +61,7 @@ impl Delivery {
 
     /// Sends `batch`, which is not empty.
     pub fn deliver(&mut self, batch: &Batch) -> Verdict {
-        let outcome = self.destination.send(batch.body(&self.database_id));
+        let outcome = self.send(batch.body(&self.database_id));
         self.batch_bytes_max = match outcome {
             Outcome::Accepted { .. } => {
                 let proven_bytes = self.batch_bytes_max.max(batch.len_bytes());
@@ -70,8 +70,8 @@ impl Delivery {
             _ => (batch.len_bytes() / 2).min(BATCH_BYTES_MAX),
         };
         match (outcome, &batch.parts[..]) {
-            (Outcome::Accepted { rejected, message }, _) => self.accept(batch, rejected, &message),
-            (Outcome::Failed { reason, retry_after }, _) => self.fail(&reason, retry_after),
+            (Outcome::Accepted { rejected, .. }, _) => self.accept(batch, rejected),
+            (Outcome::Failed { reason, retry_after, .. }, _) => self.fail(&reason, retry_after),
             (Outcome::Refused { status, .. }, [part]) if part.event_count == 1 => {
                 self.confirm_refusal(batch, part, status)
             }
@@ -79,11 +79,28 @@ impl Delivery {
         }
     }
 
+    /// Ends a failure when no event waits any more, as after the drop of their collection.
+    pub fn forget_failure(&self) {
+        self.progress.succeed(TASK);
+    }
+
+    fn send(&mut self, body: Vec<u8>) -> Outcome {
+        let outcome = self.destination.send(body);
+        let (Outcome::Accepted { message, .. }
+        | Outcome::Refused { message, .. }
+        | Outcome::Failed { message, .. }) = &outcome;
+        if !message.is_empty() {
+            let address = self.destination.address();
+            self.progress.note(NoteLevel::Debug, &format!("{address} has responded: {message}"));
+        }
+        outcome
+    }
+
     /// Finds out whether the only event of `batch` is the cause of its refusal.
     fn confirm_refusal(&mut self, batch: &Batch, part: &Part, status: u16) -> Verdict {
-        match self.destination.send(batch.refusal_notice(part, status, &self.database_id)) {
+        match self.send(batch.refusal_notice(part, status, &self.database_id)) {
             Outcome::Accepted { .. } => {}
-            Outcome::Failed { reason, retry_after } => return self.fail(&reason, retry_after),
+            Outcome::Failed { reason, retry_after, .. } => return self.fail(&reason, retry_after),
             Outcome::Refused { status, message } => {
                 let reason = format!(
                     "it refuses even a notice without a document, so check the URL and the format: status {status} {message}"
@@ -92,16 +109,16 @@ impl Delivery {
             }
         }
         // The destination may have recovered just before the notice.
-        match self.destination.send(batch.body(&self.database_id)) {
-            Outcome::Accepted { rejected, message } => self.accept(batch, rejected, &message),
-            Outcome::Failed { reason, retry_after } => self.fail(&reason, retry_after),
-            // The message stays out of the log, because it can quote the document.
+        match self.send(batch.body(&self.database_id)) {
+            Outcome::Accepted { rejected, .. } => self.accept(batch, rejected),
+            Outcome::Failed { reason, retry_after, .. } => self.fail(&reason, retry_after),
             Outcome::Refused { status, .. } => {
                 self.progress.count(|counts| counts.refused += 1);
                 let message = format!(
-                    "an event was not delivered: {} has refused {} with status {status}",
+                    "an event was not delivered: {} has refused {} with status {status}; to send it again, set `since` to {}",
                     self.destination.address(),
-                    describe(part)
+                    describe(part),
+                    part.first.time
                 );
                 self.progress.report_loss(message, self.now());
                 self.settle(batch)
@@ -109,7 +126,7 @@ impl Delivery {
         }
     }
 
-    fn accept(&mut self, batch: &Batch, rejected: u64, message: &str) -> Verdict {
+    fn accept(&mut self, batch: &Batch, rejected: u64) -> Verdict {
         let address = self.destination.address();
         let event_count = batch.event_count();
         let rejected = rejected.min(event_count);
@@ -120,12 +137,10 @@ impl Delivery {
         if rejected > 0 {
             let parts: Vec<String> = batch.parts.iter().map(describe).collect();
             let message = format!(
-                "events were not delivered: {address} has rejected {rejected} of {event_count} with {message:?}; they are among {}",
+                "events were not delivered: {address} has rejected {rejected} of {event_count}; they are among {}",
                 parts.join(", ")
             );
             self.progress.report_loss(message, self.now());
-        } else if !message.is_empty() {
-            self.progress.note(NoteLevel::Warning, &format!("{address} warns: {message}"));
         }
         self.settle(batch)
     }

@@ -18,7 +18,7 @@ pub enum Outcome {
     Accepted {
         /// The number of events that it has discarded. It does not say which.
         rejected: u64,
-        /// Its explanation or warning, which may be empty.
+        /// Its explanation or warning, which may be empty, and can quote the body.
         message: String,
     },
     /// The destination refuses this body, and may accept a part of it.
@@ -32,6 +32,8 @@ pub enum Outcome {
     Failed {
         /// The cause.
         reason: String,
+        /// The explanation of the destination, which may be empty, and can quote the body.
+        message: String,
         /// The pause that the destination has asked for.
         retry_after: Option<Duration>,
     },

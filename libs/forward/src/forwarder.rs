@@ -13,7 +13,7 @@ use crate::destination::Destination;
 use crate::progress::{NoteLevel, Progress};
 use crate::settings::Settings;
 use crate::source::Source;
-use crate::state::{self, ForwarderState, Recipient, STATE_COLLECTION};
+use crate::state::{self, Cursor, ForwarderState, Recipient, STATE_COLLECTION};
 use crate::streams::{DroppedStream, Streams, save_interval};
 
 /// How often the collections are listed. It is the usual delay of an event, and lets events form batches.
@@ -53,7 +53,8 @@ pub struct Forwarder {
 impl Forwarder {
     /// Reads the cursors, and records the destination in the database before it gets any record.
     ///
-    /// Errors: `precondition_failed` for a trial restore, which is a restored database without its signing key.
+    /// Errors: `precondition_failed` for a trial restore, which is a restored database without its signing key, and
+    /// while `since` is in the future.
     pub fn start(
         source: Source,
         settings: Settings,
@@ -68,6 +69,12 @@ impl Forwarder {
         let is_restored = generation != last_generation;
         if is_restored && !db.can_sign() {
             let detail = "this is a trial restore, because its signing key is missing; if it replaces the original, put the key back";
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+
+        // A cursor in the future would hide new records, also after the setting is corrected.
+        if let Some(since) = settings.since.filter(|it| it.micros() > host.clock.wall_us()) {
+            let detail = format!("the time {since} in `since` is in the future; check its zone");
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
 
@@ -95,6 +102,14 @@ impl Forwarder {
         if let Some(since) = settings.since.filter(|_| streams.moved_count > 0) {
             let message = format!(
                 "forwarding continues at the new time {since}; later events are sent again, and earlier ones are left out"
+            );
+            progress.note(NoteLevel::Warning, &message);
+        }
+        for Cursor { collection, after, .. } in &streams.skipped_cursors {
+            progress.count(|counts| counts.skips += 1);
+            let events = describe_rest("events", *after);
+            let message = format!(
+                "`since` has moved the cursor of {collection} forward; if it had {events} until then, they were not delivered"
             );
             progress.note(NoteLevel::Warning, &message);
         }
@@ -137,6 +152,8 @@ impl Forwarder {
         if !batch.parts.is_empty() {
             self.send(&batch);
             self.progress.set_oldest_pending(self.streams.oldest_pending());
+        } else if self.streams.oldest_pending().is_none() {
+            self.delivery.forget_failure();
         }
         let since_save = self.saved_at.map(|time| self.monotonic_time().saturating_sub(time));
         if self.streams.is_save_due(since_save.unwrap_or(Duration::MAX)) {
@@ -193,10 +210,7 @@ impl Forwarder {
         let collection = &cursor.collection;
         self.progress.succeed(&read_task(collection));
         self.progress.count(|counts| counts.dropped_collections += 1);
-        let records = match cursor.after {
-            LogBound::Open => "records".to_owned(),
-            after => format!("records after {after}"),
-        };
+        let records = describe_rest("records", cursor.after);
         if *had_pending_events {
             let message = format!("{collection} was dropped, and its {records} were not delivered");
             self.progress.report_loss(message, self.now());
@@ -306,6 +320,13 @@ impl Forwarder {
 
     fn monotonic_time(&self) -> Duration {
         Duration::from_micros(self.host.clock.monotonic_us())
+    }
+}
+
+fn describe_rest(noun: &str, cursor: LogBound) -> String {
+    match cursor {
+        LogBound::Open => noun.to_owned(),
+        cursor => format!("{noun} after {cursor}"),
     }
 }
 

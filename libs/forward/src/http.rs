@@ -171,7 +171,7 @@ impl Destination for HttpDestination {
     fn send(&mut self, body: Vec<u8>) -> Outcome {
         match self.post(body) {
             Ok(response) => outcome_of(&response, self.settings.format, self.host.clock.wall_us()),
-            Err(reason) => Outcome::Failed { reason, retry_after: None },
+            Err(reason) => Outcome::Failed { reason, message: String::new(), retry_after: None },
         }
     }
 }
@@ -182,6 +182,12 @@ pub(crate) fn outcome_of(response: &PostResponse, format: Format, now_us: i64) -
     let header = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let encoding = header(CONTENT_TYPE).and_then(Encoding::from_content_type);
     if (200..300).contains(status) {
+        // A proxy that asks for a login can respond in this way.
+        let is_page = header(CONTENT_TYPE).is_some_and(|it| it.starts_with("text/html"));
+        if format == Format::Otlp && is_page && !body.is_empty() {
+            let reason = "the response is a web page, and not OTLP".to_owned();
+            return Outcome::Failed { reason, message: String::new(), retry_after: None };
+        }
         let partial_success = match format {
             Format::Otlp => encoding.unwrap_or(Encoding::Protobuf).read_partial_success(body),
             Format::JsonLines => None,
@@ -195,7 +201,8 @@ pub(crate) fn outcome_of(response: &PostResponse, format: Format, now_us: i64) -
         return Outcome::Refused { status: *status, message };
     }
     Outcome::Failed {
-        reason: format!("status {status} {message}").trim_end().to_owned(),
+        reason: format!("status {status}"),
+        message,
         retry_after: header(RETRY_AFTER).and_then(|text| parse_retry_after(text, now_us)),
     }
 }

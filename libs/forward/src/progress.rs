@@ -10,6 +10,8 @@ use blockdb::hosting::system::Mutex;
 /// How important a line of the log is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoteLevel {
+    /// A text of the destination. It can quote documents, and no erasure reaches a log.
+    Debug,
     /// Normal operation.
     Info,
     /// Events are late, were not delivered, or may arrive again.
@@ -27,6 +29,8 @@ pub struct Counts {
     pub erased: u64,
     /// Collections that were dropped. Their last records may not have been delivered.
     pub dropped_collections: u64,
+    /// Cursors that a new `since` has moved forward, perhaps past events.
+    pub skips: u64,
     /// Attempts that have failed, and are repeated.
     pub failures: u64,
 }

@@ -5,8 +5,8 @@
 //! and those of the server have none. So only revisions without an actor count.
 
 use blockdb::{
-    Code, CollectionOptions, Db, Document, LogBound, OperationList, Record, Result, Timestamp,
-    TransactionOptions,
+    Code, CollectionOptions, Db, Document, LogBound, LogPosition, OperationList, Record, Result,
+    Timestamp, TransactionOptions,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -76,6 +76,16 @@ pub struct Cursor {
     /// Whether the drop of the collection was reported.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_dropped: bool,
+}
+
+impl Cursor {
+    /// The commit time at which it is. `None` at the beginning.
+    pub fn time(&self) -> Option<Timestamp> {
+        match self.after {
+            LogBound::Record { time, .. } | LogBound::Place(LogPosition::Time(time)) => Some(time),
+            _ => None,
+        }
+    }
 }
 
 /// The cursor before all records that were committed at `time` or later.

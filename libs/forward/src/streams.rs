@@ -111,6 +111,8 @@ pub struct Streams {
     unsaved_event_count: u64,
     /// The number of stored cursors that a new `since` has moved.
     pub moved_count: usize,
+    /// The earlier values of those that it has moved forward.
+    pub skipped_cursors: Vec<Cursor>,
 }
 
 impl Streams {
@@ -122,6 +124,7 @@ impl Streams {
             unsaved_ids: BTreeSet::new(),
             unsaved_event_count: 0,
             moved_count: 0,
+            skipped_cursors: Vec::new(),
         };
         let since_text = settings.since.map(|time| time.to_string());
         for (id, cursor) in state::load_cursors(db)? {
@@ -129,8 +132,11 @@ impl Streams {
                 continue;
             }
             if since_text.is_some() && cursor.since != since_text && !cursor.is_dropped {
-                streams.register(id, cursor.collection);
+                streams.register(id, cursor.collection.clone());
                 streams.moved_count += 1;
+                if cursor.time() < settings.since {
+                    streams.skipped_cursors.push(cursor);
+                }
             } else {
                 streams.by_id.insert(id, Stream::new(cursor));
             }

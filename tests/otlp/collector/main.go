@@ -4,7 +4,6 @@ package main
 import (
 	"log"
 
-	"github.com/open-telemetry/opentelemetry-collector-contrib/extension/storage/filestorage"
 	"go.opentelemetry.io/collector/component"
 	"go.opentelemetry.io/collector/confmap"
 	"go.opentelemetry.io/collector/confmap/provider/envprovider"
@@ -20,10 +19,7 @@ func factories() (all otelcol.Factories, err error) {
 	if all.Receivers, err = otelcol.MakeFactoryMap(otlpreceiver.NewFactory()); err != nil {
 		return all, err
 	}
-	if all.Exporters, err = otelcol.MakeFactoryMap(otlphttpexporter.NewFactory()); err != nil {
-		return all, err
-	}
-	all.Extensions, err = otelcol.MakeFactoryMap(filestorage.NewFactory())
+	all.Exporters, err = otelcol.MakeFactoryMap(otlphttpexporter.NewFactory())
 	return all, err
 }
 

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::protection::forwarded::warn_if_forwarded;
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
 
@@ -45,8 +46,11 @@ impl DropCommand {
             };
             return Err(self.unconfirmed_error(&info).into());
         }
-        let tombstone =
-            cli.run_with_write_access(|db| Ok(db.drop_collection(&self.name, self.purge)?))?;
+        let tombstone = cli.run_with_write_access(|db| {
+            let tombstone = db.drop_collection(&self.name, self.purge)?;
+            warn_if_forwarded(db, &[&self.name], cli);
+            Ok(tombstone)
+        })?;
         // `erased` means that no file of the database contains the documents any more.
         if self.purge && !tombstone.erased {
             print_note(

@@ -60,7 +60,7 @@ pub fn erase(
             // A server names the destinations in its report.
             if db.is_embedded() {
                 let names = Vec::from_iter(report.collections.iter().map(|it| &*it.collection));
-                super::erase::warn_if_forwarded(db, &names, cli);
+                super::forwarded::warn_if_forwarded(db, &names, cli);
             }
             Ok(report)
         })?,

@@ -1,10 +1,12 @@
 //! `erase`: erases documents for ever. Without `--yes` it only says what it would do.
 
-use blockdb::{EraseOptions, ErasedRevisions, Error, SubjectOptions};
+use blockdb::api::operation::erasure::EraseRecords;
+use blockdb::{Error, SubjectOptions};
 use clap::Args;
 use serde_json::json;
 
 use super::data_subject::{self, SubjectScope};
+use super::forwarded::erase_and_warn;
 use crate::args::Cli;
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
@@ -68,29 +70,6 @@ pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> block
     Ok(())
 }
 
-/// Names the destinations that have copies of the collections `names`, as far as the caller may read this.
-#[cfg(feature = "server")]
-pub(super) fn warn_if_forwarded(db: &blockdb::Db, names: &[&str], cli: &Cli) {
-    // The list has only what the caller may see, so a token of a tenant causes no refusal in the audit log.
-    let recipients = db.collections(blockdb_forward::STATE_COLLECTION).and_then(|visible| {
-        if visible.is_empty() { Ok(Vec::new()) } else { blockdb_forward::recipients(db) }
-    });
-    let recipients = recipients.unwrap_or_else(|error| {
-        print_note(cli.output, &format!("cannot check for forwarded copies: {}", error.detail()));
-        Vec::new()
-    });
-    for recipient in &recipients {
-        for name in names.iter().filter(|name| recipient.has_received(name)) {
-            let address = &recipient.address;
-            let message = format!("{name} was forwarded to {address}; erase the copies there too");
-            print_note(cli.output, &message);
-        }
-    }
-}
-
-#[cfg(not(feature = "server"))]
-pub(super) fn warn_if_forwarded(_: &blockdb::Db, _: &[&str], _: &Cli) {}
-
 impl EraseCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let reason = self.reason.clone().unwrap_or_default();
@@ -107,14 +86,18 @@ impl EraseCommand {
             ))
             .into());
         }
-        let revisions = ErasedRevisions::of(self.revision, self.all_revisions);
-        let options = EraseOptions { revisions, reason, ..EraseOptions::default() };
-        let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let name = self.name.as_deref().unwrap_or_default();
+        let request = EraseRecords {
+            collection: name.to_owned(),
+            keys: self.keys.clone(),
+            reason,
+            revision: self.revision,
+            all_revisions: self.all_revisions,
+            background: false,
+        };
         let report = cli.run_with_write_access(|db| {
-            let report = db.collection(name).erase(&keys, &options)?;
+            let report = erase_and_warn(db, &request, cli)?;
             warn_if_followed(db, name, cli)?;
-            warn_if_forwarded(db, &[name], cli);
             Ok(report)
         })?;
         if !report.is_removed {

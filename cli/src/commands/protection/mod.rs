@@ -8,5 +8,6 @@ pub mod encrypt;
 pub mod erase;
 pub mod erasures;
 pub mod expire;
+pub mod forwarded;
 pub mod hold;
 pub mod key;

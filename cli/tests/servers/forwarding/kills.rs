@@ -72,6 +72,7 @@ fn check_kills(
         }
     }
     COLLECTIONS.iter().for_each(|name| receiver.await_keys(name, round_size * ROUNDS));
+    receiver.check_order();
     println!("{event_count} events have arrived, with {} repetitions", receiver.repetition_count());
 }
 
@@ -88,10 +89,9 @@ fn all_events_arrive_in_order_through_failovers_and_crashes_of_the_receiver() {
         wait::until("a request has failed", || receiver.inbox().request_count > request_count);
         receiver.inbox().mode = Mode::Accept;
     });
-    receiver.check_order();
     wait::until("exactly one node forwards", || {
         let metrics = |node| shell.run(&format!("curl -s {}/metrics", cluster.url(node))).stdout;
-        (1..=3).filter(|node| metrics(*node).contains("blockdb_forward_active 1")).count() == 1
+        (1..=3).filter(|node| metrics(*node).contains("\nblockdb_forward_active 1")).count() == 1
     });
 }
 
@@ -139,14 +139,13 @@ fn collector_program() -> PathBuf {
 }
 
 /// The configuration in the guide, with the addresses of this test.
-fn collector_config(shell: &Shell, address: &str, receiver: &Receiver) -> String {
+fn collector_config(address: &str, receiver: &Receiver) -> String {
     let guide = include_str!("../../../../docs/operate/forwarding.md");
     let config = guide.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     let exporter = format!("{}\n    encoding: json\n    compression: none", receiver.url);
     let config = config
         .replace("127.0.0.1:4318", address)
-        .replace("https://siem.example.com:4318", &exporter)
-        .replace("/var/lib/otelcol/queue", shell.path("queue").to_str().unwrap());
+        .replace("https://siem.example.com:4318", &exporter);
     // Its own metrics would need a fixed port.
     config + "  telemetry: { metrics: { level: none } }\n"
 }
@@ -158,7 +157,7 @@ fn all_events_arrive_through_failovers_and_kills_of_a_real_collector() {
     let shell = Shell::new();
     let receiver = Receiver::start();
     let address = ports::reserve_address();
-    shell.write("collector.yaml", collector_config(&shell, &address, &receiver));
+    shell.write("collector.yaml", collector_config(&address, &receiver));
     let start_collector = || {
         let mut command = shell.with_folder_and_env(Command::new(&program));
         command.args(["--config", "file:collector.yaml"]).stdout(Stdio::null());
@@ -168,13 +167,13 @@ fn all_events_arrive_through_failovers_and_kills_of_a_real_collector() {
     let mut cluster = create_cluster(&shell, &format!("http://{address}"), "otlp");
     cluster.start_all();
     check_kills(&mut cluster, &receiver, 100_000, |write| {
-        // The Collector is killed with events in its queue. It then changes their order, so that is not checked.
+        // The token of the Collector expires, and then the Collector is killed.
         let request_count = receiver.inbox().request_count;
-        receiver.inbox().mode = Mode::Crash;
+        receiver.inbox().required_header = Some("authorization: new".to_owned());
         write();
-        wait::until("an export has failed", || receiver.inbox().request_count > request_count);
+        wait::until("exports have failed", || receiver.inbox().request_count > request_count + 1);
         collector.take().unwrap().kill();
-        receiver.inbox().mode = Mode::Accept;
+        receiver.inbox().required_header = None;
         collector = Some(start_collector());
     });
 }

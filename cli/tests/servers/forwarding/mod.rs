@@ -104,7 +104,7 @@ fn an_erasure_does_not_wait_for_the_destination_and_its_report_names_it() {
         assert_eq!(output.status, 0, "{output:?}");
         output
     };
-    let copies = format!("{} (has forwarded copies of events)", receiver.url);
+    let copies = format!("{} (erase the forwarded copies of events there)", receiver.url);
     assert!(erase(&server.url, "--subject ada").stdout.contains(&copies));
     let note = format!("events was forwarded to {};", receiver.url);
     assert!(erase(&server.url, "events bob-1").stderr.contains(&note));
@@ -117,6 +117,8 @@ fn an_erasure_does_not_wait_for_the_destination_and_its_report_names_it() {
     let request = r#"-H 'content-type: application/json' -d '{"keys": ["eve-1"], "reason": "r"}'"#;
     let url = format!("{request} {}/v1/collections/events/erase", server.url);
     await_response(&shell, &url, &format!(r#""forwarded_to":["{}"]"#, receiver.url));
+    let purge = shell.run(&format!("blockdb --db {} drop events --purge --yes", server.url));
+    assert!(purge.stderr.contains(&note), "{purge:?}");
 }
 
 #[test]
@@ -131,7 +133,17 @@ fn records_arrive_with_their_author_and_no_client_can_move_a_cursor() {
     assert_eq!((&record["actor"], &record["document"]), (&json!("app"), &json!({ "n": 1 })));
     receiver.await_event(|it| it["collection"] == "_audit" && it["document"]["user"] == "app");
 
-    // A writer moves all cursors into the future, while the destination is away.
+    // A token that cannot read the cursors gets the destination from the server.
+    let token = protected
+        .run_ok_as("admin", "--output json token create limited --role eraser --on events");
+    let token = crate::shell::parse_json_lines(&token).remove(0);
+    protected.shell.write("safe/tokens/limited.token", token["token"].as_str().unwrap());
+    let erase =
+        protected.client_command(protected.port, "limited", "erase events e1 --reason r --yes");
+    let output = protected.shell.run(&erase);
+    assert!(output.stderr.contains(&format!("forwarded to {}", receiver.url)), "{output:?}");
+
+    // A writer moves a cursor into the future, while the destination is away.
     receiver.inbox().mode = Mode::Crash;
     protected.run_ok_as("app", "insert events '{}' --key hidden");
     let described = protected.run_ok_as("app", "--output json describe events");

@@ -99,11 +99,34 @@ fn only_a_new_value_of_since_moves_the_cursors() {
     let events = fixture.create("events");
     let times = ["a", "b"].map(|key| events.insert((key, doc! {})).unwrap().timestamp);
     for since in [Some(times[1]), Some(times[1]), None, Some(times[0])] {
+        fixture.clock.advance_us(1_000_000);
         fixture.settings.since = since;
         fixture.forward_all();
     }
     assert_eq!(fixture.keys(), ["b", "a", "b"]);
     fixture.assert_note("forwarding continues at the new time");
+}
+
+#[test]
+fn a_later_since_is_logged_and_counted_and_one_in_the_future_moves_no_cursor() {
+    let mut fixture = Fixture::new();
+    let events = fixture.create("events");
+    insert_keys(&events, &["a"]);
+    fixture.forward_all();
+    fixture.settings.since = Some(Timestamp::from_micros(START_US + 7_200_000_000));
+    assert!(fixture.try_start().err().unwrap().detail().contains("is in the future"));
+    insert_keys(&events, &["b"]);
+    fixture.settings.since = None;
+    fixture.forward_all();
+
+    insert_keys(&events, &["skipped"]);
+    fixture.clock.advance_us(1_000_000);
+    fixture.settings.since = Some(events.insert(("c", doc! {})).unwrap().timestamp);
+    fixture.clock.advance_us(1_000_000);
+    fixture.forward_all();
+    assert_eq!(fixture.keys(), ["a", "b", "c"]);
+    assert_eq!(fixture.counts().skips, 1);
+    fixture.assert_note("has moved the cursor of events forward");
 }
 
 #[test]

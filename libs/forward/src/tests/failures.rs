@@ -71,7 +71,9 @@ fn no_request_is_sent_before_the_time_that_the_destination_has_asked_for() {
     let fixture = Fixture::new();
     insert_keys(&fixture.create("events"), &["a"]);
     let retry_after = Some(Duration::from_secs(90));
-    fixture.behave(move |_| (Outcome::Failed { reason: "429".to_owned(), retry_after }, false));
+    fixture.behave(move |_| {
+        (Outcome::Failed { reason: "429".to_owned(), message: String::new(), retry_after }, false)
+    });
     let mut forwarder = fixture.start();
     fixture.run(&mut forwarder, 89);
     assert_eq!(fixture.inbox.lock().request_count, 1);
@@ -87,7 +89,7 @@ fn a_partial_success_is_reported_and_not_repeated() {
     fixture.run(&mut fixture.start(), 10);
     assert_eq!(fixture.inbox.lock().request_count, 1);
     assert_eq!((fixture.counts().delivered, fixture.counts().refused), (2, 1));
-    fixture.assert_note("has rejected 1 of 3 with \"too old\"");
+    fixture.assert_note("has rejected 1 of 3");
 }
 
 #[test]
@@ -103,6 +105,19 @@ fn a_collection_that_comes_and_goes_while_no_forwarder_runs_is_reported_once() {
     }
     fixture.assert_note("brief was dropped; if it had records, they were not delivered");
     assert_eq!(fixture.counts().dropped_collections, 1);
+}
+
+#[test]
+fn a_failure_ends_when_the_events_that_wait_are_dropped() {
+    let fixture = Fixture::new();
+    insert_keys(&fixture.create("events"), &["a"]);
+    fixture.behave(|_| failed());
+    let mut forwarder = fixture.start();
+    fixture.run(&mut forwarder, 1);
+    fixture.db.drop_collection("events", false).unwrap();
+    fixture.run(&mut forwarder, 1);
+    assert!(fixture.progress.status().failures.is_empty());
+    fixture.assert_note("events was dropped, and its records were not delivered");
 }
 
 #[test]

@@ -21,6 +21,8 @@ use crate::{
 
 const START_US: i64 = 1_800_000_000_000_000;
 const ADDRESS: &str = "https://siem.example.com";
+/// A part of a document in the response of a destination.
+const QUOTE: &str = "ada@example.org";
 
 /// Decides about a request. The second result says whether the destination keeps the events.
 type Behaviour = Box<dyn FnMut(&[u8]) -> (Outcome, bool) + Send>;
@@ -30,11 +32,12 @@ fn accepted() -> (Outcome, bool) {
 }
 
 fn refused(status: u16) -> (Outcome, bool) {
-    (Outcome::Refused { status, message: "no".to_owned() }, false)
+    (Outcome::Refused { status, message: QUOTE.to_owned() }, false)
 }
 
 fn failed() -> (Outcome, bool) {
-    (Outcome::Failed { reason: "connection refused".to_owned(), retry_after: None }, false)
+    let reason = "status 500".to_owned();
+    (Outcome::Failed { reason, message: QUOTE.to_owned(), retry_after: None }, false)
 }
 
 fn contains(body: &[u8], text: &str) -> bool {
@@ -87,7 +90,11 @@ impl Fixture {
         let options = Options::new().host(host);
         let notes = Arc::new(Mutex::new(Vec::new()));
         let shared_notes = notes.clone();
-        let progress = Progress::new(move |_, note| shared_notes.lock().push(note.to_owned()));
+        let progress = Progress::new(move |level, note| {
+            if level != crate::NoteLevel::Debug {
+                shared_notes.lock().push(note.to_owned());
+            }
+        });
         let inbox = Inbox {
             behaviour: Box::new(|_| accepted()),
             kept_bodies: Vec::new(),

@@ -34,6 +34,12 @@ fn only_an_error_about_the_body_can_discard_an_event() {
 }
 
 #[test]
+fn a_web_page_is_not_a_delivery() {
+    let outcome = outcome(200, ("content-type", "text/html; charset=utf-8"), b"Please log in");
+    assert!(matches!(outcome, Outcome::Failed { .. }));
+}
+
+#[test]
 fn a_partial_success_is_read_in_both_encodings() {
     let expected = Outcome::Accepted { rejected: 2, message: "too old".to_owned() };
     let partial =
@@ -57,7 +63,11 @@ fn retry_after_has_seconds_or_a_date() {
         ("soon", None),
     ] {
         let retry_after = seconds.map(Duration::from_secs);
-        let expected = Outcome::Failed { reason: "status 503".to_owned(), retry_after };
+        let expected = Outcome::Failed {
+            reason: "status 503".to_owned(),
+            message: String::new(),
+            retry_after,
+        };
         assert_eq!(outcome(503, ("retry-after", text), b""), expected, "{text}");
     }
 }

@@ -54,7 +54,9 @@ impl Receiver {
         let mut result = accepted();
         match self.mood {
             Mood::Away => return failed(),
-            Mood::Misconfigured => return refused(400),
+            Mood::Misconfigured => {
+                return (Outcome::Refused { status: 400, message: "no".to_owned() }, false);
+            }
             Mood::Cramped if lines.len() > 1 && body.len() > 600 => return refused(413),
             _ if lines.iter().any(|line| line["document"]["poison"] == true) => {
                 return refused(400);
@@ -62,7 +64,7 @@ impl Receiver {
             Mood::Mute => result = failed(),
             Mood::Forgetful => {
                 self.discarded_ids.insert(lines.pop().unwrap()["id"].as_str().unwrap().to_owned());
-                result.0 = Outcome::Accepted { rejected: 1, message: "full".to_owned() };
+                result.0 = Outcome::Accepted { rejected: 1, message: QUOTE.to_owned() };
             }
             Mood::Healthy | Mood::Cramped => {}
         }
@@ -235,6 +237,7 @@ impl Life {
                 missing.erased += 1;
             }
         }
+        assert!(!self.fixture.notes.lock().iter().any(|note| note.contains(QUOTE)));
         // After a crash, an event can be counted again.
         let status = self.fixture.progress.status();
         assert!(status.counts.refused >= missing.refused, "{status:?} {missing:?}");

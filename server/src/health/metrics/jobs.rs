@@ -117,6 +117,8 @@ fn write_forwarding(writer: &mut MetricWriter<'_>, job: &ForwardJob) -> fmt::Res
     let help =
         "Forwarded collections that were dropped, perhaps before their last records were sent";
     writer.write_counter("forward_dropped_collections", help, status.dropped_collection_count)?;
+    let help = "Cursors that forward.since has moved forward, perhaps past events";
+    writer.write_counter("forward_skips", help, status.skip_count)?;
     writer.write_counter("forward_failures", "Attempts that are repeated", status.failure_count)
 }
 

@@ -61,6 +61,7 @@ enum Role {
 impl Default for ForwardJob {
     fn default() -> Self {
         let progress = Progress::new(|level, message| match level {
+            NoteLevel::Debug => tracing::debug!("{message}"),
             NoteLevel::Info => tracing::info!("{message}"),
             NoteLevel::Warning => tracing::warn!("{message}"),
         });
@@ -100,6 +101,7 @@ impl ForwardJob {
             refused_count: status.counts.refused,
             erased_count: status.counts.erased,
             dropped_collection_count: status.counts.dropped_collections,
+            skip_count: status.counts.skips,
             failure_count: status.counts.failures,
         })
     }

@@ -38,6 +38,8 @@ pub struct ForwardStatus {
     pub erased_count: u64,
     /// Forwarded collections that were dropped.
     pub dropped_collection_count: u64,
+    /// Cursors that `forward.since` has moved forward.
+    pub skip_count: u64,
     /// Attempts that have failed.
     pub failure_count: u64,
 }

@@ -1,10 +1,11 @@
-//! Adds the destinations of forwarding to the response of an erasure, because the erasure does not reach their copies.
+//! Adds the destinations of forwarding to the response of an erasure or a drop, which do not reach their copies.
 //!
 //! The report about a person also gets them in `not_searched`. Clients of all versions show that field, and drop the
 //! fields that they do not know.
 
 use blockdb::Document;
 use blockdb::api::operation::Operation;
+use blockdb::api::operation::collections::DropCollection;
 use blockdb::api::operation::erasure::{EraseRecords, EraseSubject};
 use blockdb_forward::Recipient;
 use serde_json::{Value, json};
@@ -15,7 +16,9 @@ impl ForwardJob {
     /// Returns the `response` of the operation with this name. If that is an erasure in forwarded collections, the result
     /// names their destinations. This reads nothing from the database.
     pub fn add_destinations(&self, name: &str, arguments: &Document, response: String) -> String {
-        if name != EraseRecords::FACTS.name && name != EraseSubject::FACTS.name {
+        if ![EraseRecords::FACTS.name, EraseSubject::FACTS.name, DropCollection::FACTS.name]
+            .contains(&name)
+        {
             return response;
         }
         extended_report(&self.recipients.load(), arguments, &response).unwrap_or(response)
@@ -42,7 +45,8 @@ fn extended_report(recipients: &[Recipient], arguments: &Document, text: &str) -
         addresses.push(address);
         if let Some(Value::Array(not_searched)) = report.get_mut("not_searched") {
             let names = received.join(" and ");
-            not_searched.push(format!("{address} (has forwarded copies of {names})").into());
+            not_searched
+                .push(format!("{address} (erase the forwarded copies of {names} there)").into());
         }
     }
     if addresses.is_empty() {
