@@ -86,6 +86,10 @@ fn days_in_a_filter_mean_the_same_in_queries_proofs_checks_and_verified_reads() 
 
     let key = String::from_utf8(shell.read("log.key")).unwrap();
     let db = Options::new().verifier_key(&key).open(shell.path("data")).unwrap();
+    // A client of an earlier version expects the proof of its own filter, so it gets a refusal.
+    let request = doc! { "collection": "bookings", "filter": { "at": "2026-03" } };
+    let refusal = db.perform_named("collection.prove_find", &request).unwrap_err();
+    assert!(refusal.detail().contains(r#"use the filter {"$time(at)""#), "{refusal}");
     let count = |filter| db.collection("bookings").count_verified(filter, None).map(|it| it.count);
     assert_eq!(count(doc! { "$time(at)": "2026-03" }).unwrap(), 1);
     // Only the server's word says that this text is a month.

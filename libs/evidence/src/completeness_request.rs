@@ -113,23 +113,23 @@ pub(crate) fn request_completeness(
     // `Collection::prove_find` has no limit. An answer can be far larger than its records, because it has erased ones too.
     let mut bytes = Vec::new();
     loop {
-        let CompletenessProofChunk { answer, next_cursor } = match fetch_answer_chunk(db, &request)
-        {
-            Ok(chunk) => chunk,
-            Err(error)
-                if is_period_proof
-                    && selection.limit.is_none()
-                    && error.code() == Code::TooLarge =>
-            {
-                return Err(too_large_error(error.detail()));
-            }
-            // The request is valid, so the server does not know its field.
-            Err(error) if request.period && error.code() == Code::InvalidArgument => {
-                let error = error.note("a server of an earlier version cannot prove a period");
-                return to_unproven_reason(error).map(Err);
-            }
-            Err(error) => return to_unproven_reason(error).map(Err),
-        };
+        let CompletenessProofChunk { answer, next_cursor } =
+            match request.fetch_chunk(&db.collection(name)) {
+                Ok(chunk) => chunk,
+                Err(error)
+                    if is_period_proof
+                        && selection.limit.is_none()
+                        && error.code() == Code::TooLarge =>
+                {
+                    return Err(too_large_error(error.detail()));
+                }
+                // The request is valid, so the server does not know its field.
+                Err(error) if request.period && error.code() == Code::InvalidArgument => {
+                    let error = error.note("a server of an earlier version cannot prove a period");
+                    return to_unproven_reason(error).map(Err);
+                }
+                Err(error) => return to_unproven_reason(error).map(Err),
+            };
         bytes.extend(answer.0);
         if bytes.len() > RECEIPTS_BYTES_MAX {
             return Ok(Err(UnprovenReason::too_large()));
@@ -142,8 +142,7 @@ pub(crate) fn request_completeness(
     // Check the proof as a reader would, and apply the limits of an evidence file.
     let query = request.proven_query()?;
     let expected = AnswerOptions {
-        // The database spells the times of a filter as its index sorts them.
-        filter: Some(&query.filter).filter(|_| request.period),
+        filter: Some(&query.filter),
         form: Some(query.form),
         as_of_seq: query.as_of_seq,
         ..AnswerOptions::default()
@@ -219,13 +218,6 @@ fn completeness_from_period(
         last_seq: expected.as_of_seq.unwrap_or(checkpoint.size - 1),
         records,
         period: Some(proven),
-    })
-}
-
-pub(crate) fn fetch_answer_chunk(db: &Db, request: &ProveFind) -> Result<CompletenessProofChunk> {
-    let json = db.perform_named("collection.prove_find", &Document::from_serialize(request)?)?;
-    serde_json::from_str(&json).map_err(|error| {
-        Error::new(Code::Internal, format!("invalid piece of a completeness proof: {error}"))
     })
 }
 

@@ -155,7 +155,7 @@ impl Collection {
     fn fetch_proof_chunk(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
         loop {
             // Only the first request of a call could wait without a thread.
-            match suspension::run_blocking(|| self.perform(request)) {
+            match suspension::run_blocking(|| request.fetch_chunk(self)) {
                 Err(error) if error.reason() == Some(Reason::MapsBuilding) => {}
                 response => {
                     let CompletenessProofChunk { answer, next_cursor } = response?;

@@ -16,6 +16,7 @@ use crate::api::info::IndexInfo;
 use crate::database::Database;
 use crate::database::proofs::completeness::CompletenessProofRequest;
 pub use crate::database::proofs::period_file::PeriodCursor;
+use crate::database::proofs::time_query::provable_filter;
 use crate::document::Document;
 use crate::error::{Code, Result};
 use crate::proof::answer::{Form, ProvenQuery};
@@ -100,6 +101,20 @@ impl ProveFind {
         // The form says whether the answer has records, the history of a key, or totals.
         let form = Form::of(self.history, self.totals || self.sum.is_some())?;
         Ok(ProvenQuery { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
+    }
+
+    /// Requests the chunk from the database of `collection`. If its index needs another spelling of the times in the
+    /// filter, this request gets that filter, and is repeated.
+    pub fn fetch_chunk(
+        &mut self,
+        collection: &crate::api::collection::Collection,
+    ) -> Result<CompletenessProofChunk> {
+        let error = match collection.perform(self) {
+            Err(error) if self.cursor.is_none() => error,
+            result => return result,
+        };
+        self.filter = provable_filter(&error)?.ok_or(error)?;
+        collection.perform(self)
     }
 }
 

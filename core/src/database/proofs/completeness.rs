@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::time_query::{Spelling, TimeQuery};
+use super::time_query::TimeQuery;
 use super::{LeafInclusion, Prover, parse_caller_checkpoint, signing_disabled_error};
 use crate::collection::CollectionDescriptor;
 use crate::disk::fields::BinaryField;
@@ -31,8 +31,6 @@ use crate::shard::two_phase::ReadScope;
 const FIRST_PAGE_ATTEMPTS_MAX: usize = 8;
 /// The limit of the block headers after the end of the map commitment that the head of a proof includes.
 const BLOCK_HEADERS_MAX: usize = 16;
-/// In a cursor, this precedes the position of the map whose spelling the proof uses. Base64 does not contain it.
-const SPELLING_SEPARATOR: char = '.';
 
 /// The request for a chunk of a completeness proof.
 #[derive(Clone, Debug)]
@@ -72,7 +70,7 @@ impl Prover<'_> {
                 None => request.validate(&view.descriptor)?,
             }
             let result = match request.cursor {
-                Some(cursor) => self.next_chunk(&view, request, time_query.as_ref(), cursor),
+                Some(cursor) => self.next_chunk(&view, request, cursor),
                 None => self.first_chunk(&view, request, time_query.as_ref()),
             };
             let Err(error) = result else { return result };
@@ -119,10 +117,7 @@ impl Prover<'_> {
             commitment.proof_metadata.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
         request.refuse_soft_deleted(&view.descriptor.name, soft_delete_field)?;
         let (view, note) = self.checkpoint_covering(view, commitment.seq)?;
-        let spelling = time_query.map(|it| it.choose_spelling(&view, &commitment.content));
-        let spelling = spelling.transpose()?.unwrap_or(Spelling::Original);
-        let spelled = time_query.and_then(|it| it.spelled_request(spelling, &commitment.content));
-        let request = spelled.as_ref().unwrap_or(request);
+        time_query.map_or(Ok(()), |it| it.check_provable(&view, &commitment.content))?;
         let inclusion =
             LeafInclusion::new(view.clone(), view.collection.read(commitment.seq)?, note)?;
         let note = self.with_replaced_log_note(self.prefer_cosigned(inclusion)?)?.checkpoint;
@@ -160,40 +155,30 @@ impl Prover<'_> {
             .transpose()?;
         let (page, cursor) =
             self.prove_page(&view, &commitment, &header, (note.tree_head.size, None))?;
-        Ok(([header.encode(), page].concat(), with_spelling(cursor, spelling)))
+        Ok(([header.encode(), page].concat(), cursor))
     }
 
     fn next_chunk(
         &self,
         view: &CollectionView,
         request: &CompletenessProofRequest<'_>,
-        time_query: Option<&TimeQuery<'_>>,
         cursor: &str,
     ) -> Result<ProofChunk> {
-        let invalid_cursor_error = || Error::invalid("invalid cursor; use a next_cursor as it is");
-        let (cursor, spelling) = match cursor.split_once(SPELLING_SEPARATOR) {
-            Some((cursor, map)) => {
-                (cursor, Spelling::OfMap(map.parse().map_err(|_| invalid_cursor_error())?))
-            }
-            None => (cursor, Spelling::Original),
-        };
         let bytes = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
         let decoded: Option<(u64, u64, Vec<u8>, u64)> = BinaryField::decode_from(&mut &bytes[..]);
         let (commitment_seq, tree_size, bound_bytes, bound_seq) =
-            decoded.ok_or_else(invalid_cursor_error)?;
+            decoded.ok_or_else(|| Error::invalid("invalid cursor; use a next_cursor as it is"))?;
         let commitment =
             view.collection.map_commitments()?.into_iter().find(|it| it.seq == commitment_seq);
         let commitment = commitment
             .filter(|it| it.seq < tree_size && tree_size <= view.collection.ledger.tiles().size())
             .ok_or_else(expired_commitment_error)?;
-        let spelled = time_query.and_then(|it| it.spelled_request(spelling, &commitment.content));
-        let (page, cursor) = self.prove_page(
+        self.prove_page(
             view,
             &commitment,
-            &build_head(view, &commitment, spelled.as_ref().unwrap_or(request), tree_size)?,
+            &build_head(view, &commitment, request, tree_size)?,
             (tree_size, Some(Bound { bytes: bound_bytes, seq: bound_seq })),
-        )?;
-        Ok((page, with_spelling(cursor, spelling)))
+        )
     }
 
     /// A commitment that is complete for `view`. One from before `time_us_min` is used only if no new one can be
@@ -301,14 +286,6 @@ impl Prover<'_> {
             URL_SAFE_NO_PAD.encode(bytes)
         });
         Ok((page.encode(), cursor))
-    }
-}
-
-/// Adds the spelling to a cursor, so that later pages need not compare the records again.
-fn with_spelling(cursor: Option<String>, spelling: Spelling) -> Option<String> {
-    match spelling {
-        Spelling::Original => cursor,
-        Spelling::OfMap(map) => cursor.map(|cursor| format!("{cursor}{SPELLING_SEPARATOR}{map}")),
     }
 }
 

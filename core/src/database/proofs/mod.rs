@@ -18,7 +18,7 @@ mod period;
 pub mod period_file;
 mod period_range;
 pub mod range;
-mod time_query;
+pub mod time_query;
 pub mod timestamps;
 
 use std::sync::Arc;

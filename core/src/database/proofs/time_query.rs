@@ -2,12 +2,15 @@
 //!
 //! A query reads the event time with the format and the zone of its collection, but a map does not know these settings.
 //! So the bounds are converted as for a query, and spelled as the map sorts its values. Only the records show whether
-//! the map reads their times like the query, so they are compared once for each proof.
+//! the map reads their times like the query, so they are compared for each proof.
+//!
+//! A proof always has the filter of its request, because earlier clients refuse any other. So the database refuses a
+//! filter that needs another spelling, and the client asks again with the filter in that error.
 
 use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, Violation};
 use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
 use crate::query::path::argument;
 use crate::query::{Filter, Sort};
@@ -16,15 +19,8 @@ use crate::shard::state::CollectionView;
 
 /// The characters of a field's name in the name of a suggested index.
 const SUGGESTED_NAME_CHARS_MAX: usize = 40;
-
-/// How a proof spells its query.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Spelling {
-    /// As the caller has written it.
-    Original,
-    /// As the map at this position of the commitment sorts its values.
-    OfMap(usize),
-}
+/// The rule of the violation that carries a provable filter. Clients recognise it by this text.
+const PROVABLE_FILTER_RULE: &str = "the same times, written as the index sorts them";
 
 /// The request for a proof whose filter selects times.
 pub(super) struct TimeQuery<'a> {
@@ -87,20 +83,21 @@ impl<'a> TimeQuery<'a> {
         }
     }
 
-    /// The first spelling for which a map of `commitment` has exactly the records of the query.
-    pub(super) fn choose_spelling(
+    /// Succeeds if a map of `commitment` has exactly the records of the query for the filter as it is written. If it has
+    /// them for another spelling, the error has this filter for [`provable_filter`].
+    pub(super) fn check_provable(
         &self,
         view: &CollectionView,
         commitment: &MapCommitment,
-    ) -> Result<Spelling> {
+    ) -> Result<()> {
         let end_seq = self.request.query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         let view = &view.clone().truncated_to(end_seq.min(commitment.end));
         let detail = "no provable index of the last statement can prove this range of times";
         let mut refusal = Error::new(Code::PreconditionFailed, detail);
         let mut tried_filters = Vec::new();
-        let of_maps = (0..commitment.maps.len()).map(Spelling::OfMap);
-        for spelling in [Spelling::Original].into_iter().chain(of_maps) {
-            let Some(request) = self.spelled_request(spelling, commitment) else { continue };
+        let spellings =
+            commitment.maps.iter().filter_map(|map| self.request_for(&map.definition, &map.kinds));
+        for request in [self.request.clone()].into_iter().chain(spellings) {
             let query = &request.query;
             if tried_filters.contains(&query.filter) || query.check_time_operands().is_err() {
                 continue;
@@ -116,28 +113,20 @@ impl<'a> TimeQuery<'a> {
                 }
             };
             // Without the event time, the window of a map means the same as the filter of a query.
-            if matches!(spelling, Spelling::Original) && !self.reads_event_time {
-                return Ok(spelling);
+            let is_as_written = query.filter == self.request.query.filter;
+            if is_as_written && !self.reads_event_time {
+                return Ok(());
             }
             match self.first_difference(view, query, &map.definition, &map.kinds)? {
-                None => return Ok(spelling),
+                None if is_as_written => return Ok(()),
+                None => return Err(other_spelling_error(&query.filter)),
                 Some(seq) => refusal = misread_error(seq),
             }
         }
         Err(self.advise(view, refusal)?)
     }
 
-    /// The request in this spelling. `None` if the map cannot express it.
-    pub(super) fn spelled_request(
-        &self,
-        spelling: Spelling,
-        commitment: &MapCommitment,
-    ) -> Option<CompletenessProofRequest<'a>> {
-        let Spelling::OfMap(index) = spelling else { return Some(self.request.clone()) };
-        let map = commitment.maps.get(index)?;
-        self.request_for(&map.definition, &map.kinds)
-    }
-
+    /// The request as a map sorts its values. `None` if the map cannot express it.
     fn request_for(
         &self,
         definition: &Definition,
@@ -261,6 +250,20 @@ fn index_name(descriptor: &CollectionDescriptor, time_field: &str, fields: &[&st
         name += "_2";
     }
     name
+}
+
+fn other_spelling_error(filter: &Document) -> Error {
+    let json = filter.to_json();
+    let detail = format!("the index sorts these times in another notation; use the filter {json}");
+    let violation =
+        Violation { path: "filter".to_owned(), rule: PROVABLE_FILTER_RULE.to_owned(), found: json };
+    Error::new(Code::PreconditionFailed, detail).with_errors(vec![violation])
+}
+
+/// The filter with which a refused request for a proof has to be repeated, if `error` names one.
+pub fn provable_filter(error: &Error) -> Result<Option<Document>> {
+    let violation = error.errors().iter().find(|it| it.rule == PROVABLE_FILTER_RULE);
+    violation.map(|it| Document::from_json(&it.found)).transpose()
 }
 
 fn misread_error(seq: u64) -> Error {

@@ -9,16 +9,15 @@ use blockdb::api::witnessed::ProofRecipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::answer::{AnswerDecoder, AnswerHeader, Checker};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
-use blockdb::{Db, Document, Error, Reason, Result};
+use blockdb::{Collection, Db, Document, Error, Reason, Result};
 
-use crate::completeness_request::fetch_answer_chunk;
 use crate::file_builder::{Evidence, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
 
 /// A completeness proof whose first page has arrived.
 #[derive(Debug)]
 pub(super) struct IndexedWriter {
-    db: Db,
+    collection: Collection,
     /// The request for the next page. It has no cursor after the last one.
     request: ProveFind,
     header: AnswerHeader,
@@ -37,7 +36,7 @@ impl IndexedWriter {
         recipient: ProofRecipient<'_>,
     ) -> Result<IndexedWriter> {
         let collection = db.collection(name);
-        let mut request = ProveFind {
+        let request = ProveFind {
             collection: name.to_owned(),
             filter: filter.clone(),
             history: false,
@@ -50,12 +49,12 @@ impl IndexedWriter {
             period: false,
         };
         let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
-            let request = ProveFind { last: use_last_cosigned, ..request.clone() };
-            let chunk = fetch_when_maps_are_built(db, &request)?;
+            let mut request = ProveFind { last: use_last_cosigned, ..request.clone() };
+            let chunk = fetch_when_maps_are_built(&collection, &mut request)?;
             let note = AnswerDecoder(&chunk.answer.0).read_header()?.checkpoint;
-            Ok((chunk, note))
+            Ok(((request, chunk), note))
         })?;
-        let CompletenessProofChunk { answer, next_cursor } = witnessed.proof;
+        let (mut request, CompletenessProofChunk { answer, next_cursor }) = witnessed.proof;
         request.cursor = next_cursor;
         let mut decoder = AnswerDecoder(&answer.0);
         let mut header = decoder.read_header()?;
@@ -63,7 +62,7 @@ impl IndexedWriter {
         let signed = VerifiedCheckpoint::verify(&header.checkpoint, &keys)?;
         header.since = recipient.consistency_proof_to(&collection, signed.checkpoint())?;
         Ok(IndexedWriter {
-            db: db.clone(),
+            collection,
             request,
             first_page: decoder.0.to_vec(),
             checker: Checker::new(&header, signed.checkpoint())?,
@@ -88,7 +87,7 @@ impl IndexedWriter {
             if self.request.cursor.is_none() {
                 break;
             }
-            let chunk = fetch_answer_chunk(&self.db, &self.request)?;
+            let chunk = self.request.fetch_chunk(&self.collection)?;
             self.request.cursor = chunk.next_cursor;
             pages = chunk.answer.0;
         }
@@ -108,9 +107,12 @@ impl IndexedWriter {
 }
 
 /// The database waits for its maps for some time before it refuses a request, so this loop needs no pause.
-fn fetch_when_maps_are_built(db: &Db, request: &ProveFind) -> Result<CompletenessProofChunk> {
+fn fetch_when_maps_are_built(
+    collection: &Collection,
+    request: &mut ProveFind,
+) -> Result<CompletenessProofChunk> {
     loop {
-        match fetch_answer_chunk(db, request) {
+        match request.fetch_chunk(collection) {
             Err(error) if error.reason() == Some(Reason::MapsBuilding) => {}
             result => return result,
         }
