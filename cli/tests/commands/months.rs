@@ -23,7 +23,7 @@ fn prove_march_as_advised(shell: &Shell, file: &str) -> String {
     let evidence_command = format!("blockdb evidence bookings {MARCH} --time at -o");
     let refusal = shell.run(&format!("{evidence_command} march.period"));
     assert_eq!(refusal.status, 1, "{refusal:?}");
-    let index_command = refusal.stderr.split('`').nth(1).unwrap();
+    let index_command = refusal.stderr.rsplit('`').nth(1).unwrap();
     shell.run_ok(&format!("{index_command} && {evidence_command} {file}"));
     index_command.to_owned()
 }
@@ -73,6 +73,26 @@ fn a_month_whose_times_no_index_can_read_is_refused_and_an_empty_period_is_expla
     shell.run_ok("blockdb evidence bookings --since 2020-03 --until 2020-03 -o stored.period");
     let checked = shell.run(&format!("{CHECK} stored.period"));
     assert!(checked.stderr.contains("--time FIELD"), "{checked:?}");
+}
+
+#[test]
+fn a_month_of_local_days_outside_the_event_time_is_not_proven_empty() {
+    let shell = shell_with_bookings(Shell::new(), ["2026-02-14"]);
+    shell.run_ok(r#"blockdb insert bookings '{"id": "late", "due": "2026-03-20"}'"#);
+    let assert_is_refused = || {
+        let refusal =
+            shell.run(&format!("blockdb evidence bookings {MARCH} --time due -o m.period"));
+        assert!(refusal.status != 0 && refusal.stderr.contains("days as text"), "{refusal:?}");
+        assert!(refusal.stderr.contains("--time-zone Europe/Zurich"), "{refusal:?}");
+    };
+    assert_is_refused();
+    shell.run_ok("blockdb index create bookings by_due '$time(due)' --provable");
+    assert_is_refused();
+
+    shell.run_ok("blockdb index create bookings by_days due --provable");
+    let filter = r#"--filter '{"due": {"$gte": "2026-03-01", "$lt": "2026-04-01"}}'"#;
+    shell.run_ok(&format!("blockdb evidence bookings {filter} -o m.period"));
+    assert!(shell.run_ok(&format!("{CHECK} m.period {MARCH} --time due")).contains("count 1"));
 }
 
 #[test]

@@ -307,7 +307,7 @@ pub(super) fn is_iso_prefix(text: &str) -> bool {
 
 /// Whether a text begins with a date whose year comes last, such as `14.03.2026` or `10/Oct/2026`. The order of
 /// such texts is not that of their times.
-pub(super) fn starts_with_year_last_date(text: &str) -> bool {
+pub(crate) fn starts_with_year_last_date(text: &str) -> bool {
     if !text.starts_with(|first: char| first.is_ascii_digit()) {
         return false;
     }

@@ -52,6 +52,7 @@ pub use crate::document::fields::{order, path, reached, reading};
 pub use aggregate::{Aggregate, Aggregation, Aggregator, GroupWriter, Period};
 pub use cursor::{QueryCursor, query_hash};
 pub use event_time::EventTime;
+pub(crate) use event_time::starts_with_year_last_date;
 pub use filter::Filter;
 pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};

@@ -165,6 +165,11 @@ impl Period {
         self.field.as_deref()
     }
 
+    /// The zone in which days begin. `None` means UTC.
+    pub fn time_zone(&self) -> Option<&str> {
+        self.time_zone.as_deref()
+    }
+
     /// Whether neither `since` nor `until` is given.
     pub fn is_unbounded(&self) -> bool {
         self.since.is_none() && self.until.is_none()

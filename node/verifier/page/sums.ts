@@ -25,14 +25,14 @@ export function newestRevisions(records: CheckedRecord[]): CheckedRecord[] {
   return [...newest.values()]
 }
 
-/** The sum over `records`. It is `mixed` if only some values are amounts, and null if none is. */
+/** The sum over `records`. It is `mixed` if some values are not amounts, and null if most are not. */
 export function sumOf(column: Column, records: CheckedRecord[]): Amount | 'mixed' | null {
   const rows = records.flatMap(record => {
     const row = column.values.get(record)
     return row && !(row[1] === 'literal' && row[2] === 'null') ? [row] : []
   })
   const amounts = rows.flatMap(row => amountOf(row) ?? [])
-  if (amounts.length === 0) return null
+  if (amounts.length === 0 || amounts.length < rows.length / 2) return null
   if (amounts.length < rows.length) return 'mixed'
   const decimals = Math.max(0, ...amounts.map(it => it.decimals))
   const scaled = amounts.map(it => it.digits * 10n ** BigInt(decimals - it.decimals))

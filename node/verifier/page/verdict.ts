@@ -44,7 +44,10 @@ export function showVerdict(report: Report, isChecker: boolean): void {
         'open',
         'Not proven: this is not what you have asked for',
         element('p.strong', visible(sentence(detail ?? ''))),
-        say('This is not a sign of forgery. Ask the sender for the right file.'),
+        say(
+          'This is not a sign of forgery. If the period differs only by some hours, enter the time ' +
+            'zone in which its days begin. Otherwise ask the sender for the right file.',
+        ),
       )
     case 'unclear':
       return announce('open', 'Not checked: complete what you have asked for', reason)

@@ -94,7 +94,15 @@ impl EvidenceCommand {
             filter: match self.period.time_field().or(uses_source_time.then_some(followed::TIME)) {
                 Some(field) => {
                     let collection = cli.open_for_reading()?.collection(&self.name);
-                    self.period.for_collection(&collection, Some(field))?.add_to_filter(filter)?
+                    let period = self.period.for_collection(&collection, Some(field))?;
+                    if let (None, Some(zone)) = (&self.period.time_zone, period.time_zone()) {
+                        let text = format!(
+                            "days begin in {zone}, the zone of the collection; the reader must give this zone too, \
+                             as --time-zone {zone} or in the page"
+                        );
+                        print_note(cli.output, &text);
+                    }
+                    period.add_to_filter(filter)?
                 }
                 None => self.period.add_to_filter(filter)?,
             },
@@ -201,9 +209,19 @@ impl EvidenceCommand {
         };
         let result = cli.read_or_sign_if_needed(|_| Ok(None), write);
         bar.finish_and_clear();
-        if result.as_ref().is_ok_and(|evidence| evidence.period.is_none()) {
+        let is_refused = match &result {
+            Err(CommandFailure::Error(error)) => error.code() == Code::PreconditionFailed,
+            _ => false,
+        };
+        if period_time_range(&filter).is_none() && (result.is_ok() || is_refused) {
             let db = cli.open_for_reading()?;
-            print_type_mismatch_notes(&db.collection(&self.name).find(filter)?, cli.output);
+            let collection = db.collection(&self.name);
+            if !result.as_ref().is_ok_and(|evidence| evidence.records > 0) {
+                let notes =
+                    suggestions::unknown_field_notes(&collection, &filter.to_object(), false)?;
+                notes.iter().for_each(|note| print_note(cli.output, note));
+            }
+            print_type_mismatch_notes(&collection.find(filter)?, cli.output);
         }
         result
     }

@@ -7,13 +7,17 @@
 //! A proof always has the filter of its request, because earlier clients refuse any other. So the database refuses a
 //! filter that needs another spelling, and the client asks again with the filter in that error.
 
+use std::sync::Arc;
+
 use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation};
 use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
 use crate::query::path::argument;
-use crate::query::{Filter, Sort};
+use crate::query::{
+    EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
+};
 use crate::shard::read::find::{ShardQuery, to_encoded_record};
 use crate::shard::state::CollectionView;
 
@@ -31,7 +35,38 @@ pub(super) struct TimeQuery<'a> {
     resolved: ProvenQuery,
     /// The conditions that select no times.
     other_conditions: Object,
-    reads_event_time: bool,
+    /// The other fields than the event time whose conditions select times.
+    plain_time_fields: Vec<PlainTimeField>,
+}
+
+/// A field in which a query reads only times with an offset. It warns of others, but the reader of a proof would not
+/// see this warning.
+struct PlainTimeField {
+    as_event_time: Arc<EventTime>,
+    /// The filter with the meaning that it would have if this field were the event time.
+    filter: Filter,
+}
+
+impl PlainTimeField {
+    /// The error for a record that the query leaves out, although its time can be in the period.
+    fn refuse_unread_time(&self, record: &EncodedRecord<'_>) -> Result<Option<Error>> {
+        let field = self.as_event_time.field();
+        let seq = record.seq;
+        let value = PathValues::in_document(record.document.borrowed(), field)?.into_value();
+        if value.as_str().is_some_and(starts_with_year_last_date) {
+            return Ok(Some(misread_error(seq)));
+        }
+        if !self.filter.accepts_record(record)? {
+            return Ok(None);
+        }
+        let field = field.as_str();
+        let detail = format!(
+            "the field {field:?} has local times, such as that of the record with seq {seq}, and a period reads these only \
+             in the event time; ask for its days as text instead, with a provable index on {field} and a filter such as \
+             {{{field:?}: {{\"$gte\": \"2026-03-01\", \"$lt\": \"2026-04-01\"}}}}"
+        );
+        Ok(Some(Error::new(Code::PreconditionFailed, detail)))
+    }
 }
 
 impl<'a> TimeQuery<'a> {
@@ -48,6 +83,18 @@ impl<'a> TimeQuery<'a> {
         let query_filter = plain_filter.clone().with_event_time(event_time.as_ref());
         let reads_event_time = query_filter != plain_filter;
         let mut time_fields = request.query.time_fields();
+        let event_field = event_time.as_ref().map(|it| it.field().as_str());
+        let mut plain_time_fields = Vec::new();
+        for name in &time_fields {
+            let field = argument("$time", name).unwrap_or(name);
+            // Metadata such as `$key` is not a field.
+            if Some(field) != event_field
+                && let Ok(as_event_time) = EventTime::new(field, None, None).map(Arc::new)
+            {
+                let filter = query_filter.clone().with_event_time(Some(&as_event_time));
+                plain_time_fields.push(PlainTimeField { as_event_time, filter });
+            }
+        }
         if let Some(event_time) = event_time.filter(|_| reads_event_time) {
             let field = event_time.field().as_str();
             let names = [field.to_owned(), format!("$time({field})")];
@@ -60,7 +107,7 @@ impl<'a> TimeQuery<'a> {
             }
             time_fields.extend(names);
         }
-        if time_fields.is_empty() || filter.contains("$time") {
+        if time_fields.is_empty() || filter.contains("$time") || filter.contains("$key") {
             return Ok(None);
         }
         let resolved = ProvenQuery { filter: Document::from_value(&filter)?, ..request.query };
@@ -68,7 +115,7 @@ impl<'a> TimeQuery<'a> {
             filter.remove(field);
         }
         let other_conditions = filter;
-        Ok(Some(TimeQuery { request, query_filter, resolved, other_conditions, reads_event_time }))
+        Ok(Some(TimeQuery { request, query_filter, resolved, other_conditions, plain_time_fields }))
     }
 
     /// Refuses a query that no map can prove in any spelling, before a commitment is made for it.
@@ -112,15 +159,11 @@ impl<'a> TimeQuery<'a> {
                     continue;
                 }
             };
-            // Without the event time, the window of a map means the same as the filter of a query.
             let is_as_written = query.filter == self.request.query.filter;
-            if is_as_written && !self.reads_event_time {
-                return Ok(());
-            }
             match self.first_difference(view, query, &map.definition, &map.kinds)? {
                 None if is_as_written => return Ok(()),
                 None => return Err(other_spelling_error(&query.filter)),
-                Some(seq) => refusal = misread_error(seq),
+                Some(error) => refusal = error,
             }
         }
         Err(self.advise(view, refusal)?)
@@ -136,14 +179,15 @@ impl<'a> TimeQuery<'a> {
         Some(CompletenessProofRequest { query, ..self.request.clone() })
     }
 
-    /// The position of a record that either the caller's query or the proof of `spelled` has, but not both.
+    /// The error for a record that either the caller's query or the proof of `spelled` has, but not both, or whose time
+    /// neither can read.
     fn first_difference(
         &self,
         view: &CollectionView,
         spelled: &ProvenQuery,
         definition: &Definition,
         kinds: &[ValueKinds],
-    ) -> Result<Option<u64>> {
+    ) -> Result<Option<Error>> {
         let window = spelled.window(definition, kinds)?;
         let filter = Filter::parse(&self.other_conditions)?;
         let candidates = ShardQuery { filter, sort: Sort::default(), limit: None, after_seq: None };
@@ -156,15 +200,21 @@ impl<'a> TimeQuery<'a> {
             let is_proven = definition
                 .encode_value(document.borrowed(), record.provenance.actor, &mut entry.bytes)
                 .is_ok_and(|()| window.contains(&entry));
-            if is_proven != self.query_filter.accepts_record(&record)? {
-                return Ok(Some(leaf.seq));
+            let is_found = self.query_filter.accepts_record(&record)?;
+            for field in self.plain_time_fields.iter().filter(|_| !is_found) {
+                if let Some(error) = field.refuse_unread_time(&record)? {
+                    return Ok(Some(error));
+                }
+            }
+            if is_proven != is_found {
+                return Ok(Some(misread_error(leaf.seq)));
             }
         }
         Ok(None)
     }
 
-    /// Replaces `refusal` by an error that names the index which would prove the query, or says that none would.
-    fn advise(&self, view: &CollectionView, mut refusal: Error) -> Result<Error> {
+    /// Replaces the text of `refusal` by one that names the index which would prove the query, or says that none would.
+    fn advise(&self, view: &CollectionView, refusal: Error) -> Result<Error> {
         let [time_field] = &self.resolved.time_fields()[..] else { return Ok(refusal) };
         let plain_field = argument("$time", time_field).unwrap_or(time_field);
         let converted_field = format!("$time({plain_field})");
@@ -175,7 +225,7 @@ impl<'a> TimeQuery<'a> {
                     && wanted.sum().is_none_or(|it| map.sum() == Some(it))
             })
         };
-        let mut misread_seq = None;
+        let mut difference = None;
         for (field, kind) in [(&*converted_field, 0), (plain_field, ValueKinds::TEXT)] {
             let mut fields: Vec<&str> = self.other_conditions.iter().map(|it| it.0).collect();
             let mut kinds = vec![ValueKinds::default(); fields.len()];
@@ -187,17 +237,18 @@ impl<'a> TimeQuery<'a> {
                 continue;
             };
             match self.first_difference(view, &spelled, &definition, &kinds)? {
-                Some(seq) => misread_seq = misread_seq.or(Some(seq)),
+                Some(error) => difference = difference.or(Some(error)),
                 None if exists(&definition) && !self.counts_soft_deleted(view) => {
                     return Ok(refusal);
                 }
-                None => return Ok(self.missing_index_error(view, plain_field, fields)),
+                None => {
+                    let advice = self.missing_index_error(view, plain_field, fields);
+                    return Ok(advice.with_code(refusal.code()));
+                }
             }
         }
-        if let Some(seq) = misread_seq {
-            refusal = misread_error(seq);
-        }
-        Ok(refusal)
+        let code = refusal.code();
+        Ok(difference.map_or(refusal, |error| error.with_code(code)))
     }
 
     fn counts_soft_deleted(&self, view: &CollectionView) -> bool {
@@ -219,6 +270,7 @@ impl<'a> TimeQuery<'a> {
         let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let name = &descriptor.name;
         let sum = self.request.sum_field.map(|sum| format!(" --sum {}", quote(sum)));
+        let has_index = descriptor.indexes.iter().any(|it| it.provable && it.fields == fields);
         let mut detail = format!(
             "collection {name:?} has no provable index for the times in {time_field:?}; its operator must first run \
              `blockdb index create {name} {} {} --provable{}`",
@@ -228,10 +280,11 @@ impl<'a> TimeQuery<'a> {
         );
         if let Some(field) = soft_delete_field {
             let condition = Value::Object(Object::from_iter([(field, Value::Null)]));
-            detail += &format!(
-                "; maps have soft-deleted records, so then add {} to the filter",
+            let advice = format!(
+                "an index has soft-deleted records too, so add {} to the filter",
                 serde_json::json!(condition)
             );
+            detail = if has_index { advice } else { format!("{detail}; {advice}") };
         }
         Error::new(Code::PreconditionFailed, detail)
     }

@@ -133,6 +133,10 @@ test('a month of local days is required by its name and zone', () => {
     }
     const asked = { since: '2026-03', until: '2026-03', zone: 'Europe/Zurich', time: 'on' }
     assert.equal(await ask(asked), 'proven')
+    // On paper, the example in an empty field would look like a requirement.
+    await page.emulateMedia({ media: 'print' })
+    assert.equal(await page.locator('#asked input:visible').count(), 4)
+    await page.emulateMedia({ media: null })
     assert.equal(await ask({ until: '2026-04' }), 'other-query')
     assert.equal(await ask({ zone: 'Mars' }), 'unclear')
   })

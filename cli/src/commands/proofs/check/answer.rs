@@ -108,8 +108,9 @@ impl AnswerRequirements {
         let mut filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let period =
             Period::new(since, self.until, self.time_zone.clone()).with_field(self.time.as_deref());
-        let has_time_in_filter =
-            filter.as_ref().zip(period.field()).is_some_and(|(it, field)| it.contains(field));
+        let has_time_in_filter = filter.as_ref().zip(period.field()).is_some_and(|(it, field)| {
+            it.contains(field) || it.contains(&format!("$time({field})"))
+        });
         if self.time.is_some() && period.is_unbounded() && !has_time_in_filter {
             return Err(Error::invalid(
                 "--time names the field of a period; add --since or --until",
