@@ -173,10 +173,12 @@ impl RestoreCommand {
     ) -> CommandResult {
         let time = &report.time;
         let source = report.source.as_ref().unwrap_or(&self.dir).display();
-        let text = format!(
-            "restored the state of {time}, without later legal holds and retention rules (set them again), from {source}"
-        );
-        print_note(cli.output, &text);
+        print_note(cli.output, &format!("restored the state of {time} from {source}"));
+        // Without these options, the restore can be a trial.
+        if self.replace || self.erasures.is_some() {
+            let text = "legal holds and retention rules that were set after this time are lost; set them again";
+            print_note(cli.output, text);
+        }
         // `since` has sentences about what was left out, erased, purged or revoked after the restored state.
         report.since.iter().for_each(|message| print_note(cli.output, message));
         // `lacks` names the groups, collections and documents that a partial restore could not bring back.
