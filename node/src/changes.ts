@@ -21,6 +21,8 @@ export interface Change {
   transaction: string | null
   /** The fields that differ, sorted by name. */
   fields: FieldChange[]
+  /** The columns of a followed table that cannot be compared, because a revision lacks the value. */
+  unknownFields?: string[]
   /** The revisions that the erasure names, or that are missing in the comparison. */
   erasedRevisions: number[]
 }
@@ -47,7 +49,12 @@ export function readChange(answer: Reader): Change {
     ...given,
     timestamp: Timestamp.fromText(given['timestamp']),
   })
-  const { from_revision, erased_revisions = [], fields, ...rest } = answer.value() as Document
-  const renamed = { fromRevision: from_revision, erasedRevisions: erased_revisions }
+  const given = answer.value() as Document
+  const { from_revision, erased_revisions = [], unknown_fields, fields, ...rest } = given
+  const renamed = {
+    fromRevision: from_revision,
+    erasedRevisions: erased_revisions,
+    ...(unknown_fields && { unknownFields: unknown_fields }),
+  }
   return printable({ ...timed(rest), ...renamed, fields: fields.map(timed) }) as Change
 }

@@ -14,6 +14,7 @@ import sqlalchemy
 from conftest import CHECKOUT, Server, command
 from django.conf import settings
 from django.db import IntegrityError, connection, connections, models, transaction
+from django.forms import modelform_factory
 from django.http import HttpResponse, StreamingHttpResponse
 from django.test import AsyncClient, Client
 from django.urls import path
@@ -76,6 +77,7 @@ def site(started: Postgres) -> Iterator[Any]:
         SECRET_KEY="for tests",
     )
     django.setup()
+    from django.contrib.auth import login
     from django.contrib.auth.models import User
     from django.core.management import call_command
     from rest_framework.decorators import api_view
@@ -106,7 +108,16 @@ def site(started: Postgres) -> Iterator[Any]:
     def streaming(request: Any, note: str) -> Any:
         return StreamingHttpResponse(order.objects.create(note=it).note for it in [note])
 
+    def profile(request: Any, note: str) -> Any:
+        form = modelform_factory(User, fields=["username"])(request.POST, instance=request.user)
+        assert not form.is_valid()
+        order.objects.create(note=note)
+        login(request, User.objects.get(username="bo"))
+        order.objects.create(note=f"{note} after login")
+        return HttpResponse()
+
     views = {
+        "profile": profile,
         "plain": plain,
         "async": waiting,
         "stream": streaming,
@@ -139,6 +150,13 @@ def test_each_request_names_its_own_user_on_a_shared_connection(
     }
     ada.post("/plain/é'%25?token=secret")
     assert postgres.authors("request") == [("é''%", "POST /plain/<note>")]
+
+
+def test_a_refused_form_does_not_change_the_author_but_a_login_does(
+    postgres: Postgres, site: Any
+) -> None:
+    logged_in(Client(), "ada").post("/profile/attempt", {"username": "bo"})
+    assert postgres.authors() == [("attempt", "ada"), ("attempt after login", "bo")]
 
 
 def test_concurrent_async_views_keep_their_users(postgres: Postgres, site: Any) -> None:

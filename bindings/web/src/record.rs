@@ -9,7 +9,9 @@ use serde::Serialize;
 use crate::call::{format_transaction_id, take_document};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::answer::followed::{changed_columns, committed, revision_author};
+use crate::proof::answer::followed::{
+    ColumnAuthor, changed_columns, column_author, committed, revision_author, unknown_columns,
+};
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{self, Cosigner, Leaf, Note, Receipt, TlogProof};
 
@@ -56,11 +58,13 @@ struct Change {
     author: Option<String>,
     /// `None` if the previous revision is erased.
     columns: Option<Vec<ColumnChange>>,
+    /// The columns that cannot be compared, because one of the two revisions lacks the value.
+    unknown: Vec<String>,
 }
 
-/// Its name, its values before and after as JSON, and whether a migration has changed it.
+/// Its name, its values before and after as JSON, and what has changed it: `transaction`, `migration` or `unknown`.
 #[derive(Serialize)]
-struct ColumnChange(String, Option<String>, Option<String>, bool);
+struct ColumnChange(String, Option<String>, Option<String>, &'static str);
 
 /// Adds the changes to the `records` of a period. `earlier_revisions` has the revisions before it
 /// that they replace.
@@ -76,6 +80,8 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
         let before = revised
             .prev_seq
             .map_or(Some(Object::new()), |seq| rows.get(&seq)?.try_to_object().ok());
+        let unknown = before.iter().flat_map(|before| unknown_columns(before, &after));
+        let unknown = unknown.map(str::to_owned).collect();
         let columns = before.map(|before| {
             let changed = changed_columns(&before, &after).into_iter();
             changed
@@ -84,7 +90,11 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
                         it.name.to_owned(),
                         json(it.before),
                         json(it.after),
-                        it.is_migrated,
+                        match column_author(&before, &after, it.name) {
+                            ColumnAuthor::Transaction => "transaction",
+                            ColumnAuthor::Migration => "migration",
+                            ColumnAuthor::Unknown => "unknown",
+                        },
                     )
                 })
                 .collect()
@@ -94,6 +104,7 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
             // `author` is the user whom the application has named for the change in PostgreSQL.
             author: revision_author(&after),
             columns,
+            unknown,
         });
     }
 }

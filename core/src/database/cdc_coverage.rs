@@ -6,13 +6,14 @@ use crate::collection::CollectionDescriptor;
 use crate::database::Database;
 use crate::database::admin::check_not_reserved;
 use crate::database::handle::GroupHandle;
-use crate::document::{Document, Timestamp};
+use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::{non_blocking, supervision};
 use crate::proof::LeafKind;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{
-    Coverage, CoverageWarning, Gap, JOURNAL_POSITION_KEY, coverage_key, is_journal_name,
+    Coverage, CoverageWarning, Gap, JOURNAL_POSITION_KEY, JOURNAL_SOURCE_KEY, coverage_key,
+    is_journal_name,
 };
 use crate::query::Warning;
 use crate::shard::commit::admin_op::AdminOp;
@@ -186,6 +187,28 @@ impl GroupHandle<'_> {
             known_until => known_until,
         };
         Ok(Some(coverage))
+    }
+
+    /// The old and the new name of each column that was renamed in the table of a followed collection.
+    pub(crate) fn column_renames(
+        self,
+        descriptor: &CollectionDescriptor,
+    ) -> Result<Vec<[String; 2]>> {
+        let Some(journal) = &descriptor.follower_journal else { return Ok(Vec::new()) };
+        let Some(source) = self.journal_record(journal, JOURNAL_SOURCE_KEY)? else {
+            return Ok(Vec::new());
+        };
+        let source = source.try_to_object()?;
+        let id = Value::from(descriptor.id.to_string());
+        let tables = source.get("tables").and_then(Value::as_array).unwrap_or_default().iter();
+        let tables =
+            tables.filter_map(Value::as_object).filter(|it| it.get("collection_id") == Some(&id));
+        let pairs = tables.filter_map(|it| it.get("renames")?.as_array()).flatten();
+        let to_names = |pair: &Value| match pair.as_array()? {
+            [Value::String(old), Value::String(new)] => Some([old.clone(), new.clone()]),
+            _ => None,
+        };
+        Ok(pairs.filter_map(to_names).collect())
     }
 
     /// The part of a collection's coverage that its journal records.

@@ -6,6 +6,7 @@
 //! stored. It follows from the erasure leaves with the same reason, so it is complete after a repetition too.
 
 mod export;
+mod followed_rows;
 mod identifier;
 mod report;
 mod search;
@@ -24,7 +25,7 @@ use crate::shard::entry::Actor;
 use crate::shard::erasure::postponed::postpone_erasure;
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::erasure::retention::days_to_us;
-use crate::shard::state::CollectionView;
+use crate::shard::state::{CollectionView, ShardState};
 use crate::transaction::{self, ErasureSelection, WriteCaller};
 
 pub use export::{SubjectExport, SubjectRecord};
@@ -168,6 +169,7 @@ impl Eraser<'_> {
                 mentions: matches.partial_match_count,
                 // These keys name the person and stay in the log, because the collection does not have personal keys.
                 lasting_keys: matches.unerasable_key_count,
+                authored: matches.authored_count,
                 ..ErasedFrom::default()
             };
             for (key, seqs) in &matches.other_revisions {
@@ -184,6 +186,7 @@ impl Eraser<'_> {
             matches.report_damage(view, &mut report.damaged_collections, &mut report.not_searched);
             report.collections.push(entry);
         }
+        add_authored_in_unmarked_collections(&state, query, &mut report)?;
         report.made_at = Timestamp::from_micros(self.shard.env.commit_clock.now_us()).to_string();
         report.set_outcome();
         Ok(report)
@@ -246,6 +249,31 @@ impl Eraser<'_> {
         let end = Timestamp::from_micros(end_us.min(Timestamp::MAX.micros()));
         Ok((end_us > self.shard.env.commit_clock.now_us()).then(|| end.to_string()))
     }
+}
+
+/// Adds the followed collections without marks in which the person is the author of revisions.
+fn add_authored_in_unmarked_collections(
+    state: &ShardState,
+    query: &SubjectQuery<'_>,
+    report: &mut SubjectReport,
+) -> Result<()> {
+    for (name, id) in state.ids_by_name.iter().filter(|(name, _)| query.includes_collection(name)) {
+        let view = state.live_view(*id).filter(|it| it.descriptor.settings.is_postgres_capture());
+        let index = report.collections.partition_point(|it| it.collection < *name);
+        let is_searched = report.collections.get(index).is_some_and(|it| it.collection == *name);
+        let Some(view) = view.filter(|_| !is_searched) else { continue };
+        let authored = followed_rows::count_authored_revisions(view, &query.subject)?;
+        if authored > 0 {
+            let entry = ErasedFrom {
+                collection: name.clone(),
+                is_removed: !report.is_dry_run,
+                authored,
+                ..ErasedFrom::default()
+            };
+            report.collections.insert(index, entry);
+        }
+    }
+    Ok(())
 }
 
 /// The erasures of a collection that name `reason`, and the positions that they have erased.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use blockdb::proof::answer::followed::{
-    CHANGE_METADATA_FIELD, MIGRATED_COLUMNS_FIELD, TIME, changed_columns,
+    CHANGE_METADATA_FIELD, MIGRATED_COLUMNS_FIELD, TIME, changed_columns, unknown_columns,
 };
 use blockdb::{Collection, Document, Object, Record, Result, Value};
 
@@ -21,8 +21,8 @@ pub fn to_source_time_filter(collection: &Collection, period: Document) -> Resul
     }
 }
 
-/// The record with the earlier values of its changed columns in `_change.before`, and with all those that a migration has changed in
-/// `_change.migrated`.
+/// The record with the earlier values of its changed columns in `_change.before`, and with all those that a migration can have
+/// changed in `_change.migrated`, and with those that cannot be compared in `_change.unknown`.
 pub fn with_previous_values(record: Record, previous: Option<&Document>) -> Result<Record> {
     let Some(previous) = previous.map(Document::try_to_object).transpose()? else {
         return Ok(record);
@@ -33,9 +33,11 @@ pub fn with_previous_values(record: Record, previous: Option<&Document>) -> Resu
         changed.iter().filter_map(|it| Some((it.name, it.before?.clone()))).collect();
     let migrated: Vec<String> =
         changed.iter().filter(|it| it.is_migrated).map(|it| it.name.to_owned()).collect();
+    let unknown = Vec::from_iter(unknown_columns(&previous, &row).into_iter().map(str::to_owned));
     if let Some(Value::Object(change)) = row.get_mut(CHANGE_METADATA_FIELD) {
         change.extend((!before.is_empty()).then_some(("before", before)));
         change.extend((!migrated.is_empty()).then_some((MIGRATED_COLUMNS_FIELD, migrated)));
+        change.extend((!unknown.is_empty()).then_some(("unknown", unknown)));
     }
     Ok(Record { document: Document::from_value(&row)?, ..record })
 }

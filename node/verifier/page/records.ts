@@ -41,22 +41,33 @@ function facts(record: CheckedRecord): HTMLElement {
   )
 }
 
-function changes({ author, columns }: Change): HTMLElement {
+function changes({ author, columns, unknown }: Change): HTMLElement {
   if (columns === null) {
     return element(
       'p.note',
       'The file lacks the previous revision, so the earlier values are unknown.',
     )
   }
-  if (columns.length === 0) return element('p.note', 'No column has changed.')
+  if (columns.length + unknown.length === 0) return element('p.note', 'No column has changed.')
   const value = (json: string | null) =>
     json === null ? element('span.kind', 'none') : element('code.literal', visible(json))
   const user = () => (author === null ? element('span.kind', 'not named') : visible(author))
-  const rows = columns.map(([name, before, after, isMigrated]) => {
-    const by = isMigrated ? element('span.kind', 'a migration') : user()
+  const rows = columns.map(([name, before, after, cause]) => {
+    const by =
+      cause === 'transaction'
+        ? user()
+        : element('span.kind', cause === 'migration' ? 'a migration' : 'unknown')
     const cells = [named(name), value(before), value(after), by]
     return element('tr', ...cells.map(cell => element('td', cell)))
   })
+  for (const name of unknown) {
+    const note = element(
+      'td',
+      element('span.kind', 'It is unknown whether this value has changed.'),
+    )
+    note.setAttribute('colspan', '3')
+    rows.push(element('tr', element('td', named(name)), note))
+  }
   const heads = ['Changed column', 'Before', 'After', 'By'].map(text => element('th', text))
   return element(
     'table.changes',

@@ -104,7 +104,16 @@ export interface Change {
   committed: string
   author: string | null
   /** The values are JSON. The list is null if the previous revision is erased. */
-  columns: [name: string, before: string | null, after: string | null, isMigrated: boolean][] | null
+  columns:
+    | [
+        name: string,
+        before: string | null,
+        after: string | null,
+        by: 'transaction' | 'migration' | 'unknown',
+      ][]
+    | null
+  /** The columns that cannot be compared, because one of the two revisions lacks the value. */
+  unknown: string[]
 }
 
 /** A value with the names of fields and the numbers of items that lead to it. */

@@ -6,15 +6,19 @@ Connections to other databases than PostgreSQL are not changed.
 
 from __future__ import annotations
 
+import copy
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
+from django.apps import apps
+from django.conf import settings
 from django.core.signals import request_started
 from django.db import connections
 from django.db.backends.signals import connection_created
+from django.db.models.signals import post_init
 from django.http import HttpRequest
 from django.urls import Resolver404, resolve
 
@@ -48,15 +52,25 @@ class WhoMiddleware:
         self._is_async = iscoroutinefunction(get_response)
         if self._is_async:
             markcoroutinefunction(self)
+        if apps.is_installed("django.contrib.auth"):
+            post_init.connect(_remember_loaded_name, sender=settings.AUTH_USER_MODEL)
 
     def user(self, request: HttpRequest) -> object:
-        """The name of the user, or None. It is read before each write, so a view can set it."""
+        """The name of the user, or None. It is read before each write, so a view can sign in.
+
+        A form can change the name in `request.user`, even if the form is invalid. So the name with
+        which a user has signed in holds for the whole request.
+        """
         user = getattr(request, "user", None)
         if user is None or not user.is_authenticated:
             return None
-        # Users that are built from a token may have only an id.
-        name = user.get_username() if hasattr(user, "get_username") else None
-        return name or getattr(user, "pk", user)
+        key = getattr(user, "pk", None)
+        if key is None:
+            return _name_at_sign_in(user)
+        first_names = vars(request).setdefault("_blockdb_first_names", {})
+        if key not in first_names:
+            first_names[key] = _name_at_sign_in(user)
+        return first_names[key]
 
     def request(self, request: HttpRequest) -> object:
         """The method and the pattern of the route. The path itself can hold secrets."""
@@ -80,6 +94,24 @@ class WhoMiddleware:
             return respond()
         with scope():
             return _extend(scope, self._get_response(request))
+
+
+def _remember_loaded_name(instance: Any, **_: object) -> None:
+    """Keeps the name of a stored user, because a form can replace it before the first write."""
+    # To read a deferred field would cost a query.
+    loaded = vars(instance)
+    field = getattr(instance, "USERNAME_FIELD", None)
+    if field in loaded and loaded.get(instance._meta.pk.attname) is not None:
+        instance._blockdb_loaded_name = loaded[field]
+
+
+def _name_at_sign_in(user: Any) -> object:
+    if loaded_name := getattr(user, "_blockdb_loaded_name", None):
+        user = copy.copy(user)
+        setattr(user, user.USERNAME_FIELD, loaded_name)
+    # Users that are built from a token may have only an id.
+    name = user.get_username() if hasattr(user, "get_username") else None
+    return name or getattr(user, "pk", user)
 
 
 def _extend(scope: Callable[[], AbstractContextManager[None]], response: Any) -> Any:

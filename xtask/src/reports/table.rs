@@ -139,6 +139,7 @@ pub const REPORTS: &[ReportSpec] = &[
         AddedAfterRelease("other_case"),
         AddedAfterRelease("mentions"),
         AddedAfterRelease("lasting_keys"),
+        AddedAfterRelease("authored"),
         ContainsTime("retained_until"),
     ]),
     ("ErasureEntry", "eraseSubject.collections.erasures", &[

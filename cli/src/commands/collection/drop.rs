@@ -55,6 +55,12 @@ impl DropCommand {
                  seconds, or when all nodes have the same entries; `blockdb cluster status` lists the nodes",
             );
         }
+        if self.purge {
+            print_note(
+                output.format(),
+                "the keys of the records stay in the log, unless the collection had personal keys",
+            );
+        }
         Ok(output.write_object(&json!({
             "dropped": self.name,
             "purged": self.purge,

@@ -145,15 +145,23 @@ fn terminal_lines(change: &Change) -> serde_json::Result<Vec<String>> {
         } else if Some(field.revision) != change.revision {
             let attribution = time_and_actor(field.timestamp, field.actor.as_deref());
             line += &format!("  (revision {}, {attribution})", field.revision);
+        } else if field.actor != change.actor {
+            line += "  (author unknown)";
         }
         lines.push(line);
+    }
+    for name in &change.unknown_fields {
+        lines.push(format!("  ? {name}: unknown, because a revision lacks the value"));
     }
     if change.kind != ChangeKind::Erased && !erased_revisions.is_empty() {
         lines.push(format!(
             "  incomplete, because of erased revisions: {}",
             erased_revisions.join(", ")
         ));
-    } else if change.kind == ChangeKind::Changed && change.fields.is_empty() {
+    } else if change.kind == ChangeKind::Changed
+        && change.fields.is_empty()
+        && change.unknown_fields.is_empty()
+    {
         lines.push("  the documents are equal".to_owned());
     }
     Ok(lines)

@@ -78,7 +78,7 @@ Passwords and TLS work as in psql, so prefer ~/.pgpass or PGPASSWORD to a passwo
 
 PostgreSQL keeps its WAL for the follower, also while the command does not run. If you stop
 following for good, run it with --remove. Otherwise the WAL fills PostgreSQL's disk.
-docs/guides/postgres.md describes the records, the rights and gaps.")]
+docs/reference/postgres-rules.md describes the records, the rights and gaps.")]
 pub struct FollowCommand {
     #[command(flatten)]
     source: PostgresSourceArgs,

@@ -12,6 +12,7 @@ import { flatten, labelOf } from '../question/fields'
 import { linkTo, type Question } from '../question/question'
 import type { Source } from '../Source'
 import { Value } from '../Value'
+import { columnAuthor, isFollowed, unknownColumns, withAllColumns } from './columns'
 
 const REVISIONS_MAX = 25
 const DIFFERENCES_MAX = 200
@@ -23,34 +24,19 @@ interface Props {
 }
 
 /** Objects are compared field by field, and arrays as a whole, as in `blockdb diff`. */
-function differences(before: StoredRecord | undefined, after: StoredRecord) {
-  const [old, now] = [flatten(before?.document ?? {}), flatten(after.document)]
+function differences(before: StoredRecord | undefined, after: StoredRecord, unknown: string[]) {
+  const fields = (record?: StoredRecord) => flatten(record ? withAllColumns(record.document) : {})
+  const [old, now] = [fields(before), fields(after)]
   // `_change` describes how a followed row was changed, and differs in every revision.
-  const isFollowed = own(own(after.document, '_change'), 'lsn') !== undefined
+  const hidden = isFollowed(after.document) ? ['_change', ...unknown] : []
   return [...new Set([...now.keys(), ...old.keys()])]
-    .filter(path => !(isFollowed && path.startsWith('_change.')))
+    .filter(path => !hidden.includes(columnOf(path)))
     .map(path => ({ path, old: old.get(path), now: now.get(path) }))
     .filter(it => !isSame(it.old, it.now))
 }
 
-/** Whether a migration has changed the column at `path`. An update cannot add or remove a column. */
-function isMigrated(before: StoredRecord | undefined, after: StoredRecord, path: string): boolean {
-  const column = path.split('.')[0] ?? path
-  const change = (record: StoredRecord, field: string) =>
-    own(own(record.document, '_change'), field)
-  const lists = (record: StoredRecord, field: string) => {
-    const names = change(record, field)
-    return Array.isArray(names) ? names.includes(column) : own(names, column) !== undefined
-  }
-  const knowsIt = (record: StoredRecord) =>
-    change(record, 'lsn') !== undefined &&
-    change(record, 'ended') === undefined &&
-    !lists(record, 'missing') &&
-    !lists(record, 'hashed')
-  if (lists(after, 'migrated')) return true
-  if (!before || !knowsIt(before) || !knowsIt(after)) return false
-  const now = own(after.document, column)
-  return own(before.document, column) === undefined ? now === null : now === undefined
+function columnOf(path: string): string {
+  return path.split('.')[0] ?? path
 }
 
 export function History({ source, record, question }: Props): JSX.Element {
@@ -113,12 +99,15 @@ function Revision({
   before?: StoredRecord
   question: Question
 }) {
-  const change = own(record.document, '_change')
+  const change = own(withAllColumns(record.document), '_change')
   const [user, operation] = [own(change, 'user'), own(change, 'op')]
   // A followed row can be stored long after its commit in the source.
   const time = tagged(own(change, 'time'), '$timestamp') ?? record.timestamp
-  const changed = differences(before, record)
+  const unknown = unknownColumns(before?.document, record.document)
+  const changed = differences(before, record, unknown)
   const missing = record.revision - (before?.revision ?? 0) - 1
+  const authorOf = (path: string) =>
+    columnAuthor(missing > 0 ? undefined : before?.document, record.document, columnOf(path))
   const shown = (value: Json) => <Value value={value} isQuoted lengthMax={2000} />
   return (
     <>
@@ -163,7 +152,12 @@ function Revision({
           <Badge tone="warn">{counted(missing, 'erased revision')} before this one</Badge>
         </p>
       )}
-      {changed.length === 0 && <p class="muted small">No field has changed.</p>}
+      {changed.length + unknown.length === 0 && <p class="muted small">No field has changed.</p>}
+      {unknown.length > 0 && (
+        <p class="muted small">
+          It is unknown whether these columns have changed: <Text text={unknown.join(', ')} />
+        </p>
+      )}
       {changed.length > 0 && (
         <dl class="differences">
           {changed.slice(0, DIFFERENCES_MAX).map(({ path, old, now }) => (
@@ -174,7 +168,8 @@ function Revision({
               <dd>
                 {old !== undefined && <del>{shown(old)}</del>}
                 {now !== undefined && (before ? <ins>{shown(now)}</ins> : shown(now))}
-                {isMigrated(before, record, path) && <Badge>by a migration</Badge>}
+                {authorOf(path) === 'migration' && <Badge>by a migration</Badge>}
+                {authorOf(path) === 'unknown' && <Badge>author unknown</Badge>}
               </dd>
             </div>
           ))}

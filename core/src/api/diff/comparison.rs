@@ -6,7 +6,10 @@ use super::{Change, ChangeKind, FieldChange};
 use crate::api::record::Record;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::answer::followed::is_migrated;
+use crate::proof::answer::followed::{
+    CHANGE_METADATA_FIELD, ColumnAuthor, ColumnComparison, column_author, compare_column,
+    unknown_columns, with_all_columns,
+};
 use crate::query::{FieldPath, PathValues};
 
 /// The revision that has changed a field.
@@ -52,7 +55,8 @@ impl RevisionComparison {
     ) -> Result<Self> {
         let erased_revisions =
             Vec::from_iter((from_revision > 0 && record.is_none()).then_some(from_revision));
-        let first_document = record.map(|record| record.document.try_to_object()).transpose()?;
+        let first_document =
+            record.map(|it| fields_of(&it, is_captured_from_postgres)).transpose()?;
         let first_document = first_document.unwrap_or_default();
         Ok(RevisionComparison {
             from_revision,
@@ -67,14 +71,20 @@ impl RevisionComparison {
 
     /// Adds the next revision that is not erased.
     pub fn add(&mut self, record: Record) -> Result<()> {
-        let document = record.document.try_to_object()?;
+        let document = fields_of(&record, self.is_captured_from_postgres)?;
         let Record { revision, timestamp, actor, .. } = record;
         self.erased_revisions.extend(self.previous_revision + 1..revision);
+        // The revision before an erased one does not show what this revision has replaced.
+        let no_row = Object::new();
+        let follows_erased = self.previous_revision + 1 < revision;
+        let replaced_row = if follows_erased { &no_row } else { &self.previous_document };
         for Difference { field_path, .. } in differences(&self.previous_document, &document) {
-            // `is_migrated` tells whether a migration of the table, and not an update, has changed this column.
-            let is_from_migration = self.is_captured_from_postgres
-                && is_migrated(&self.previous_document, &document, &field_path[0]);
-            let actor = actor.clone().filter(|_| !is_from_migration);
+            let author = match self.is_captured_from_postgres {
+                true => column_author(replaced_row, &document, &field_path[0]),
+                false => ColumnAuthor::Transaction,
+            };
+            let actor = actor.clone().filter(|_| author == ColumnAuthor::Transaction);
+            let is_from_migration = author == ColumnAuthor::Migration;
             self.authors
                 .insert(field_path, FieldAuthor { revision, timestamp, actor, is_from_migration });
         }
@@ -103,12 +113,24 @@ impl RevisionComparison {
         for Difference { field_path: names, before, after } in
             differences(&self.first_document, document)
         {
+            if self.is_captured_from_postgres
+                && names[0] != CHANGE_METADATA_FIELD
+                && compare_column(&self.first_document, document, &names[0])
+                    != ColumnComparison::Changed
+            {
+                continue;
+            }
             let FieldAuthor { revision, timestamp, actor, is_from_migration: migrated } =
                 self.author_of(&names).clone();
             let field = FieldPath::from_names(&names).to_string();
             let (before, after) = (before.cloned(), after.cloned());
             fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
         }
+        let unknown_fields = match self.is_captured_from_postgres {
+            true => unknown_columns(&self.first_document, document),
+            false => Vec::new(),
+        };
+        let unknown_fields = unknown_fields.into_iter().map(str::to_owned).collect();
         Ok(Change {
             collection: last.collection,
             key: Some(last.key),
@@ -120,6 +142,7 @@ impl RevisionComparison {
             actor: last.actor,
             transaction: last.transaction,
             fields,
+            unknown_fields,
             erased_revisions: self.erased_revisions,
         })
     }
@@ -133,6 +156,12 @@ impl RevisionComparison {
         let authors = ancestors.chain(descendants.map(|(_, author)| author));
         authors.max_by_key(|author| author.revision).expect("a revision has changed the value")
     }
+}
+
+/// The document of a revision. That of a followed row gets the columns that are stored in its `_change`.
+fn fields_of(record: &Record, is_captured_from_postgres: bool) -> Result<Object> {
+    let fields = record.document.try_to_object()?;
+    Ok(if is_captured_from_postgres { with_all_columns(fields) } else { fields })
 }
 
 /// The fields in which two documents differ, sorted by name.

@@ -79,6 +79,9 @@ pub struct Change {
     pub transaction: Option<String>,
     /// The fields that differ, sorted by name.
     pub fields: Vec<FieldChange>,
+    /// The columns of a followed table that cannot be compared, because one of the two revisions lacks the value.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_fields: Vec<String>,
     /// The revisions that the erasure names, or those that are missing in the comparison. Their values are unknown, so a
     /// field may have got its value in one of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -102,7 +105,8 @@ pub struct FieldChange {
     /// Its commit time.
     #[serde(serialize_with = "serialize_timestamp_as_text")]
     pub timestamp: Timestamp,
-    /// The authenticated user who wrote it.
+    /// The authenticated user who wrote it. For a followed table, the application's user if it is known that this user
+    /// has changed the field.
     pub actor: Option<String>,
     /// Whether a migration of a followed table has changed it. It then has no actor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -314,6 +318,7 @@ impl Change {
     fn is_unchanged(&self) -> bool {
         self.kind == ChangeKind::Changed
             && self.fields.is_empty()
+            && self.unknown_fields.is_empty()
             && self.erased_revisions.is_empty()
     }
 
@@ -329,6 +334,7 @@ impl Change {
             actor: erasure.actor,
             transaction: None,
             fields: Vec::new(),
+            unknown_fields: Vec::new(),
             erased_revisions: erasure.revisions,
         })
     }

@@ -106,6 +106,9 @@ pub struct ErasedFrom {
     /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
     #[serde(default)]
     pub lasting_keys: u64,
+    /// The number of revisions of a followed table that stay, and name the person as their author.
+    #[serde(default)]
+    pub authored: u64,
 }
 
 /// One erasure in the log of a collection.
@@ -273,6 +276,13 @@ impl ErasedFrom {
             writeln!(
                 f,
                 "  records with the identifier in their key or within a marked field, which stay: {count}"
+            )?;
+        }
+        if self.authored > 0 {
+            let count = self.authored;
+            writeln!(
+                f,
+                "  revisions that name the person as their author in _change.user, which stay: {count}"
             )?;
         }
         if self.lasting_keys > 0 {

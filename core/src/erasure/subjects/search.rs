@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use super::followed_rows::{ColumnAliases, is_author};
 use super::identifier::{SubjectId, SubjectMatch};
 use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionDescriptor, CollectionStatus};
@@ -14,7 +15,7 @@ use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
-use crate::proof::answer::followed::ENDED;
+use crate::proof::answer::followed::{ENDED, with_all_columns};
 use crate::proof::{LeafKind, Positions};
 use crate::schema::DataSubjectMarks;
 use crate::shard::state::{CollectionView, ShardState};
@@ -31,7 +32,7 @@ pub struct SubjectQuery<'a> {
 }
 
 impl SubjectQuery<'_> {
-    fn includes_collection(&self, name: &str) -> bool {
+    pub(super) fn includes_collection(&self, name: &str) -> bool {
         let matches_pattern = |pattern: &String| {
             pattern.strip_suffix('*').map_or(pattern == name, |pattern| name.starts_with(pattern))
         };
@@ -45,6 +46,8 @@ pub(super) struct SearchableCollection<'v> {
     pub view: &'v CollectionView,
     /// The versions of its schema that have marks.
     schemas: Vec<Object>,
+    /// The other names of its columns, if it follows a table. A mark applies to all names of a column.
+    aliases: ColumnAliases,
 }
 
 /// The result of searching one collection.
@@ -60,6 +63,8 @@ pub(super) struct SubjectMatches {
     pub other_case_count: u64,
     /// The number of records that have the subject only in their key, or as a part of a marked field.
     pub partial_match_count: u64,
+    /// The number of other revisions of a followed table that name the person as their author.
+    pub authored_count: u64,
     /// The number of keys that name the person, and that an erasure does not remove.
     pub unerasable_key_count: u64,
     /// The number of leaves that cannot be read.
@@ -117,7 +122,11 @@ impl Eraser<'_> {
             schemas.retain(|schema| DataSubjectMarks::from_schema(schema).is_some());
             match schemas.is_empty() {
                 true => not_searched.push(name.clone()),
-                false => marked.push(SearchableCollection { view, schemas }),
+                false => {
+                    let renames = self.group_handle.column_renames(&view.descriptor)?;
+                    let aliases = ColumnAliases::from_renames(renames);
+                    marked.push(SearchableCollection { view, schemas, aliases });
+                }
             }
         }
         // The log of a dropped collection is closed, so it cannot get an erasure.
@@ -190,6 +199,8 @@ impl SearchableCollection<'_> {
         let marks: Vec<_> = self.schemas.iter().filter_map(DataSubjectMarks::from_schema).collect();
         let mut matches = SubjectMatches::default();
         let mut affected_keys = BTreeSet::new();
+        let is_followed = view.descriptor.settings.is_postgres_capture();
+        let mut authored_seqs = Vec::new();
         // Compare the marked fields and the key of each record with the subject.
         let mut reader = collection.ledger.reader();
         for seq in 0..view.end_seq {
@@ -219,11 +230,30 @@ impl SearchableCollection<'_> {
             if collection.is_erased(seq) {
                 continue;
             }
-            let document = Value::Object(Document::from_trusted(body.clone()).try_to_object()?);
+            let document = Document::from_trusted(body.clone());
+            let fields = document.try_to_object()?;
+            let fields = if is_followed { with_all_columns(fields) } else { fields };
+            let is_authored = is_followed && is_author(&query.subject, &fields);
+            let renamed_values = self.aliases.renamed_values(&fields);
             let mut best_match = SubjectMatch::None;
             let mut compare =
                 |value: &Value| best_match = best_match.max(query.subject.compare(value));
-            marks.iter().for_each(|marks| marks.for_each_value(&document, &mut compare));
+            for fields in renamed_values.iter().chain([&Value::Object(fields)]) {
+                marks.iter().for_each(|marks| marks.for_each_value(fields, &mut compare));
+            }
+            // A person who deletes their own row is named only as the author of the deletion.
+            let replaces_own_row = |previous: u64| {
+                matches.positions.contains(previous) || erased_before.contains(previous)
+            };
+            if is_authored
+                && leaf.prev_seq.is_some_and(replaces_own_row)
+                && document.get(ENDED)?.is_some()
+            {
+                best_match = SubjectMatch::Exact;
+            }
+            if is_authored && best_match != SubjectMatch::Exact {
+                authored_seqs.push(seq);
+            }
             if best_match == SubjectMatch::None {
                 best_match = key().map_or(best_match, |key| query.subject.match_in_text(&key));
             }
@@ -252,6 +282,8 @@ impl SearchableCollection<'_> {
         if view.descriptor.settings.revisions {
             add_other_revisions(view, affected_keys, query.all_revisions, &mut matches)?;
         }
+        authored_seqs.retain(|seq| !matches.positions.contains(*seq));
+        matches.authored_count = authored_seqs.len() as u64;
         Ok(matches)
     }
 }

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::client::{Connection, ConnectionMode};
 use crate::history::followed_table::{FollowedTable, RowSyncState};
+use crate::history::former_keys::is_erased_under_former_key;
 use crate::history::gaps::{ReplicationState, check_slot_owner};
 use crate::history::journal::{Journal, SourceState};
 use crate::history::merge::{RowRecordPair, merge_join};
@@ -162,6 +163,13 @@ fn compare_with_snapshot(
                 }
                 if backlog.contains(described.table.oid, &pair.key) {
                     totals.pending += 1;
+                    return Ok(());
+                }
+                let row = pair.row.as_ref().filter(|_| pair.record.is_none());
+                if let Some(row) = row
+                    && is_erased_under_former_key(&collection, followed, row)?
+                {
+                    totals.erased += 1;
                     return Ok(());
                 }
                 // `predecessors` are the other collections that have had this table. Their erasures still apply.
@@ -397,13 +405,18 @@ fn describe_unfollowed_tables(
     let search =
         catalog::TableSearch { names: listed.names.clone(), schemas: listed.schemas.clone(), oids };
     let mut reasons = Vec::new();
-    for Table { name, oid, .. } in search.run(conn, server)?.into_iter().map(|it| it.table) {
+    let found = search.run(conn, server)?;
+    for described in &found {
+        let (name, oid) = (described.table.name.clone(), described.table.oid);
+        // The rows of a partition belong to the history of its parent, and a view has none.
+        let has_own_rows =
+            described.is_table && !found.iter().any(|it| it.table.has_partition(oid));
         let is_followed =
             source.active_tables().any(|it| it.table.oid == oid || it.table.name == name);
         // `skipped` has the names and OIDs of the tables that are excluded from their followed schemas.
         let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
             || source.exclusions.iter().any(|it| it.excludes_whole_table(&name));
-        let is_new = listed.contains(&name) && !is_followed && !is_skipped;
+        let is_new = has_own_rows && listed.contains(&name) && !is_followed && !is_skipped;
         let new_table_reason = is_new
             .then(|| format!("the table {name} has no history yet; follow adds it when it runs"));
         if settings.tables.is_empty() || requested.contains(&name) {
@@ -504,12 +517,9 @@ impl HistoryAtSnapshot<'_> {
             }
             (None, Some(_)) => (DifferenceKind::Deleted, Vec::new()),
             (Some(row), Some(stored)) => {
-                let unknown_columns = unsent_columns(&stored);
-                *erased_count += u64::from(!unknown_columns.is_empty());
-                let columns: Vec<String> = differing_columns(&row, &stored)
-                    .filter(|n| !unknown_columns.contains(n))
-                    .map(Into::into)
-                    .collect();
+                *erased_count += u64::from(!unsent_columns(&stored).is_empty());
+                let columns: Vec<String> =
+                    differing_columns(&row, &stored).map(Into::into).collect();
                 if columns.is_empty() {
                     return Ok(None);
                 }

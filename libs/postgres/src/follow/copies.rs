@@ -14,6 +14,7 @@ use super::copier::CopiedRange;
 use super::{FollowerContext, migration};
 use crate::history::ENDED;
 use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
+use crate::history::former_keys::is_erased_under_former_key;
 use crate::history::journal::{CopyCursor, Journal, JournalEvent};
 use crate::history::merge::RecordPager;
 use crate::history::revision::{
@@ -47,6 +48,13 @@ pub(super) struct FolderCopyKind {
     pub source_time: Option<Timestamp>,
     /// The rows that were skipped, because they were deleted and erased before.
     reappeared_row_count: u64,
+}
+
+/// The revisions that make the records equal to the rows of a range.
+struct RangeRevisions {
+    revisions: Vec<PendingRevision>,
+    /// See [`CopyCursor::completions`].
+    completion_count: u64,
 }
 
 impl ActiveCopies {
@@ -130,7 +138,8 @@ impl ActiveCopies {
             return state.finish(follower, journal, range.table_index).map(|()| false);
         }
         let cursor = loop {
-            let mut revisions = state.build_revisions(journal.db, &followed, copy, &range)?;
+            let RangeRevisions { mut revisions, completion_count } =
+                state.build_revisions(journal.db, &followed, copy, &range)?;
             for revision in revisions.iter_mut().filter(|_| state.source_time > read_at) {
                 revision.document = with_change_field(
                     revision.document.try_to_object()?,
@@ -143,6 +152,7 @@ impl ActiveCopies {
                 after: range.last_key.clone(),
                 rows: state.cursor.rows + range.rows.len() as u64,
                 revisions: state.cursor.revisions + revisions.len() as u64,
+                completions: state.cursor.completions + completion_count,
             };
             // The last range leaves the stored cursor as it is, so that an interruption repeats only that range.
             let cursor_update = cursor.after.is_some().then_some((range.table_index, &cursor));
@@ -241,33 +251,48 @@ impl FolderCopyKind {
         self.seen_bitmap[(seq / 64) as usize] >> (seq % 64) & 1 == 1
     }
 
-    /// The revisions that make the records equal to the rows.
     fn build_revisions(
         &mut self,
         db: &Db,
         followed: &FollowedTable,
         copy: TableCopy,
         range: &CopiedRange,
-    ) -> Result<Vec<PendingRevision>> {
+    ) -> Result<RangeRevisions> {
         let keys: Vec<&str> = range.rows.iter().map(|(key, _)| key.as_str()).collect();
         let erasure_fence_size = db.collection(&followed.collection).describe()?.size;
         let records = db.collection(&followed.collection).get_many(&keys)?;
+        let collection = db.collection(&followed.collection);
         let mut revisions = Vec::new();
+        let mut completion_count = 0;
         for ((key, row), record) in range.rows.iter().zip(records) {
             let expected_revision = Some(record.as_ref().map_or(0, |record| record.revision));
             // `predecessors` are the other collections that have had this table. With `has_other_rows`, the records are
             // still those of the table that had this collection before.
             let was_erased = || has_erased(db, &followed.predecessors, key);
+            let has_former_erased_key = || match followed.former_keys.is_empty() {
+                true => Ok(false),
+                false => is_erased_under_former_key(&collection, followed, &row.try_to_object()?),
+            };
+            // An update after the erasure stores the row again. The sweep after a new key only deletes.
+            let is_stored_under_new_key = match record.as_ref().zip(followed.former_keys.last()) {
+                Some((record, former_key)) => {
+                    record.seq >= former_key.size && record.document.get(ENDED)?.is_none()
+                }
+                None => false,
+            };
             let document = match record {
+                _ if !is_stored_under_new_key && has_former_erased_key()? => None,
                 None => (!self.is_erased(db, followed, key)?).then(|| row.clone()),
                 Some(record) if record.seq >= copy.size && copy.repeats => None,
                 Some(record) if record.seq >= copy.size => {
-                    fill_missing_columns(&record.document, row, &range.change_metadata)?
+                    let completed =
+                        fill_missing_columns(&record.document, row, &range.change_metadata)?;
+                    completion_count += u64::from(completed.is_some());
+                    completed
                 }
                 Some(_) if followed.has_other_rows && was_erased()? => None,
                 Some(record) if record.document.get(ENDED)?.is_some() => {
-                    let has_reappeared =
-                        is_deletion_of_erased_row(&db.collection(&followed.collection), &record)?;
+                    let has_reappeared = is_deletion_of_erased_row(&collection, &record)?;
                     self.reappeared_row_count += u64::from(has_reappeared);
                     (!has_reappeared && !was_erased()?).then(|| row.clone())
                 }
@@ -279,13 +304,17 @@ impl FolderCopyKind {
                             !row_fields.contains(name)
                                 && column_names(&row_fields).all(|it| it != name)
                         });
-                    if !differs {
+                    let is_completed = !differs && !unsent_columns(&stored).is_empty();
+                    completion_count += u64::from(is_completed);
+                    if !differs && !is_completed {
                         self.seen_bitmap[(record.seq / 64) as usize] |= 1 << (record.seq % 64);
                     }
+                    // After a gap, a user can have made the difference.
                     let is_migrated = |column: &str| {
-                        migration::is_column_awaiting_copy(followed, &stored, column)
+                        followed.rows != RowSyncState::AfterGap
+                            && migration::is_column_awaiting_copy(followed, &stored, column)
                     };
-                    differs
+                    (differs || is_completed)
                         .then(|| {
                             migration::mark_migrated_columns(
                                 row.clone(),
@@ -306,7 +335,7 @@ impl FolderCopyKind {
             };
             revisions.extend(document.map(revision));
         }
-        Ok(revisions)
+        Ok(RangeRevisions { revisions, completion_count })
     }
 
     /// A copy must not bring an erased row back.
@@ -330,13 +359,14 @@ impl FolderCopyKind {
         journal: &mut Journal<'_>,
         table_index: usize,
     ) -> Result<()> {
-        let CopyCursor { rows, revisions, .. } = self.cursor;
+        let CopyCursor { rows, revisions, completions, .. } = self.cursor;
+        let differences = revisions - completions;
         journal.amend_table(table_index, |followed| {
-            let reason = format!("a requested copy has found rows that differ: {revisions}");
+            let reason = format!("a requested copy has found rows that differ: {differences}");
             // The changes that it has found can be of any earlier time.
             let gap = JournalEvent::gap(followed, &reason, None);
             // `is_audited` means that only `--resync` has caused the copy, so that each difference shows a gap.
-            let gap = (followed.is_audited && revisions > 0).then_some(gap);
+            let gap = (followed.is_audited && differences > 0).then_some(gap);
             followed.rows = RowSyncState::Current;
             followed.copy = None;
             followed.is_audited = false;

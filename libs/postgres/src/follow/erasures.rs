@@ -18,8 +18,8 @@ pub(super) struct RecentErasures {
     pub scanned_log_size: u64,
     /// Whether they were read since the last commit.
     pub is_read_since_last_commit: bool,
-    /// Whether the journal has the event that changes were skipped.
-    pub is_skip_recorded: bool,
+    /// The end of the last gap that the journal has got for skipped changes.
+    pub skips_recorded_until: Option<Timestamp>,
 }
 
 impl RecentErasures {
@@ -48,7 +48,6 @@ impl RecentErasures {
                     self.by_key.entry(change.key).or_default().push(entry);
                 }
             }
-            self.is_skip_recorded = false;
         }
         self.is_read_since_last_commit = true;
         Ok(())
@@ -57,6 +56,11 @@ impl RecentErasures {
     /// Whether the last reading has found none that can affect a change.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
+    }
+
+    /// The time of the newest one.
+    pub fn newest_time(&self) -> Option<Timestamp> {
+        self.by_key.values().flatten().map(|it| it.time).max()
     }
 
     /// Whether revisions of any personal key were erased after `time`.

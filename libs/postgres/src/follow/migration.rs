@@ -6,7 +6,9 @@ use blockdb::{Document, Object, Result, Value};
 
 use crate::history::followed_table::FollowedTable;
 use crate::history::journal::string_array;
-use crate::history::revision::{column_names, differing_columns, with_change_field};
+use crate::history::revision::{
+    column_names, differing_columns, unsent_columns, with_change_field,
+};
 use crate::history::{CHANGE_METADATA_FIELD, MIGRATED_COLUMNS_FIELD};
 use crate::lsn::Lsn;
 use crate::pgoutput::Relation;
@@ -79,7 +81,8 @@ impl PendingMigration {
                 && stream_column.type_oid == old.type_oid;
             if !has_old_type && new.is_some_and(|new| old.is_relabelled(new)) {
                 migration.relabelled_columns.push(stream_column.name.clone());
-            } else if replaced_column_names.contains(&stream_column.name) {
+            } else if replaced_column_names.contains(&stream_column.name) || current.is_none() {
+                // The catalog has no trace of the conversions of a dropped table.
                 // The old type proves nothing: the catalog shows only the last conversion, and an earlier one can have kept the type.
                 migration.converted_columns.push(stream_column.name.clone());
             }
@@ -132,7 +135,10 @@ pub(super) fn mark_migrated_columns(
     let is_dropped = |name: &&str| {
         followed.former_names.contains(*name) && column_names(&fields).all(|it| it != *name)
     };
-    let changed = differing_columns(&fields, previous).filter(|name| has_changed(name));
+    // Readers of earlier versions take a missing value for a removed one, and must not name the user for its return.
+    let completed = unsent_columns(previous).into_iter().filter(|name| fields.contains(name));
+    let changed =
+        differing_columns(&fields, previous).chain(completed).filter(|name| has_changed(name));
     let migrated: Vec<String> =
         changed.chain(column_names(previous).filter(is_dropped)).map(str::to_owned).collect();
     if migrated.is_empty() {

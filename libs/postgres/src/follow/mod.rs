@@ -8,11 +8,13 @@
 //! The journal is the collection in which the follower stores its position and its tables. A gap is a time
 //! for which changes may be missing.
 
+mod column_notes;
 mod copier;
 mod copies;
 mod erasures;
 mod migration;
 mod original_names;
+mod permission_script;
 mod prepare;
 mod reader;
 mod refresh;
@@ -47,6 +49,11 @@ const BACKOFF_MS_MIN: u64 = 100;
 const BACKOFF_MS_MAX: u64 = 3200;
 /// How long the session of a follower that has just ended may keep its lock.
 const LOCK_RELEASE_WAIT_MS_MAX: u64 = 2000;
+/// The journal records the new file of a rewritten table, so that a later `SET NOT NULL` does not look like a conversion.
+/// This needs a new stream, and each `TRUNCATE` makes a new file too. So after this many streams, it is done only once per
+/// interval.
+const NEW_FILE_BURST: u64 = 20;
+const NEW_FILE_INTERVAL_US: u64 = 600_000_000;
 
 /// What all steps of a follower share.
 #[derive(Clone, Copy)]
@@ -123,6 +130,8 @@ impl<'a> FollowerContext<'a> {
         standby::wait_for_lock(follower, &mut conn, resync)?;
         let mut notes = Vec::new();
         let mut is_first_pass = true;
+        let start_us = self.progress.now_us();
+        let mut stream_count = 0_u64;
         while !self.is_stopped() {
             self.check_server_ready(&mut conn)?;
             let mut prepared =
@@ -136,6 +145,9 @@ impl<'a> FollowerContext<'a> {
                 .for_each(|note| self.progress.warn(note));
             notes = std::mem::take(&mut prepared.notes);
             if !refresh::refresh_definitions(follower, &mut conn, &mut prepared, copies)? {
+                prepared.catalog.files_compared_from_us =
+                    start_us + stream_count.saturating_sub(NEW_FILE_BURST) * NEW_FILE_INTERVAL_US;
+                stream_count += 1;
                 stream::run_stream(follower, &mut conn, &mut prepared, copies, None)?;
             }
         }

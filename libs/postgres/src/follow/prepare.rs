@@ -4,17 +4,17 @@
 
 use blockdb::{Code, Error, Result};
 
+use super::column_notes::{lost_exclusion_note, omitted_column_notes, secret_columns_note};
 use super::selection::{SelectedTable, TableSelection, build_search};
-use super::{FollowerContext, rollback, shadow_tables, upgrade};
+use super::{FollowerContext, permission_script, rollback, shadow_tables, upgrade};
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::gaps::ReplicationState;
 use crate::history::journal::{Journal, JournalEvent, SourceState, StreamPosition, string_array};
 use crate::history::personal_data_marks::SubjectMarks;
-use crate::history::row_layout::reserved_name_problem;
 use crate::history::{personal_data_marks, target_collection};
 use crate::lsn::Lsn;
-use crate::settings::{Settings, TableName, display_identifier};
+use crate::settings::{Settings, TableName};
 use crate::source::catalog::{TableDescription, TableSearch, mark_unused_partitions};
 use crate::source::publication::{self, Publication};
 use crate::source::server::ServerInfo;
@@ -35,6 +35,8 @@ pub(super) struct CatalogSnapshot {
     publication: Option<Publication>,
     /// Whether a lock has prevented a change of the publication.
     pub is_publication_incomplete: bool,
+    /// The local time from which a table that was only rewritten counts as changed.
+    pub files_compared_from_us: u64,
 }
 
 impl CatalogSnapshot {
@@ -44,14 +46,18 @@ impl CatalogSnapshot {
         found.expect("the followed tables were selected from the found ones")
     }
 
-    pub fn has_changed(&self, conn: &mut Connection, publication_name: &str) -> Result<bool> {
+    pub fn has_changed(
+        &self,
+        conn: &mut Connection,
+        publication_name: &str,
+        compares_files: bool,
+    ) -> Result<bool> {
         let found = self.search.run(conn, &self.server)?;
         Ok(found.len() != self.tables.len()
-            || self
-                .tables
-                .iter()
-                .zip(&found)
-                .any(|(previous, current)| !previous.is_equivalent(current))
+            || self.tables.iter().zip(&found).any(|(previous, current)| {
+                !previous.is_equivalent(current)
+                    || compares_files && previous.table.file != current.table.file
+            })
             || Publication::read(conn, publication_name)? != self.publication)
     }
 }
@@ -142,12 +148,14 @@ pub(super) fn prepare<'a>(
     for SelectedTable { description, followed, .. } in &selection.tables {
         let mut followed = followed.clone();
         let table = &description.table;
-        target_collection::prepare_collection(db, &mut followed)?;
+        let note = target_collection::prepare_collection(db, &mut followed)?;
+        changes.notes.extend(note.filter(|it| !changes.notes.contains(it)));
         followed.record_exclusion_lsns(table, wal_end);
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
         // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
-        let table_gap_reason = |previous_entry: &FollowedTable| match previous_entry.membership {
+        let table_gap_reason = |previous_entry: &FollowedTable| {
+            match previous_entry.membership {
             _ if journal.source.publication.is_none() => {
                 Some("the slot was removed on request".to_owned())
             }
@@ -155,7 +163,15 @@ pub(super) fn prepare<'a>(
             Some(_) if dropped_collections.contains(&previous_entry.collection) => {
                 Some(dropped_reason(&previous_entry.collection))
             }
-            Some(_) => replication.table_gap_reason(&journal, previous_entry, table),
+            Some(_) => replication.table_gap_reason(&journal, previous_entry, table).or_else(|| {
+                previous_entry.table.may_reassign_keys(table).then(|| {
+                    format!(
+                        "the primary key of {} has changed, so a key can name another row than before",
+                        table.name
+                    )
+                })
+            }),
+        }
         };
         let gap = slot_gap.clone().or_else(|| table_gap_reason(previous_entry?));
         // `rows` says whether the stored rows are current, or why they need a new copy.
@@ -183,7 +199,25 @@ pub(super) fn prepare<'a>(
             followed.stored_columns(table).map(|it| it.name.as_str()).filter(is_new),
         );
         if !new_columns.is_empty() {
-            changes.notes.extend(marks.apply_to_new_columns(db, &followed, table, &new_columns)?);
+            // The operator confirms a lookalike by naming it. Its entry begins with the name of its original.
+            let is_original = |other: &Table| {
+                let prefix = format!("{},", other.name);
+                journal.source.twins.iter().any(|it| it.0 == table.oid && it.1.starts_with(&prefix))
+            };
+            let notes = marks.apply_to_new_columns(db, &followed, table, &new_columns, is_original);
+            changes.notes.extend(notes?);
+            changes.notes.extend(secret_columns_note(table, &new_columns));
+        }
+        // A swap shows that the table had the rows of the replaced one already in its own collection.
+        if let Some(replaced) = previous_entry.filter(|it| it.table.oid != table.oid)
+            && let Some(shadow) =
+                journal.source.active_tables().find(|it| it.table.oid == table.oid)
+            && selection.tables.iter().all(|it| it.followed.collection != shadow.collection)
+        {
+            let key = Vec::from_iter(table.key.iter().map(String::as_str));
+            let is_original = |other: &Table| other.oid == replaced.table.oid;
+            let notes = marks.apply_to_new_columns(db, shadow, &shadow.table, &key, is_original);
+            changes.notes.extend(notes?);
         }
         changes.report_table_changes(previous_entry, &followed, description, &selection.tables);
         let membership = publication.membership_oid(table.oid);
@@ -191,7 +225,7 @@ pub(super) fn prepare<'a>(
             membership
                 .ok_or_else(|| transient_error("a table was changed while it was published"))?,
         );
-        personal_data_marks::propagate_marks(db, &followed)?;
+        changes.notes.extend(personal_data_marks::propagate_marks_if_permitted(db, &followed)?);
         tables.push(followed);
     }
     // `twins` are the tables that have looked like copies of others, as in an online migration.
@@ -267,37 +301,13 @@ fn inspect_source(
         shadow_tables::protect_copied_rows(it, &server, &found, &mut selection)
     })?;
 
-    // Only tables without problems are in this advice, because it would make writes to the others fail.
-    let publication = publication.as_ref();
-    let role = &server.role;
-    let advice = |statements: &str| {
-        format!(
-            "the role {role} may not publish the tables; as an administrator, run `{statements}`"
-        )
-    };
-    let may_alter = publication.map_or(server.may_create, |publication| publication.is_owned);
-    let create_statement = publication::create_statement(publication, &name, conn.server_version());
-    let mut is_denied = create_statement.is_some() && !may_alter;
-    let mut statements = Vec::from_iter(create_statement);
-    for selected in std::mem::take(&mut selection.tables) {
-        let add_statement =
-            publication::add_table_statement(publication, &name, &selected.description.table);
-        let denied =
-            add_statement.as_ref().filter(|_| !may_alter || !selected.description.is_owned_by_role);
-        match denied {
-            Some(add_statement) if !is_denied && !selected.is_newly_named => {
-                selection.admit_or_reject(selected, vec![advice(add_statement)]);
-            }
-            _ => {
-                is_denied |= denied.is_some();
-                statements.extend(add_statement);
-                selection.tables.push(selected);
-            }
-        }
-    }
-    if is_denied && selection.fatal_problems.is_empty() {
-        problems.push(advice(&statements.join(" ")));
-    }
+    problems.extend(permission_script::check_permissions(
+        &server,
+        &replication,
+        conn.server_version(),
+        !problems.is_empty(),
+        &mut selection,
+    ));
     problems.append(&mut selection.fatal_problems);
     if existing_journal.is_none() && selection.tables.is_empty() {
         problems.extend(selection.unfollowed.values().cloned());
@@ -324,6 +334,7 @@ fn inspect_source(
         tables: watched_tables,
         publication: None,
         is_publication_incomplete: false,
+        files_compared_from_us: 0,
     };
     Ok(SourceInspection { catalog, replication, selection })
 }
@@ -521,45 +532,4 @@ impl ChangeReport {
             event.with_field("begin", timeline.begin.to_string())
         }));
     }
-}
-
-/// A note if `table` replaces another table, and can have the values of an excluded column under a new name.
-fn lost_exclusion_note(
-    earlier: &FollowedTable,
-    followed: &FollowedTable,
-    table: &Table,
-) -> Option<String> {
-    let old = Some(&earlier.table).filter(|it| it.oid != table.oid)?;
-    let lacks = |table: &Table, name: &str| table.columns.iter().all(|it| it.name != name);
-    let lost_column =
-        old.columns.iter().find(|it| earlier.is_excluded(it) && lacks(table, &it.name))?;
-    let new = followed.stored_columns(table).filter(|it| lacks(old, &it.name));
-    let new = Vec::from_iter(new.map(|it| display_identifier(&it.name).to_string())).join(", ");
-    (!new.is_empty()).then(|| {
-        format!(
-            "the new table {} lacks the excluded column {}, and its new columns are stored: {new}. If one of them has the \
-             excluded values, exclude it, and erase the revisions that have it",
-            table.name,
-            display_identifier(&lost_column.name)
-        )
-    })
-}
-
-/// Notes about the columns that are not stored.
-fn omitted_column_notes(followed: &FollowedTable, table: &Table) -> impl Iterator<Item = String> {
-    table.columns.iter().filter_map(|column| {
-        let reason = match column.is_sent {
-            _ if followed.is_excluded(column) => "it is excluded",
-            false => "PostgreSQL does not send this generated column",
-            true => {
-                return reserved_name_problem(&table.name, &column.name)
-                    .map(|it| format!("not stored: {it}"));
-            }
-        };
-        Some(format!(
-            "the column {}.{} is not stored, because {reason}",
-            table.name,
-            display_identifier(&column.name)
-        ))
-    })
 }

@@ -10,6 +10,7 @@ use super::prepare::PreparedSession;
 use super::stream::run_stream;
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
+use crate::history::former_keys::FormerKey;
 use crate::history::journal::{JournalEvent, StreamPosition, string_array};
 use crate::history::target_collection;
 use crate::source::table::{DefinitionChange, Table};
@@ -59,16 +60,7 @@ pub(super) fn refresh_definitions(
                 JournalEvent::for_table("partition_rewritten", followed).with_field("since", since),
             );
         }
-        let collection = follower.db.collection(&followed.collection);
-        if has_key_changed(&followed.table, table)
-            && !collection.erasures(LogBound::Open, LogBound::Open)?.is_empty()
-        {
-            follower.progress.warn(&format!(
-                "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
-                 repeat their erasures after the copy",
-                table.name
-            ));
-        }
+        track_former_keys(follower, followed, table)?;
         followed.adopt_definition(table);
         if followed.awaits_copy() {
             let (log_size, has_records) =
@@ -96,10 +88,38 @@ pub(super) fn refresh_definitions(
     journal.commit_source(source, position, events).map(|()| has_refreshed)
 }
 
-/// Whether the key has other columns or converted values in the later definition `new`.
-fn has_key_changed(old: &Table, new: &Table) -> bool {
-    !old.preserves_keys_in(new)
-        && (old.key != new.key || old.converted_columns(new).any(|it| old.key.contains(&it.name)))
+/// Remembers a key that the later definition `new` replaces, and warns if the copy cannot recognise erased rows.
+fn track_former_keys(
+    follower: FollowerContext<'_>,
+    followed: &mut FollowedTable,
+    new: &Table,
+) -> Result<()> {
+    let old = followed.table.clone();
+    let has_key_changed = old.has_other_key_columns(new) || old.has_converted_key(new);
+    let is_readable = |key: &FormerKey| key.is_readable_in(followed, &old, new);
+    if !has_key_changed && followed.former_keys.iter().all(is_readable) {
+        return Ok(());
+    }
+    let collection = follower.db.collection(&followed.collection);
+    if collection.erasures(LogBound::Open, LogBound::Open)?.is_empty() {
+        return Ok(());
+    }
+    let mut keys = followed.former_keys.clone();
+    if has_key_changed {
+        let (size, _) = target_collection::acknowledged_size(follower.db, &followed.collection)?;
+        keys.push(FormerKey { columns: old.key_column_numbers(), size });
+    }
+    // A collection with personal keys does not know its erased keys.
+    if followed.has_personal_keys || !keys.iter().all(is_readable) {
+        follower.progress.warn(&format!(
+            "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
+             repeat their erasures after the copy",
+            new.name
+        ));
+    }
+    keys.retain(is_readable);
+    followed.former_keys = keys;
+    Ok(())
 }
 
 /// The event for a change that shows in the records.

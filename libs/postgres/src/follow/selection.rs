@@ -14,7 +14,7 @@ use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::journal::SourceState;
 use crate::history::row_layout::reserved_name_problem;
 use crate::settings::{Settings, TableList, TableName, display_identifier};
-use crate::source::catalog::{TableDescription, TableSearch};
+use crate::source::catalog::{PermissionProblem, TableDescription, TableSearch};
 use crate::source::server::ServerInfo;
 use crate::source::table::{Column, Table};
 
@@ -42,7 +42,9 @@ pub(super) struct TableSelection {
     pub fatal_problems: Vec<String>,
     /// See [`SourceState::exclusions`].
     pub exclusions: BTreeSet<Exclusion>,
-    /// Sentences about exclusions that match nothing yet.
+    /// The new tables whose only problem is that the role may not read them. They are not in the other lists.
+    pub unreadable_tables: Vec<(SelectedTable, Vec<PermissionProblem>)>,
+    /// Sentences about exclusions that match nothing yet, and about tables that were replaced.
     pub notes: Vec<String>,
 }
 
@@ -82,6 +84,10 @@ impl TableSelection {
             let name = &described.table.name;
             // Another table has taken its name and its collection.
             if previous_entry.is_none() && !table_list.contains(name) {
+                selection.notes.push(format!(
+                    "another table has taken the former name and the collection of {name}, so {name} is not followed any \
+                     more; to follow it, add it to the list of tables"
+                ));
                 continue;
             }
             let collection = previous_entry.map_or_else(
@@ -105,9 +111,10 @@ impl TableSelection {
             let mut problems = described.problems.clone();
             problems.extend(storage_problems(&followed, table));
             // The stream of a table needs no right to read it, and can leave a column out.
+            let mut permission_problems = Vec::new();
             if previous_entry.is_none() {
-                problems.extend(described.permission_problems.iter().cloned());
-                problems.extend(read_permission_problem(&followed, described, server));
+                permission_problems.extend(described.permission_problems.iter().cloned());
+                permission_problems.extend(read_permission_problem(&followed, described, server));
             }
             let is_related = has_same_oids
                 && known
@@ -137,7 +144,12 @@ impl TableSelection {
             }
             let selected =
                 SelectedTable { description: (*described).clone(), followed, is_newly_named };
-            selection.admit_or_reject(selected, problems);
+            if problems.is_empty() && !permission_problems.is_empty() {
+                selection.unreadable_tables.push((selected, permission_problems));
+            } else {
+                problems.extend(permission_problems.iter().map(ToString::to_string));
+                selection.admit_or_reject(selected, problems);
+            }
         }
         selection
     }
@@ -274,7 +286,7 @@ impl TableSelection {
         let former = self.excluded_tables.iter().find(|it| it.1 == table.oid && it.0 != table.name);
         let Some((former, _)) = former.filter(|_| originals.peek().is_some()) else { return };
         if self.excluded_tables.iter().any(|it| it.0 == table.name)
-            || originals.all(|it| it.table.shared_columns(table).is_empty())
+            || originals.all(|it| !it.table.shares_most_columns_with(table))
         {
             let reason = format!(
                 "it was excluded as {former}; exclude it under its new name, or name it in the list of tables"
@@ -305,7 +317,9 @@ impl TableSelection {
                     .active_tables()
                     .any(|entry| entry.table.oid == it.table.oid && entry.has_or_had_name(name))
             };
-            match found.iter().find(|it| it.table.name == *name).or(found.iter().find(had_name)) {
+            // A view with the old name can serve the old code after a rename. It never replaces the table.
+            let named = found.iter().find(|it| it.table.name == *name);
+            match named.filter(|it| it.is_table).or(found.iter().find(had_name)).or(named) {
                 Some(described) => listed.extend([described].into_iter().chain(found.iter().filter(had_name))),
                 None if known.tables.iter().any(|entry| entry.has_or_had_name(name)) => {
                     self.mark_unfollowed(name, "it does not exist any more; remove it from the list of tables");
@@ -374,11 +388,12 @@ fn match_previous_entries<'k>(
     };
     let has_its_name =
         |entry: &FollowedTable, it: &TableDescription| it.table.name == entry.table.name;
-    // Savepoints give the statements of a swap other transaction ids, so a copy that has arrived since the last
-    // catalog check counts too.
+    // In a swap, one transaction gives both tables their names, and an earlier one has filled the new table. Savepoints
+    // give its statements other transaction ids, so a table with the same columns counts too.
     let is_replaced_by = |entry: &FollowedTable, new: &TableDescription| {
         let is_swap = |old: &TableDescription| {
-            old.named_by_xid == new.named_by_xid || old.table.has_similar_columns(&new.table)
+            old.named_by_xid == new.named_by_xid && new.created_by_xid != new.named_by_xid
+                || new.table.has_columns_of(&old.table)
         };
         entry.membership.is_some()
             && has_its_name(entry, new)
@@ -467,14 +482,15 @@ pub(super) fn read_permission_problem(
     followed: &FollowedTable,
     described: &TableDescription,
     server: &ServerInfo,
-) -> Option<String> {
+) -> Option<PermissionProblem> {
     let name = &described.table.name;
     let quoted_name = described.table.name.to_sql();
     let role = &server.role;
     let mut stored = followed.stored_columns(&described.table);
     stored.any(|column| described.unreadable_columns.contains(&column.name)).then(|| {
-        format!(
-            "the role {role} may not read {name}; run `GRANT SELECT ON {quoted_name} TO {role};`"
-        )
+        PermissionProblem {
+            fault: format!("the role {role} may not read {name}"),
+            statement: format!("GRANT SELECT ON {quoted_name} TO {role};"),
+        }
     })
 }

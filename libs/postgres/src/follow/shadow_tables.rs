@@ -24,6 +24,12 @@ pub(super) fn protect_copied_rows(
         journal.source.twins.iter().filter(|_| journal.source.identity == server.identity);
     let mut excluded = Vec::from_iter(source_tables.iter().map(|it| &it.table));
     excluded.retain(|table| selection.is_excluded(table));
+    // The operator has chosen to store a lookalike.
+    for selected in selection.tables.iter_mut().filter(|it| it.is_newly_named) {
+        if known_lookalikes.clone().any(|it| it.0 == selected.followed.table.oid) {
+            inherit_from_similar_tables(journal, &mut selected.followed);
+        }
+    }
     for new_table in std::mem::take(&mut selection.newly_appeared_tables) {
         let Table { name, oid, .. } = &new_table.table;
         let original = match known_lookalikes.clone().find(|it| it.0 == *oid) {
@@ -38,6 +44,7 @@ pub(super) fn protect_copied_rows(
         let advice = format!("exclude {name}.*, or name {name} in the list of tables to store it");
         selection.mark_unfollowed(name, &format!("it looks like a copy of {original}; {advice}"));
         selection.tables.retain(|it| it.followed.table.oid != *oid);
+        selection.unreadable_tables.retain(|it| it.0.followed.table.oid != *oid);
         selection.lookalike_tables.insert((*oid, original));
     }
     Ok(())
@@ -45,9 +52,10 @@ pub(super) fn protect_copied_rows(
 
 fn inherit_from_similar_tables(journal: &Journal<'_>, new_entry: &mut FollowedTable) {
     let table = new_entry.table.clone();
-    for known in
-        journal.source.tables.iter().filter(|it| !it.table.shared_columns(&table).is_empty())
-    {
+    for known in journal.source.tables.iter().filter(|it| {
+        it.table.shares_most_columns_with(&table)
+            && !table.key.iter().any(|column| it.excludes_column_name(column))
+    }) {
         new_entry.inherit_exclusions(known);
         new_entry.has_personal_keys |= known.has_personal_keys && known.table.key == table.key;
     }
@@ -61,24 +69,23 @@ fn find_original_table(
     new_entry: &FollowedTable,
 ) -> Result<Option<String>> {
     let table = &new_entry.table;
-    for known in journal.source.tables.iter().filter(|it| {
-        it.collection != new_entry.collection && !it.table.shared_columns(table).is_empty()
-    }) {
+    for known in journal
+        .source
+        .tables
+        .iter()
+        .filter(|it| it.collection != new_entry.collection && table.may_be_copy_of(&it.table))
+    {
         let name = &known.table.name;
         if let Some(column) = table.key.iter().find(|it| known.excludes_column_name(it)) {
             return Ok(Some(format!("{name}, whose column {column} is excluded")));
         }
-        let is_alike =
-            known.table.has_similar_columns(table) || table.name.table.contains(&name.table);
         let erasures =
             || journal.db.collection(&known.collection).erasures(LogBound::Open, LogBound::Open);
-        if is_alike
-            && describe_collection(journal.db, &known.collection)?.is_some()
-            && !erasures()?.is_empty()
+        if describe_collection(journal.db, &known.collection)?.is_some() && !erasures()?.is_empty()
         {
             return Ok(Some(format!("{name}, which has erased rows")));
         }
     }
-    let original = excluded.iter().find(|it| it.has_similar_columns(table));
+    let original = excluded.iter().find(|it| table.may_be_copy_of(it));
     Ok(original.map(|it| format!("{}, which is excluded", it.name)))
 }

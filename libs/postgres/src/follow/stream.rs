@@ -244,6 +244,7 @@ fn watch_slot_and_catalog(
     let republish_due_us =
         catalog.is_publication_incomplete.then(|| progress.now_us() + REPUBLISH_DELAY_US);
     let mut is_last_iteration = false;
+    let mut mark_notes = Vec::new();
     while !shared.has_ended() && !is_last_iteration {
         // A last catalog check lets the history cover the time up to the stop.
         is_last_iteration = follower.is_stopped();
@@ -259,7 +260,8 @@ fn watch_slot_and_catalog(
         if let Some(watched_source) = watched_source.filter(|_| is_due) {
             let check_guard = shared.catalog_check_lock.lock();
             let time_us = query_scalar(conn, NOW_US_SQL)?;
-            if catalog.has_changed(conn, &name)?
+            let compares_files = !is_last_iteration && now_us >= catalog.files_compared_from_us;
+            if catalog.has_changed(conn, &name, compares_files)?
                 || republish_due_us.is_some_and(|due_us| now_us >= due_us)
             {
                 break;
@@ -268,7 +270,9 @@ fn watch_slot_and_catalog(
             *shared.last_catalog_check.lock() = CatalogCheck { time_us, wal_end };
             drop(check_guard);
             // Passes the marks of personal data (`x-subject`) on to the other names of renamed columns.
-            personal_data_marks::propagate_all(follower.db, watched_source)?;
+            let notes = personal_data_marks::propagate_all(follower.db, watched_source)?;
+            notes.iter().filter(|it| !mark_notes.contains(*it)).for_each(|it| progress.warn(it));
+            mark_notes = notes;
             next_catalog_check_us = now_us
                 + CATALOG_INTERVAL_US.max((progress.now_us() - now_us) * CATALOG_INTERVAL_FACTOR);
         }

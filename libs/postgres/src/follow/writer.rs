@@ -147,6 +147,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             }
             has_run_copy_step =
                 self.run_copy_step(self.stream_state.queued_bytes.load(Ordering::Relaxed) == 0)?;
+            self.report_journal_notes();
             let waited_us = self.follower.progress.now_us() - self.last_batch_commit_us;
             let unstored_bytes =
                 self.reached_lsn.0 - self.stream_state.stored_lsn.load(Ordering::Relaxed);
@@ -174,7 +175,13 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                 self.follower.progress.record_stored_lsn(self.reached_lsn, None);
             }
         }
-        self.commit_complete_txns()
+        self.commit_complete_txns()?;
+        self.report_journal_notes();
+        Ok(())
+    }
+
+    fn report_journal_notes(&mut self) {
+        self.journal.take_new_notes().for_each(|note| self.follower.progress.warn(note));
     }
 
     /// Stores one step of a copy if it is due, and no transaction is open. Returns whether it has.
@@ -242,11 +249,9 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                 let row = row.map(|(key, row)| -> Result<_> {
                     let mut document = self.fill_unsent_values(table, &key, row)?;
                     if !is_insert {
-                        document = self.mark_migrated(
-                            table,
-                            deletion.as_ref().map_or(&key, |(old, _)| old),
-                            document,
-                        )?;
+                        let previous_key = deletion.as_ref().map_or(&key, |(old, _)| old);
+                        document = self.mark_migrated(table, previous_key, document)?;
+                        document = self.mark_after_gap(table, previous_key, document)?;
                     }
                     Ok((key, document))
                 });
@@ -254,12 +259,19 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                     copy_state.source_time = copy_state.source_time.max(Some(time));
                 }
                 let deletion = match deletion {
-                    Some((key, _)) if self.is_erased_personal_key(table, &key)? => None,
+                    Some((key, _)) if self.is_erased_personal_key(table, &key)? => {
+                        // While a copy runs, the row can also lack a record because the copy has not reached it.
+                        if self.journal.source.tables[table].rows == RowSyncState::Current {
+                            self.record_skipped_change(table, time)?;
+                        }
+                        None
+                    }
                     // An erased row keeps only its first deletion, by which a copy recognises it.
                     Some((key, _))
                         if self.is_erased_after(table, &key, time)?
                             && self.newest_revision(table, key.clone())?.is_some() =>
                     {
+                        self.record_skipped_change(table, time)?;
                         None
                     }
                     deletion => deletion,

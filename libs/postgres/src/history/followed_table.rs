@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::former_keys::FormerKey;
 use super::row_layout::reserved_name_problem;
 use crate::exclusion_patterns::matches_pattern;
 use crate::lsn::Lsn;
@@ -48,6 +49,9 @@ pub(crate) struct FollowedTable {
     /// Other collections that have had this table. Their marks of personal data and their erasures still apply.
     #[serde(default)]
     pub predecessors: BTreeSet<String>,
+    /// The earlier keys by which a copy can still recognise erased rows, the oldest first.
+    #[serde(default)]
+    pub former_keys: Vec<FormerKey>,
     /// Whether the records are still those of the table that had the collection before.
     #[serde(default)]
     pub has_other_rows: bool,
@@ -126,6 +130,7 @@ impl FollowedTable {
             renames: BTreeSet::new(),
             aliases: Vec::new(),
             predecessors: BTreeSet::new(),
+            former_keys: Vec::new(),
             has_other_rows: false,
             new_partitions: BTreeSet::new(),
             retired_at: None,

@@ -49,7 +49,19 @@ pub(super) fn close_period(periods: &mut Vec<Gap>, until: Option<Timestamp>, cou
     }
 }
 
+/// Adds a period that has already ended. An open period stays the last one.
+fn add_closed_period(periods: &mut Vec<Gap>, period: Gap) {
+    let open = periods.pop_if(|it| it.until.is_none());
+    if !period.is_preserved_in(periods) {
+        periods.push(period);
+        periods.sort_by_key(|it| it.since);
+        close_period(periods, None, GAPS_MAX);
+    }
+    periods.extend(open);
+}
+
 /// Adds the revisions for `events`. A gap begins at the `since` of its event, and ends at the `time` of the next `snapshot`.
+/// Changes that were skipped for an erasure need no copy, so their event has both times.
 pub(super) fn update_gaps(db: &Db, events: &[Object], writes: &mut OperationList) -> Result<()> {
     let name_of = |event| Object::get(event, "collection").and_then(Value::as_str);
     for name in events.iter().filter_map(name_of).collect::<BTreeSet<_>>() {
@@ -63,6 +75,9 @@ pub(super) fn update_gaps(db: &Db, events: &[Object], writes: &mut OperationList
             let time = |name| event.get(name).and_then(Value::as_timestamp);
             match event.get("event").and_then(Value::as_str) {
                 Some("gap" | "partition_rewritten") => open_period(&mut gaps, time("since")),
+                Some("changes_erased") => {
+                    add_closed_period(&mut gaps, Gap { since: time("since"), until: time("until") })
+                }
                 Some("snapshot") => close_period(&mut gaps, time("time"), GAPS_MAX),
                 _ => {}
             }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::collections::erasure_fence_key;
-use blockdb::proof::answer::followed::JOURNAL_POSITION_KEY as POSITION;
+use blockdb::proof::answer::followed::{JOURNAL_POSITION_KEY as POSITION, JOURNAL_SOURCE_KEY};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result, Timestamp,
     TransactionOptions, Value,
@@ -15,14 +15,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::followed_table::{FollowedTable, RowSyncState};
-use super::revision::{PendingRevision, hash_unprovable_values};
+use super::revision::PendingRevision;
+use super::unindexed_values::ProvableIndexes;
 use super::{coverage, gap_periods, target_collection};
 use crate::exclusion_patterns::Exclusion;
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName};
 use crate::source::timeline::Timeline;
 
-const SOURCE_KEY: &str = "source";
 /// The largest batch must not expire on a slow disk.
 const COMMIT_TIMEOUT_MS: u64 = 300_000;
 
@@ -104,6 +104,9 @@ pub(crate) struct CopyCursor {
     pub after: Option<Vec<String>>,
     pub rows: u64,
     pub revisions: u64,
+    /// The number of these revisions that only add values which the history has listed as missing.
+    #[serde(default)]
+    pub completions: u64,
 }
 
 impl SourceState {
@@ -196,12 +199,14 @@ pub(crate) struct Journal<'a> {
     position_revision: u64,
     pub position: StreamPosition,
     pub source: SourceState,
+    /// The notes about fields whose values an index has refused, and whether each was reported.
+    index_notes: BTreeMap<String, bool>,
 }
 
 impl<'a> Journal<'a> {
     pub fn load(db: &'a Db, name: String) -> Result<Self> {
-        let (position, source) = Default::default();
-        let mut journal = Journal { db, name, position_revision: 0, position, source };
+        let (position, source, index_notes) = Default::default();
+        let mut journal = Journal { db, name, position_revision: 0, position, source, index_notes };
         if target_collection::describe_collection(db, &journal.name)?
             .is_none_or(|info| info.records == 0)
         {
@@ -211,7 +216,7 @@ impl<'a> Journal<'a> {
         let position = journal.get_record(POSITION)?;
         journal.position_revision = position.revision;
         journal.position = journal.deserialize(&position.document)?;
-        journal.source = journal.deserialize(&journal.get_record(SOURCE_KEY)?.document)?;
+        journal.source = journal.deserialize(&journal.get_record(JOURNAL_SOURCE_KEY)?.document)?;
         Ok(journal)
     }
 
@@ -346,21 +351,41 @@ impl<'a> Journal<'a> {
                 Err(error) if !error.code().retryable() => error,
                 outcome => return outcome,
             };
-            let mut has_replaced = false;
-            for table in revisions.iter().map(|it| it.table_index).collect::<BTreeSet<_>>() {
-                let table_revisions = revisions.iter_mut().filter(|it| it.table_index == table);
-                let collection = &self.source.tables[table].collection;
-                has_replaced |= hash_unprovable_values(
-                    self.db,
-                    collection,
-                    table_revisions.map(|it| &mut it.document),
-                )?;
-            }
-            if !has_replaced {
+            if !self.move_values_refused_by_indexes(&mut revisions)? {
                 return Err(error
                     .note("the changes stay in the slot; correct this, and start follow again"));
             }
         }
+    }
+
+    /// Returns whether there were any.
+    fn move_values_refused_by_indexes(
+        &mut self,
+        revisions: &mut [PendingRevision],
+    ) -> Result<bool> {
+        let mut has_moved = false;
+        for table in revisions.iter().map(|it| it.table_index).collect::<BTreeSet<_>>() {
+            let collection = &self.source.tables[table].collection;
+            let indexes = ProvableIndexes::read(self.db, collection)?;
+            for revision in revisions.iter_mut().filter(|it| it.table_index == table) {
+                for path in indexes.move_refused_values(&mut revision.document)? {
+                    let note = format!(
+                        "a provable index of {collection} cannot hold a value of {path}. Such values are stored in \
+                         _change.unindexed, and those of columns have a hash in _change.hashed. Queries and sums see null"
+                    );
+                    self.index_notes.entry(note).or_insert(false);
+                    has_moved = true;
+                }
+            }
+        }
+        Ok(has_moved)
+    }
+
+    /// The notes that [`Journal::store_revisions`] has added since the last call.
+    pub fn take_new_notes(&mut self) -> impl Iterator<Item = &str> {
+        self.index_notes.iter_mut().filter_map(|(note, is_reported)| {
+            (!std::mem::replace(is_reported, true)).then_some(&**note)
+        })
     }
 
     fn commit(&mut self, mut writes: OperationList, position: StreamPosition) -> Result<()> {
@@ -420,7 +445,7 @@ impl<'a> Journal<'a> {
         }
         gap_periods::update_gaps(self.db, &events, &mut writes)?;
         if source != self.source {
-            writes.put(&self.name, SOURCE_KEY, Document::from_serialize(&source)?, None);
+            writes.put(&self.name, JOURNAL_SOURCE_KEY, Document::from_serialize(&source)?, None);
         }
         if !writes.is_empty() || position != self.position {
             self.commit(writes, position)?;

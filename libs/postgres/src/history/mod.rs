@@ -3,6 +3,7 @@
 
 mod coverage;
 pub(crate) mod followed_table;
+pub(crate) mod former_keys;
 pub(crate) mod gap_periods;
 pub(crate) mod gaps;
 pub(crate) mod journal;
@@ -12,12 +13,9 @@ pub(crate) mod personal_data_marks;
 pub(crate) mod revision;
 pub(crate) mod row_layout;
 pub(crate) mod target_collection;
+mod unindexed_values;
 
 pub(crate) use blockdb::proof::answer::followed::{
-    CHANGE_METADATA_FIELD, ENDED, MIGRATED_COLUMNS_FIELD, TIME,
+    AFTER_GAP_FIELD, CHANGE_METADATA_FIELD, ENDED, HASHED_COLUMNS_FIELD, MIGRATED_COLUMNS_FIELD,
+    MISSING_COLUMNS_FIELD, TIME, UNINDEXED_VALUES_FIELD,
 };
-
-/// The field of [`CHANGE_METADATA_FIELD`] that lists columns whose values are not known.
-pub(crate) const MISSING_COLUMNS_FIELD: &str = "missing";
-/// The field of [`CHANGE_METADATA_FIELD`] with the hashes of values that the collection cannot hold.
-pub(crate) const HASHED_COLUMNS_FIELD: &str = "hashed";

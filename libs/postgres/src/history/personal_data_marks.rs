@@ -65,8 +65,8 @@ fn propagate_for_collection(
         let has_own_mark = own_fields.get(field).is_some_and(is_marked);
         if !has_own_mark && is_dry_run {
             notes.push(format!(
-                "{name} is not searched for the field {field}, which is another name of a marked column and has no mark yet; \
-                 an erasure marks and searches it"
+                "on a server of an earlier version, {name} is not searched for the field {field}, which is another name of a \
+                 marked column and has no mark yet; an erasure marks and searches it"
             ));
         }
         // The follower has not read the migration, so the journal lacks the rename.
@@ -81,23 +81,36 @@ fn propagate_for_collection(
     Ok(notes)
 }
 
-/// Calls [`propagate_marks`] for each collection, also for those of tables that are not followed any more.
-pub(crate) fn propagate_all(db: &Db, source: &SourceState) -> Result<()> {
+/// Calls [`propagate_marks_if_permitted`] for each collection, also for those of tables that are not followed any more.
+pub(crate) fn propagate_all(db: &Db, source: &SourceState) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
     for followed in source.newest_table_per_collection() {
-        match propagate_marks(db, followed) {
-            // The follower needs no rights for the collection of a former table, which has no `membership` in the
-            // publication.
-            Err(error)
-                if followed.membership.is_none() && error.code() == Code::PermissionDenied => {}
-            result => result?,
-        }
+        // The follower needs no rights for the collection of a former table, which has no `membership` in the
+        // publication.
+        let note = propagate_marks_if_permitted(db, followed)?;
+        notes.extend(note.filter(|_| followed.membership.is_some()));
     }
-    Ok(())
+    Ok(notes)
+}
+
+/// [`propagate_marks`] for a follower. A missing permission must not stop it, so this returns a note instead.
+pub(crate) fn propagate_marks_if_permitted(
+    db: &Db,
+    followed: &FollowedTable,
+) -> Result<Option<String>> {
+    match propagate_marks(db, followed) {
+        Err(error) if error.code() == Code::PermissionDenied => Ok(Some(format!(
+            "the follower may not pass the marks of personal data to the renamed or moved columns of {0}; give its \
+             token the permission configure, or mark them with `blockdb schema set {0} FILE`",
+            followed.collection
+        ))),
+        result => result.map(|()| None),
+    }
 }
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
-pub(crate) fn propagate_marks(db: &Db, followed: &FollowedTable) -> Result<()> {
+fn propagate_marks(db: &Db, followed: &FollowedTable) -> Result<()> {
     // `predecessors` are the other collections that have had this table.
     if followed.renames.is_empty() && followed.predecessors.is_empty() {
         return Ok(());
@@ -158,24 +171,33 @@ impl<'k> SubjectMarks<'k> {
         Ok(SubjectMarks(marks))
     }
 
-    /// Marks the `new_columns` of `table` like those with their names, and returns notes. A key such as `id`
-    /// means something else in each table, so its mark only passes to a copy of its table.
+    /// Marks the `new_columns` of `table` like those with their names, and returns notes. A key such as `id` means
+    /// something else in each table, so its mark only passes from a table that `is_original`: one whose rows `table` is
+    /// known to have.
     pub fn apply_to_new_columns(
         &self,
         db: &Db,
         followed: &FollowedTable,
         table: &Table,
         new_columns: &[&str],
+        is_original: impl Fn(&Table) -> bool,
     ) -> Result<Vec<String>> {
         let own_schema = read_schema(db, &followed.collection)?;
         let mut fields = properties(&own_schema);
         let mut notes = Vec::new();
         for mark in self.0.iter().filter(|it| new_columns.contains(&it.column.as_str())) {
-            let is_key_in_both_tables =
-                mark.table.key == [mark.column.as_str()] && table.key.contains(&mark.column);
-            if (!is_key_in_both_tables || mark.table.has_similar_columns(table))
-                && add_mark(&mut fields, &mark.column, mark.field_schema.clone())
-            {
+            let is_specific_to_table = mark.column.eq_ignore_ascii_case("id")
+                || mark.table.key == [mark.column.as_str()] && table.key.contains(&mark.column);
+            if is_specific_to_table && !is_original(mark.table) {
+                let is_unmarked = !fields.get(&mark.column).is_some_and(is_marked);
+                notes.extend((is_unmarked && table.may_be_copy_of(mark.table)).then(|| {
+                    format!(
+                        "{0} looks like a copy of {1}, whose column {2} is marked as personal. If it has the rows of {1}, mark \
+                         {2} with `blockdb schema set {3} FILE`",
+                        table.name, mark.table.name, mark.column, followed.collection
+                    )
+                }));
+            } else if add_mark(&mut fields, &mark.column, mark.field_schema.clone()) {
                 notes.push(format!(
                     "the column {} of {} is marked as personal, like that of {}",
                     mark.column, table.name, mark.table.name

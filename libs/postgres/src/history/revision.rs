@@ -1,12 +1,12 @@
 //! The document of a revision. A value that the collection cannot hold is replaced by its hash, so that no row stops the
 //! follower.
 
-use blockdb::hosting::text::hex;
-use blockdb::proof::answer::Definition;
-use blockdb::{Db, Document, Object, Result, Value};
-use ring::digest::{SHA256, digest};
+use blockdb::proof::answer::followed::{ColumnComparison, column_hash, compare_column};
+use blockdb::{Document, Object, Result, Value};
 
-use super::{CHANGE_METADATA_FIELD, HASHED_COLUMNS_FIELD, MISSING_COLUMNS_FIELD};
+use super::{
+    CHANGE_METADATA_FIELD, HASHED_COLUMNS_FIELD, MISSING_COLUMNS_FIELD, UNINDEXED_VALUES_FIELD,
+};
 
 pub(crate) struct PendingRevision {
     /// An index into the list of tables in the follower's state (`SourceState::tables`).
@@ -28,30 +28,26 @@ pub(crate) fn encode_revision(mut fields: Object, change_metadata: Object) -> Re
             encoded => return encoded,
         };
         let columns = fields.iter().filter(|(name, _)| *name != CHANGE_METADATA_FIELD);
-        let (name, _) = columns.max_by_key(|(_, value)| value_bytes(value).len()).ok_or(error)?;
+        let (name, _) = columns.max_by_key(|(_, value)| value_size(value)).ok_or(error)?;
         let name = name.to_owned();
         replace_by_hash(&mut fields, &name);
     }
 }
 
-/// The bytes of a text or a binary value, or else the JSON.
-fn value_bytes(value: &Value) -> Vec<u8> {
+/// The bytes of a text or a binary value, or else of the JSON.
+fn value_size(value: &Value) -> usize {
     match value {
-        Value::String(text) => text.clone().into_bytes(),
-        Value::Binary(bytes) => bytes.clone(),
-        other => serde_json::to_vec(other).expect("each value has a JSON text"),
+        Value::String(text) => text.len(),
+        Value::Binary(bytes) => bytes.len(),
+        other => serde_json::to_vec(other).expect("each value has a JSON text").len(),
     }
-}
-
-fn hash(value: &Value) -> Value {
-    format!("sha256:{}", hex(digest(&SHA256, &value_bytes(value)).as_ref())).into()
 }
 
 fn replace_by_hash(fields: &mut Object, name: &str) {
     if let (Some(value), Some(Value::Object(change))) =
         (fields.remove(name), fields.get_mut(CHANGE_METADATA_FIELD))
     {
-        add_hash(change, name, hash(&value));
+        add_hash(change, name, column_hash(&value));
     }
 }
 
@@ -93,7 +89,12 @@ pub(crate) fn move_column(
     fields: &mut Object,
     change_metadata: &mut Object,
 ) -> bool {
-    match (source.remove(name), hashes(source).and_then(|hashes| hashes.get(name))) {
+    let unindexed_value =
+        || change_field(source, UNINDEXED_VALUES_FIELD)?.as_object()?.get(name).cloned();
+    match (
+        unindexed_value().or_else(|| source.remove(name)),
+        hashes(source).and_then(|hashes| hashes.get(name)),
+    ) {
         (Some(value), _) => drop(fields.insert(name, value)),
         (None, Some(hash)) => add_hash(change_metadata, name, hash.clone()),
         (None, None) => return false,
@@ -101,17 +102,16 @@ pub(crate) fn move_column(
     true
 }
 
-/// The columns of `row` that have another value in `stored`. A column that was added after a revision is null there.
+/// The columns of `row` that are known to have another value in `stored`. A column that was added after a revision is
+/// null there.
 pub(crate) fn differing_columns<'r>(
     row: &'r Object,
     stored: &Object,
 ) -> impl Iterator<Item = &'r str> {
     column_names(row).filter(move |name| {
-        let [ours, theirs] = [row, stored].map(|it| it.get(name).unwrap_or(&Value::Null));
-        match [row, stored].map(|it| hashes(it).and_then(|hashes| hashes.get(name)).cloned()) {
-            [None, None] => ours != theirs,
-            [a, b] => a.unwrap_or_else(|| hash(ours)) != b.unwrap_or_else(|| hash(theirs)),
-        }
+        let is_added_as_null =
+            row.get(name).is_some_and(Value::is_null) && column_names(stored).all(|it| it != *name);
+        compare_column(stored, row, name) == ColumnComparison::Changed && !is_added_as_null
     })
 }
 
@@ -132,40 +132,4 @@ pub(crate) fn with_change_field(
     };
     change.insert(name, value);
     encode_revision(row, change)
-}
-
-/// Replaces the values that a provable index of `collection` cannot hold or add, such as arrays and `NaN`. Returns whether there were any.
-pub(crate) fn hash_unprovable_values<'d>(
-    db: &Db,
-    collection: &str,
-    documents: impl Iterator<Item = &'d mut Document>,
-) -> Result<bool> {
-    let indexes = db.collection(collection).describe()?.indexes;
-    let mut has_replaced = false;
-    let mut definitions = Vec::new();
-    for index in indexes.iter().filter(|it| it.provable) {
-        let fields: Vec<&str> = index.fields.iter().map(|it| it.trim_start_matches('-')).collect();
-        // A `Definition` has the fields by which a provable index is sorted, and the field that it sums up.
-        definitions.push(Definition::new(&fields, index.sum.as_deref())?);
-    }
-    for document in documents {
-        for definition in &definitions {
-            if definition.check_record_fits(document.borrowed(), None).is_ok() {
-                continue;
-            }
-            let mut fields = document.try_to_object()?;
-            for (name, value) in
-                fields.clone().iter().filter(|(name, _)| *name != CHANGE_METADATA_FIELD)
-            {
-                let single_field_document =
-                    Document::from_value(&Object::from_iter([(name, value.clone())]))?;
-                if definition.check_record_fits(single_field_document.borrowed(), None).is_err() {
-                    replace_by_hash(&mut fields, name);
-                    has_replaced = true;
-                }
-            }
-            *document = Document::from_value(&fields)?;
-        }
-    }
-    Ok(has_replaced)
 }

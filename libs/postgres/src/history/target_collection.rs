@@ -10,6 +10,10 @@ use super::followed_table::FollowedTable;
 use super::journal::Journal;
 use super::{ENDED, TIME};
 
+const CANNOT_CONFIGURE_NOTE: &str = "the follower cannot configure its collections, because its token lacks the permission \
+    configure or the server is of an earlier version. It stores all changes, but may not be able to set the event time, or to \
+    pass marks of personal data to new columns and tables";
+
 /// Describes a collection; `None` if it does not exist.
 pub(crate) fn describe_collection(db: &Db, name: &str) -> Result<Option<CollectionInfo>> {
     match db.collection(name).describe() {
@@ -128,8 +132,9 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
     Ok(None)
 }
 
-/// Creates the collection, or adds the settings that it lacks.
-pub(crate) fn prepare_collection(db: &Db, followed: &mut FollowedTable) -> Result<()> {
+/// Creates the collection, or adds the settings that it lacks. Returns a note if the follower cannot configure it.
+pub(crate) fn prepare_collection(db: &Db, followed: &mut FollowedTable) -> Result<Option<String>> {
+    let mut note = None;
     let options = CollectionOptions::new().revisions(true).set("ended_field", ENDED);
     let name = &followed.collection;
     let info = match describe_collection(db, name)? {
@@ -143,11 +148,13 @@ pub(crate) fn prepare_collection(db: &Db, followed: &mut FollowedTable) -> Resul
             let options = options.set("personal_keys", followed.has_personal_keys);
             let collection = db.create_collection(name, options.if_not_exists(true))?;
             // Makes PostgreSQL's commit time the `time_field`, if the server supports this.
-            collection.offer_time_field(TIME)?;
+            if !collection.offer_time_field(TIME)? {
+                note = Some(CANNOT_CONFIGURE_NOTE.to_owned());
+            }
             collection.describe()?
         }
     };
     followed.collection_id = info.id;
     followed.has_personal_keys = info.settings.personal_keys;
-    Ok(())
+    Ok(note)
 }

@@ -28,6 +28,9 @@ const LABEL_PARTS_SQL: &str = "SELECT hashtextextended(label, 0) FROM nested JOI
         SELECT e.oid || ' ' || enumlabel FROM pg_enum e WHERE enumtypid = t.oid
         UNION ALL SELECT t.oid || string_agg(' ' || f.attnum || ' ' || f.atttypid, '' ORDER BY f.attnum)
         FROM pg_attribute f WHERE f.attrelid = t.typrelid) labels (label) WHERE label IS NOT NULL ORDER BY 1";
+/// The query for [`Column::label_versions`].
+const LABEL_VERSIONS_SQL: &str = "SELECT hashtextextended(e.oid || ' ' || e.xmin::text, 0)
+        FROM nested JOIN pg_enum e ON enumtypid = nested.oid ORDER BY 1";
 
 /// A table, and what the catalog knows about its use.
 #[derive(Clone, Debug)]
@@ -36,7 +39,7 @@ pub(crate) struct TableDescription {
     /// Why it must not be published, with the statements that help.
     pub problems: Vec<String>,
     /// Why the role cannot read its rows. The stream does not need this.
-    pub permission_problems: Vec<String>,
+    pub permission_problems: Vec<PermissionProblem>,
     /// Whether the role may read the table as a whole, which `LOCK TABLE` requires.
     may_lock: bool,
     pub unreadable_columns: Vec<String>,
@@ -45,12 +48,31 @@ pub(crate) struct TableDescription {
     pub is_owned_by_role: bool,
     /// The transaction that gave it its name.
     pub named_by_xid: Option<String>,
+    /// The transaction that created it.
+    pub created_by_xid: Option<String>,
+    /// False for a view and other relations without a stream of changes.
+    pub is_table: bool,
     pub rows_estimated: u64,
+}
+
+/// A right that the role lacks.
+#[derive(Clone, Debug)]
+pub(crate) struct PermissionProblem {
+    pub fault: String,
+    /// The statement that grants it.
+    pub statement: String,
+}
+
+impl std::fmt::Display for PermissionProblem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}; run `{}`", self.fault, self.statement)
+    }
 }
 
 impl TableDescription {
     pub fn all_problems(&self) -> Vec<String> {
-        [self.problems.as_slice(), &self.permission_problems].concat()
+        let permission_problems = self.permission_problems.iter().map(ToString::to_string);
+        self.problems.iter().cloned().chain(permission_problems).collect()
     }
 
     /// Statements after which a read of the table fails instead of waiting for a lock, so that it cannot be a part of a
@@ -108,6 +130,8 @@ impl TableSearch {
             child_tables: root.heirs.clone(),
             is_owned_by_role: root.is_owned,
             named_by_xid: root.named_by.clone(),
+            created_by_xid: root.created_by.clone(),
+            is_table: matches!(root.kind, 'r' | 'p'),
             rows_estimated: partition_tree(root, &catalog_rows)
                 .filter(|m| m.kind == 'r')
                 .map(|m| m.rows)
@@ -163,6 +187,8 @@ struct CatalogRow {
     is_reachable: bool,
     /// The id of the transaction that gave it its name.
     named_by: Option<String>,
+    /// The id of the transaction that wrote its system columns.
+    created_by: Option<String>,
     /// A unique index that could be its replica identity, as in statements.
     usable_index: Option<String>,
     /// Whether row security applies to the role.
@@ -245,7 +271,8 @@ fn query_catalog_rows(conn: &mut Connection, condition: &str) -> Result<Vec<Cata
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8,
                 'type_name', format_type(atttypid, atttypmod), 'is_sent', attgenerated <> {unsent_generated_kind}, 'fills_old_rows', false,
                 'changed_by', a.xmin::text, 'labels', CASE WHEN atttypid >= 16384 THEN ({NESTED_TYPES_SQL} {LABELS_SQL}) END,
-                'label_parts', CASE WHEN atttypid >= 16384 THEN ARRAY({NESTED_TYPES_SQL} {LABEL_PARTS_SQL}) ELSE '{{}}' END)
+                'label_parts', CASE WHEN atttypid >= 16384 THEN ARRAY({NESTED_TYPES_SQL} {LABEL_PARTS_SQL}) ELSE '{{}}' END,
+                'label_versions', CASE WHEN atttypid >= 16384 THEN ARRAY({NESTED_TYPES_SQL} {LABEL_VERSIONS_SQL}) ELSE '{{}}' END)
                 {live_attributes_sql} AND c.oid = root ORDER BY attnum) AS columns,
             ARRAY(SELECT attname {live_attributes_sql} AND c.oid = root AND NOT has_column_privilege(c.oid, attnum, 'SELECT')) AS unreadable,
             ARRAY(SELECT json_build_object('schema', hn.nspname, 'table', h.relname) FROM pg_inherits
@@ -253,6 +280,7 @@ fn query_catalog_rows(conn: &mut Connection, condition: &str) -> Result<Vec<Cata
                 WHERE inhparent = c.oid AND c.relkind = 'r' ORDER BY h.oid) AS heirs,
             pg_has_role(relowner, 'USAGE') AS is_owned, coalesce(has_schema_privilege(n.oid, 'USAGE'), true) AS is_reachable,
             row_security_active(c.oid) AS hides_rows, (SELECT t.xmin::text FROM pg_type t WHERE t.oid = reltype) AS named_by,
+            (SELECT s.xmin::text FROM pg_attribute s WHERE s.attrelid = c.oid AND s.attnum = -1) AS created_by,
             (SELECT min(quote_ident(x.relname)) FROM pg_index u JOIN pg_class x ON x.oid = u.indexrelid
                 WHERE k.indrelid IS NULL AND u.indrelid = c.oid AND u.indisunique AND u.indimmediate AND u.indisvalid
                 AND u.indpred IS NULL AND u.indexprs IS NULL
@@ -324,20 +352,22 @@ fn publication_problems(
     problems
 }
 
-fn permission_problems(root: &CatalogRow, server: &ServerInfo) -> Vec<String> {
+fn permission_problems(root: &CatalogRow, server: &ServerInfo) -> Vec<PermissionProblem> {
     let name = &root.sql;
     let role = &server.role;
     let mut problems = Vec::new();
     if !root.is_reachable {
         let schema = quote_identifier(&root.schema);
-        problems.push(format!(
-            "the role {role} may not use the schema of {name}; run `GRANT USAGE ON SCHEMA {schema} TO {role};`"
-        ));
+        problems.push(PermissionProblem {
+            fault: format!("the role {role} may not use the schema of {name}"),
+            statement: format!("GRANT USAGE ON SCHEMA {schema} TO {role};"),
+        });
     }
     if root.hides_rows {
-        problems.push(format!(
-            "row security can hide rows of {name} from the role {role}; run `ALTER ROLE {role} BYPASSRLS;`"
-        ));
+        problems.push(PermissionProblem {
+            fault: format!("row security can hide rows of {name} from the role {role}"),
+            statement: format!("ALTER ROLE {role} BYPASSRLS;"),
+        });
     }
     problems
 }

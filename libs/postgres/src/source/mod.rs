@@ -1,6 +1,7 @@
 //! The side of PostgreSQL: its settings, tables, publication, slot and snapshots.
 
 pub(crate) mod catalog;
+mod likeness;
 pub(crate) mod publication;
 pub(crate) mod server;
 pub(crate) mod slot;
@@ -67,8 +68,9 @@ pub(crate) fn unexpected_response_error(cause: &dyn std::fmt::Display) -> Error 
 }
 
 /// Fails with all `problems`, so that the operator can correct them together.
-pub(crate) fn fail_on_problems(problems: &[String]) -> Result<()> {
-    match problems {
+pub(crate) fn fail_on_problems(problems: &[impl ToString]) -> Result<()> {
+    let problems = Vec::from_iter(problems.iter().map(ToString::to_string));
+    match problems.as_slice() {
         [] => Ok(()),
         [problem] => Err(Error::new(Code::PreconditionFailed, problem)),
         _ => {

@@ -48,6 +48,10 @@ pub(crate) struct Column {
     /// A hash of each of these values and composite types. A further value of an enum changes no row.
     #[serde(default)]
     pub label_parts: Vec<i64>,
+    /// A hash of each value of these enums and of the transaction that last named it. It shows a value that was renamed
+    /// and renamed back. Earlier versions did not store it.
+    #[serde(default)]
+    pub label_versions: Vec<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -84,28 +88,6 @@ impl Table {
         self.partitions.iter().any(|partition| partition.oid == oid)
     }
 
-    /// The names of the columns other than the key and times, which most tables have in common.
-    fn distinctive_columns(&self) -> impl Iterator<Item = &str> {
-        let is_time = |column: &Column| matches!(column.type_oid, 1114 | 1184);
-        let columns =
-            self.columns.iter().filter(move |it| !is_time(it) && !self.key.contains(&it.name));
-        columns.map(|column| column.name.as_str())
-    }
-
-    /// The distinctive columns that `other` has too, if these are most of its own. Otherwise none.
-    pub fn shared_columns(&self, other: &Table) -> Vec<&str> {
-        let is_shared = |name: &&str| other.columns.iter().any(|it| it.name == *name);
-        let shared = Vec::from_iter(self.distinctive_columns().filter(is_shared));
-        if shared.len() * 2 > self.distinctive_columns().count() { shared } else { Vec::new() }
-    }
-
-    /// Whether `other` has nearly all distinctive columns of this table, and at most as many more.
-    pub fn has_similar_columns(&self, other: &Table) -> bool {
-        let shared = self.shared_columns(other).len();
-        shared * 4 > self.distinctive_columns().count() * 3
-            && shared * 2 >= other.distinctive_columns().count()
-    }
-
     /// The table in a `FROM` clause. The stream lacks the rows of tables that inherit from it.
     pub fn sql_table_expression(&self) -> String {
         format!("{}{}", if self.is_partitioned { "" } else { "ONLY " }, self.name.to_sql())
@@ -113,13 +95,32 @@ impl Table {
 
     /// Whether the change to the later definition `new` can neither add or remove a key, nor spell one differently.
     pub fn preserves_keys_in(&self, new: &Table) -> bool {
-        let key_column_numbers = |table: &Table| -> Vec<i16> {
-            let columns = table.columns.iter().filter(|column| table.key.contains(&column.name));
-            columns.map(|column| column.number).collect()
-        };
-        key_column_numbers(self) == key_column_numbers(new)
-            && !self.converted_columns(new).any(|column| self.key.contains(&column.name))
+        !self.has_other_key_columns(new)
+            && !self.has_converted_key(new)
             && self.preserves_partitions_in(new)
+    }
+
+    pub fn key_column_numbers(&self) -> Vec<i16> {
+        let columns = self.columns.iter().filter(|column| self.key.contains(&column.name));
+        columns.map(|column| column.number).collect()
+    }
+
+    pub fn has_other_key_columns(&self, new: &Table) -> bool {
+        self.key_column_numbers() != new.key_column_numbers()
+    }
+
+    pub fn has_converted_key(&self, new: &Table) -> bool {
+        self.converted_columns(new).any(|column| self.key.contains(&column.name))
+    }
+
+    /// Whether a key can name another row in the later definition `new`. A wider type of integers keeps the keys.
+    pub fn may_reassign_keys(&self, new: &Table) -> bool {
+        let is_widened = |old: &Column| {
+            let new_type = new.column(old.number).map(|it| it.type_oid);
+            matches!((old.type_oid, new_type), (21, Some(23)) | (21 | 23, Some(20)))
+        };
+        self.has_other_key_columns(new)
+            || self.converted_columns(new).any(|it| self.key.contains(&it.name) && !is_widened(it))
     }
 
     /// The stream has no message when a partition is truncated, dropped, detached or attached.
@@ -191,6 +192,9 @@ impl Table {
             Some(old) if old.changed_by.is_some() && old.labels != column.labels => {
                 DefinitionChange::MetadataOnly
             }
+            Some(old) if old.label_versions != column.label_versions => {
+                DefinitionChange::MetadataOnly
+            }
             Some(old) if old.type_name == column.type_name => DefinitionChange::None,
             Some(_) => DefinitionChange::MetadataOnly,
             None if is_rewritten || column.fills_old_rows => DefinitionChange::AffectsRows,
@@ -227,6 +231,7 @@ impl Column {
                 && self.label_parts.iter().all(|it| new.label_parts.contains(it))
         };
         self.changed_by.is_some() && self.labels != new.labels && !keeps_all_labels()
+            || !self.label_versions.iter().all(|it| new.label_versions.contains(it))
     }
 
     /// Whether its type is `text` or `varchar`, which hold the same values.

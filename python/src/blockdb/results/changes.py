@@ -49,6 +49,8 @@ class Change:
     """The fields that differ, sorted by name."""
     erased_revisions: list[int] = field(default_factory=list)
     """The revisions that the erasure names, or that are missing in the comparison."""
+    unknown_fields: list[str] = field(default_factory=list)
+    """The columns of a followed table whose value is unknown in one of the two revisions."""
 
 
 def change_of(given: dict[str, Any]) -> Change:

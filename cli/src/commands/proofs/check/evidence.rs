@@ -4,7 +4,10 @@
 
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
-use blockdb::proof::answer::followed::{ColumnChange, changed_columns, committed, revision_author};
+use blockdb::proof::answer::followed::{
+    ColumnAuthor, ColumnChange, changed_columns, column_author, committed, revision_author,
+    unknown_columns,
+};
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
 use blockdb_audit::timestamp::TimestampAuthority;
@@ -137,7 +140,7 @@ impl CheckCommand {
 }
 
 /// The rows for a revision that was captured from a PostgreSQL table: one for what a migration has changed,
-/// and one for the rest.
+/// one for changes whose author is unknown, one for the rest, and one for the columns that cannot be compared.
 fn change_rows(
     record: &blockdb::Record,
     previous: Option<&blockdb::Document>,
@@ -166,14 +169,31 @@ fn change_rows(
             serde_json::json!(after).to_string(),
         ]
     };
-    let (migrated_columns, other_columns): (Vec<_>, Vec<_>) =
-        changed_columns(&previous_row, &row).into_iter().partition(|it| it.is_migrated);
+    let changed = changed_columns(&previous_row, &row);
+    // Without the previous revision, the only row has the whole revision, and says that the earlier values are missing.
+    let author_of = |column: &ColumnChange<'_>| match previous {
+        Some(_) => column_author(&previous_row, &row, column.name),
+        None => ColumnAuthor::Transaction,
+    };
+    let columns_by =
+        |author| Vec::from_iter(changed.iter().filter(|it| author_of(it) == author).cloned());
     let operation = record.document.text("_change.op")?.unwrap_or_default();
-    let mut rows = Vec::from_iter(
-        (!migrated_columns.is_empty()).then(|| make_row("migration", None, &migrated_columns)),
-    );
+    let mut rows = Vec::new();
+    for (author, change) in
+        [(ColumnAuthor::Migration, "migration"), (ColumnAuthor::Unknown, "author unknown")]
+    {
+        let columns = columns_by(author);
+        rows.extend((!columns.is_empty()).then(|| make_row(change, None, &columns)));
+    }
+    let other_columns = columns_by(ColumnAuthor::Transaction);
     if rows.is_empty() || !other_columns.is_empty() || operation != "snapshot" {
         rows.push(make_row(operation, revision_author(&row), &other_columns));
+    }
+    let unknown = unknown_columns(&previous_row, &row);
+    if !unknown.is_empty() {
+        let names = format!("cannot be compared: {}", unknown.join(", "));
+        let cells = [&time.to_string(), &record.key, "value unknown", "", &names, ""];
+        rows.push(cells.map(str::to_owned).to_vec());
     }
     Ok(rows)
 }

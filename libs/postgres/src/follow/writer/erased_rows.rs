@@ -57,18 +57,28 @@ impl StreamWriter<'_, '_> {
         } else {
             false
         };
-        if !is_erased {
-            return Ok(false);
+        if is_erased {
+            self.record_skipped_change(table, time)?;
         }
-        if !std::mem::replace(
-            &mut self.erasures_by_table.entry(table).or_default().is_skip_recorded,
-            true,
-        ) {
-            let source = self.journal.source.clone();
-            let event = JournalEvent::for_table("changes_erased", &source.tables[table]);
-            self.journal.commit_source(source, self.journal.position, vec![event])?;
+        Ok(is_erased)
+    }
+
+    /// Records a gap from a change that PostgreSQL committed at `time` to the erasure for which it is skipped. Without
+    /// the gap, a proof of this period would claim to have all changes.
+    pub(super) fn record_skipped_change(&mut self, table: usize, time: Timestamp) -> Result<()> {
+        let erasures = self.erasures_by_table.entry(table).or_default();
+        if Some(time) < erasures.skips_recorded_until {
+            return Ok(());
         }
-        Ok(true)
+        // A gap includes neither of its bounds.
+        let [since, just_after] = [-1, 1].map(|us| Timestamp::from_micros(time.micros() + us));
+        let until = erasures.newest_time().max(Some(just_after));
+        erasures.skips_recorded_until = until;
+        let source = self.journal.source.clone();
+        let event = JournalEvent::for_table("changes_erased", &source.tables[table])
+            .with_field("since", since)
+            .with_field("until", until);
+        self.journal.commit_source(source, self.journal.position, vec![event])
     }
 
     /// Whether the key is personal and has no record. A soft delete of it would bring an erased key back.

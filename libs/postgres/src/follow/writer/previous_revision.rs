@@ -5,9 +5,10 @@ use blockdb::{Code, Document, Object, Result, Value};
 use super::StreamWriter;
 use crate::follow::migration;
 use crate::follow::transaction::RowImage;
-use crate::history::MISSING_COLUMNS_FIELD;
+use crate::history::followed_table::RowSyncState;
 use crate::history::journal::string_array;
-use crate::history::revision::{encode_revision, move_column};
+use crate::history::revision::{encode_revision, move_column, with_change_field};
+use crate::history::{AFTER_GAP_FIELD, MISSING_COLUMNS_FIELD};
 
 impl StreamWriter<'_, '_> {
     /// Adds the large values that an update has not sent. If they are erased or unknown, the revision names their columns.
@@ -84,6 +85,30 @@ impl StreamWriter<'_, '_> {
                     .get(&table)
                     .is_some_and(|it| it.has_changed(&previous, column))
         })
+    }
+
+    /// Lets an update say that the row can have had other changes since the newest revision of `key`.
+    pub(super) fn mark_after_gap(
+        &mut self,
+        table: usize,
+        key: &str,
+        row: Document,
+    ) -> Result<Document> {
+        if self.journal.source.tables[table].rows != RowSyncState::AfterGap {
+            return Ok(row);
+        }
+        let previous_seq = self.newest_revision(table, key.to_owned())?.map(|(seq, _)| seq);
+        let followed = &self.journal.source.tables[table];
+        // A pending revision has no sequence number. It is newer than a running copy.
+        let is_previous_current = followed.copy.is_some()
+            && previous_seq.is_some_and(|seq| {
+                seq.is_none_or(|seq| self.copies.has_copy_reached(followed, seq))
+            });
+        if is_previous_current {
+            Ok(row)
+        } else {
+            with_change_field(row.try_to_object()?, AFTER_GAP_FIELD, true)
+        }
     }
 
     pub(super) fn index_pending(&mut self) {

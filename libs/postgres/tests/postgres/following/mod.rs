@@ -10,6 +10,7 @@ mod erasing;
 mod excluding;
 mod failovers;
 mod gaps;
+mod identities;
 mod oracle;
 mod owning;
 mod protections;
@@ -17,6 +18,7 @@ mod reading;
 mod resuming;
 mod schemas;
 mod seeded;
+mod unknown;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -119,7 +119,7 @@ fn marks_and_erasures_follow_a_rename_and_a_late_exclusion_leaves_clean_revision
     assert!(!history_contains("users", "ada@") && history_contains("users", "cy@"));
 
     // A new table takes the name and the collection, so the old one gets a collection of its own.
-    fixture.run_sql("BEGIN; ALTER TABLE users RENAME TO former; CREATE TABLE users (id int PRIMARY KEY); COMMIT");
+    fixture.run_sql("BEGIN; ALTER TABLE users RENAME TO former; CREATE TABLE users (LIKE former INCLUDING ALL); COMMIT");
     follower.wait_until(|_| !fixture.newest_document_or_null("former", "3").is_null());
     assert!(!history_contains("former", "ada@") && !history_contains("former", "bob@"));
     drop(follower);

@@ -5,7 +5,10 @@
 mod columns;
 mod coverage;
 
-pub use self::columns::{ColumnChange, changed_columns, is_migrated, revision_author};
+pub use self::columns::{
+    ColumnAuthor, ColumnChange, ColumnComparison, changed_columns, column_author, column_hash,
+    compare_column, is_migrated, revision_author, unknown_columns, with_all_columns,
+};
 pub use self::coverage::{Coverage, CoverageWarning, LAG_US_MAX};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
@@ -13,11 +16,22 @@ use crate::proof::{Assessment, CheckStatus};
 
 /// The field that describes the change which a revision records.
 pub const CHANGE_METADATA_FIELD: &str = "_change";
-/// The field of [`CHANGE_METADATA_FIELD`] that lists the columns to which a migration has given other values since the previous
-/// revision.
+/// The field of [`CHANGE_METADATA_FIELD`] that lists the columns to which a migration can have given other values since the
+/// previous revision.
 pub const MIGRATED_COLUMNS_FIELD: &str = "migrated";
+/// The field of [`CHANGE_METADATA_FIELD`] that lists the columns whose values are not known.
+pub const MISSING_COLUMNS_FIELD: &str = "missing";
+/// The field of [`CHANGE_METADATA_FIELD`] with the hashes of the values that are not in their usual fields.
+pub const HASHED_COLUMNS_FIELD: &str = "hashed";
+/// The field of [`CHANGE_METADATA_FIELD`] with the values that a provable index cannot hold, by column. Fields of the
+/// application's message are in an object with the name [`CHANGE_METADATA_FIELD`].
+pub const UNINDEXED_VALUES_FIELD: &str = "unindexed";
+/// The field of [`CHANGE_METADATA_FIELD`] that is set if the row can have had other changes since the previous revision.
+pub const AFTER_GAP_FIELD: &str = "after_gap";
 /// The key of the journal's record that each commit of a follower revises.
 pub const JOURNAL_POSITION_KEY: &str = "position";
+/// The key of the journal's record that describes the followed tables.
+pub const JOURNAL_SOURCE_KEY: &str = "source";
 /// The `ended_field` by which such a collection is known.
 pub const ENDED: &str = "_change.ended";
 /// The field with the time of PostgreSQL's commit.

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::proof::answer::followed::{TIME, changed_columns, revision_author};
+use blockdb::proof::answer::followed::{
+    ColumnAuthor, TIME, changed_columns, column_author, revision_author, with_all_columns,
+};
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Collection, Object, QueryWarnings, Timestamp, doc};
 use blockdb_evidence::{Selection, check, collect};
 use serde_json::{Value, json};
 
-use super::OracleTest;
 use super::audit::AuditLog;
-use crate::following::document_json;
+use super::{LOST_COMMITS, OracleTest};
 
 const DATA_BLOCK_OPENING_TAG: &str = r#"<script type="application/vnd.blockdb.evidence">"#;
 
@@ -95,6 +96,25 @@ impl QueryChecker<'_> {
         codes.map(allowed_by_code).max().unwrap_or(AllowedDifferences::Nothing)
     }
 
+    /// Fails unless the trigger has a change of this cell by the `user`. An insert and a delete concern all columns.
+    fn check_author(&self, steps: [usize; 2], key: &str, column: &str, user: Option<&str>) {
+        let [first_round, last_round] = steps.map(|step| self.test.step_times[step].round);
+        let mut rounds = self.test.allowed_warnings[first_round..=last_round].iter();
+        if user.is_none()
+            || self.test.erased_keys.contains(key)
+            || rounds.any(|it| it.contains(LOST_COMMITS))
+        {
+            return;
+        }
+        let mut entries = self.audit.entries_between(steps[0], steps[1]);
+        let is_confirmed = entries.any(|it| {
+            it.key == key
+                && it.author.as_deref() == user
+                && (it.before[column] != it.row[column] || it.before.is_null() || it.row.is_null())
+        });
+        assert!(is_confirmed, "{user:?} has not changed {column} of {key} in the steps {steps:?}");
+    }
+
     pub fn check_state(&self, step: usize) {
         let query_warnings = QueryWarnings::default();
         let find = self.table().find(doc! {}).unwrap().as_of(self.step_time(step));
@@ -105,8 +125,11 @@ impl QueryChecker<'_> {
             query_warnings.take().iter().map(|it| it.code.as_str()),
         );
         if allowed != AllowedDifferences::All {
-            let actual =
-                to_cells(rows.iter().map(|it| (it.key.clone(), document_json(it))), allowed);
+            let actual = to_cells(
+                rows.iter()
+                    .map(|it| (it.key.clone(), json!(with_all_columns(it.document.to_object())))),
+                allowed,
+            );
             assert_eq!(
                 describe_differences(&actual, &to_cells(self.audit.rows_after_step(step), allowed)),
                 "",
@@ -120,12 +143,19 @@ impl QueryChecker<'_> {
             self.table().warnings_between(self.step_time(after), self.step_time(until)).unwrap();
         let allowed =
             self.allowed_differences(after, until, warnings.iter().map(|it| it.code.as_str()));
+        let changes = self.table().diff(self.step_time(after), self.step_time(until)).unwrap();
+        let changes = Vec::from_iter(changes.map(Result::unwrap));
+        for change in &changes {
+            for field in &change.fields {
+                let key = change.key.as_deref().unwrap();
+                self.check_author([after, until], key, &field.field, field.actor.as_deref());
+            }
+        }
         if allowed == AllowedDifferences::All {
             return;
         }
         let mut state = to_cells(self.audit.rows_after_step(after), allowed);
-        for change in self.table().diff(self.step_time(after), self.step_time(until)).unwrap() {
-            let change = change.unwrap();
+        for change in changes {
             let Some(key) = change.key.clone().filter(|it| !self.test.erased_keys.contains(it))
             else {
                 continue;
@@ -142,13 +172,6 @@ impl QueryChecker<'_> {
                     .entries_between(after, until)
                     .filter(|it| it.key == key && it.before[name] != it.row[name]);
                 if allowed.allows(name) {
-                    // No warning excuses that a user is named for what a migration did.
-                    assert!(
-                        field.actor.is_none()
-                            || json!(field.after).is_null()
-                            || entries.any(|it| it.author == field.actor),
-                        "{name} {context}"
-                    );
                     continue;
                 }
                 let cell = (key.clone(), name.to_owned());
@@ -185,9 +208,6 @@ impl QueryChecker<'_> {
         // The page before the data block is the same in all files, and hashing it would take most of the time.
         let data_block = &evidence.html[evidence.html.rfind(DATA_BLOCK_OPENING_TAG).unwrap()..];
         let checked = check(data_block.as_bytes(), &keys, CheckOptions::default()).unwrap();
-        if allowed == AllowedDifferences::All {
-            return;
-        }
         let previous_documents = checked.previous_documents().unwrap().unwrap();
         let mut actual = Vec::new();
         for record in checked.findings.records.iter().map(|it| &it.record) {
@@ -195,13 +215,19 @@ impl QueryChecker<'_> {
             let before =
                 previous_documents.get(&record.seq).map(|it| it.to_object()).unwrap_or_default();
             for column in changed_columns(&before, &row) {
-                let author = revision_author(&row).filter(|_| !column.is_migrated);
+                let is_by_user =
+                    column_author(&before, &row, column.name) == ColumnAuthor::Transaction;
+                let author = revision_author(&row).filter(|_| is_by_user);
+                self.check_author([after, until], &record.key, column.name, author.as_deref());
                 actual.push(json!([record.key, column.name, column.before, column.after, author]));
             }
         }
+        if allowed == AllowedDifferences::All {
+            return;
+        }
         let mut expected = Vec::new();
         for entry in self.audit.entries_between(after, until) {
-            for name in ["id", "n", "note", "v", "x0", "x1"] {
+            for name in ["id", "n", "note", "body", "v", "x0", "x1"] {
                 expected.push(json!([
                     entry.key,
                     name,

@@ -14,8 +14,8 @@ pub const SCHEMA: &str = "CREATE SCHEMA audit;
         IF TG_OP = 'DELETE' OR OLD.id <> NEW.id THEN INSERT INTO audit.log VALUES (OLD.id, NULL); END IF;
         IF TG_OP <> 'DELETE' THEN INSERT INTO audit.log VALUES (NEW.id, to_jsonb(NEW)); END IF;
         RETURN NULL;
-    END $$;
-    CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION audit.note()";
+    END $$";
+pub const TRIGGER_SQL: &str = "CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION audit.note()";
 /// A migration fires no trigger.
 pub const AUDIT_ALL_ROWS_SQL: &str = "INSERT INTO audit.log SELECT id, to_jsonb(t), NULL FROM t";
 

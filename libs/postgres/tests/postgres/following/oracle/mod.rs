@@ -1,5 +1,6 @@
-//! Random writes, migrations, stops, failovers and erasures on a PostgreSQL with an audit trigger. Earlier states, differences and
+//! Random writes, migrations, renames, swaps, stops, failovers and erasures on a PostgreSQL with an audit trigger. Earlier states, differences and
 //! evidence equal the trigger's table, or have a warning that covers the difference. They have none where nothing has happened.
+//! No warning excuses that a user is named for a change that the trigger does not have.
 //! `BLOCKDB_SEED` is the first seed, and `BLOCKDB_SEEDS` their number.
 
 mod answers;
@@ -7,8 +8,8 @@ mod audit;
 
 use std::collections::BTreeSet;
 
-use blockdb::Timestamp;
 use blockdb::internals::host::simulated::SeededRng;
+use blockdb::{IndexOptions, Timestamp};
 use blockdb_postgres::Settings;
 use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
@@ -16,12 +17,14 @@ use blockdb_test_support::wait;
 use self::answers::QueryChecker;
 use self::audit::AuditLog;
 use super::reading::erase_all_revisions_options;
-use super::{FollowFixture, FollowerHandle, JOURNAL_NAME, SLOT_NAME};
+use super::{FollowFixture, FollowerHandle, JOURNAL_NAME, LARGE_TEXT_SQL, SLOT_NAME};
 
 const ROUNDS: usize = 6;
 const KEY_COUNT: u64 = 12;
+/// Marks a round in `OracleTest::allowed_warnings` in which the trigger's table has lost commits that the history has.
+const LOST_COMMITS: &str = "lost commits";
 /// Each write gives `n` a new value, and no migration changes it.
-const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, v int DEFAULT 1, note text DEFAULT 'a'); CREATE TABLE other (id serial PRIMARY KEY)";
+const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, n int, v int DEFAULT 1, note text DEFAULT 'a', body text); CREATE TABLE other (id serial PRIMARY KEY)";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -49,8 +52,6 @@ struct OracleTest {
     allowed_warnings: Vec<BTreeSet<&'static str>>,
     /// The application does not write them again.
     erased_keys: BTreeSet<String>,
-    /// The keys whose rows may have got another key in this round.
-    moved_keys: BTreeSet<String>,
 }
 
 impl Drop for OracleTest {
@@ -90,16 +91,18 @@ impl OracleTest {
         let id = self.random_key();
         let other = self.random_key();
         let n = self.step_times.len();
-        let statement = match self.rng.next_below(9) {
+        let statement = match self.rng.next_below(11) {
             0 => format!("DELETE FROM t WHERE id = {id}"),
             1 => {
-                self.moved_keys.insert(id.to_string());
                 format!(
                     "UPDATE t SET id = {other}, n = {n} WHERE id = {id} AND NOT EXISTS (SELECT FROM t WHERE id = {other})"
                 )
             }
             2 => "INSERT INTO other DEFAULT VALUES".to_owned(),
             3 => format!("UPDATE t SET n = {n}, v = v + 1000 WHERE id = {id}"),
+            9 => format!("UPDATE t SET n = {n}, body = {LARGE_TEXT_SQL} || {n} WHERE id = {id}"),
+            // The provable index cannot hold this note.
+            10 => format!("UPDATE t SET n = {n}, note = repeat('x', 1100) || {n} WHERE id = {id}"),
             4 | 5 => format!("UPDATE t SET n = {n} WHERE id IN ({id}, {other})"),
             _ => format!(
                 "INSERT INTO t (id, n) VALUES ({id}, {n}) ON CONFLICT (id) DO UPDATE SET n = {n}, note = 'b{n}'"
@@ -115,7 +118,7 @@ impl OracleTest {
         self.allow_warning("migration");
         let column_number = self.rng.next_below(2);
         let n = self.step_times.len();
-        let change = match self.rng.next_below(7) {
+        let change = match self.rng.next_below(9) {
             0 | 1 => format!("ADD IF NOT EXISTS x{column_number} int DEFAULT {n}"),
             2 => format!("ADD IF NOT EXISTS x{column_number} int"),
             3 | 4 => format!("DROP IF EXISTS x{column_number}"),
@@ -123,6 +126,7 @@ impl OracleTest {
                 "ALTER v TYPE {} USING v + id % 2",
                 ["int", "bigint"][column_number as usize]
             ),
+            6 | 7 => "ALTER body TYPE text USING body || 'm'".to_owned(),
             _ => "ALTER note TYPE text USING note || 'm'".to_owned(),
         };
         format!("ALTER TABLE t {change}; {}", audit::AUDIT_ALL_ROWS_SQL)
@@ -146,6 +150,30 @@ impl OracleTest {
             };
             self.run_step(&statements);
         }
+        match self.rng.next_below(16) {
+            0 => self.write_under_another_name(),
+            1 => self.swap_table(),
+            _ => {}
+        }
+    }
+
+    /// A view with the old name serves the application for a while.
+    fn write_under_another_name(&mut self) {
+        self.run_step("ALTER TABLE t RENAME TO renamed; CREATE VIEW t AS TABLE renamed");
+        for _ in 0..3 {
+            let statements = self.random_write_sql();
+            self.run_step(&statements);
+        }
+        self.run_step("DROP VIEW t; ALTER TABLE renamed RENAME TO t");
+    }
+
+    fn swap_table(&mut self) {
+        self.allow_warning("gap");
+        self.run_step(&format!(
+            "CREATE TABLE t_new (LIKE t INCLUDING ALL); INSERT INTO t_new TABLE t; DROP TABLE t; \
+             ALTER TABLE t_new RENAME TO t; {}",
+            audit::TRIGGER_SQL
+        ));
     }
 
     /// The erasure does not wait for the follower.
@@ -154,9 +182,8 @@ impl OracleTest {
             return;
         }
         let key = self.random_key().to_string();
-        if self.moved_keys.contains(&key) {
-            self.allow_warning("gap");
-        }
+        // The follower can have to skip a change of the row.
+        self.allow_warning("gap");
         let t = self.fixture.db.collection("t");
         println!("erasure of {key}");
         t.erase(&[key.as_str()], &erase_all_revisions_options()).unwrap();
@@ -174,7 +201,6 @@ impl OracleTest {
         };
         println!("round {}: {fault:?}", self.allowed_warnings.len());
         self.allowed_warnings.push(BTreeSet::new());
-        self.moved_keys.clear();
         if matches!(fault, Fault::Switchover | Fault::LossyFailover) {
             self.fixture.rebuild_standby_with_slot(&mut self.standby, &mut follower);
         }
@@ -218,6 +244,7 @@ impl OracleTest {
 
     fn fail_over_losing_commits(&mut self, should_migrate: bool) {
         self.allow_warning("gap");
+        self.allow_warning(LOST_COMMITS);
         let end = self.fixture.run_sql("SELECT pg_current_wal_flush_lsn()");
         wait::until("the standby has caught up", || {
             self.fixture
@@ -257,19 +284,20 @@ impl OracleTest {
 fn run(seed: u64) {
     println!("BLOCKDB_SEED={seed}");
     let initial_rows_sql = format!(
-        "SET audit.step = 0; SET audit.author = ada; INSERT INTO t SELECT generate_series(0, {KEY_COUNT}), 0"
+        "SET audit.step = 0; SET audit.author = ada; \
+         INSERT INTO t (id, n, body) SELECT id, 0, CASE WHEN id % 2 = 0 THEN {LARGE_TEXT_SQL} END FROM generate_series(0, {KEY_COUNT}) id"
     );
     let mut test = OracleTest {
         fixture: FollowFixture::with_schema(&format!(
-            "{SCHEMA}; {}; {initial_rows_sql}",
-            audit::SCHEMA
+            "{SCHEMA}; {}; {}; {initial_rows_sql}",
+            audit::SCHEMA,
+            audit::TRIGGER_SQL
         )),
         standby: PostgresServer::new_unstarted(),
         rng: SeededRng::new(seed),
         step_times: Vec::new(),
         allowed_warnings: vec![BTreeSet::new()],
         erased_keys: BTreeSet::new(),
-        moved_keys: BTreeSet::new(),
     };
     test.fixture.sql_sessions = Some(Default::default());
     let mut follower = test.fixture.follow_and_catch_up_with(test.settings());
@@ -277,6 +305,9 @@ fn run(seed: u64) {
         time: test.fixture.wait_until_history_is_complete(&mut follower, "t"),
         round: 0,
     });
+    let t = test.fixture.db.collection("t");
+    t.create_index("by_note", &["note"], IndexOptions::default()).unwrap();
+    t.make_provable("by_note", None).unwrap();
     for _ in 0..ROUNDS {
         follower = test.run_round(follower);
     }
