@@ -70,7 +70,8 @@ fn waiting_deletions_and_changes_of_keys_do_not_bring_an_erased_row_back() {
 
     // PostgreSQL still has this row, under a key that is not erased.
     assert_eq!(fixture.newest_row("t", "40"), json!({"id": 40, "n": 0}));
-    assert_eq!(fixture.warning_codes("t", moved_at), ["gap"]);
+    // One gap is for the skipped changes, and one for the new key.
+    assert_eq!(fixture.warning_codes("t", moved_at), ["gap", "gap"]);
     fixture.assert_no_differences();
 }
 

@@ -167,10 +167,9 @@ impl QueryChecker<'_> {
                 .filter(|it| it.field != "id" && json!(it.before) != json!(it.after))
             {
                 let name = field.field.as_str();
-                let mut entries = self
-                    .audit
-                    .entries_between(after, until)
-                    .filter(|it| it.key == key && it.before[name] != it.row[name]);
+                let mut entries = self.audit.entries_between(after, until).filter(|it| {
+                    it.key == key && (it.before[name] != it.row[name] || it.before.is_null())
+                });
                 if allowed.allows(name) {
                     continue;
                 }
