@@ -12,7 +12,7 @@ use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::gaps::ReplicationState;
 use crate::history::journal::{Journal, JournalEvent, SourceState, StreamPosition, string_array};
 use crate::history::personal_data_marks::SubjectMarks;
-use crate::history::{personal_data_marks, target_collection};
+use crate::history::{former_keys, personal_data_marks, target_collection};
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName};
 use crate::source::catalog::{TableDescription, TableSearch, mark_unused_partitions};
@@ -208,8 +208,12 @@ pub(super) fn prepare<'a>(
             changes.notes.extend(notes?);
             changes.notes.extend(secret_columns_note(table, &new_columns));
         }
+        let replaced = previous_entry.filter(|it| it.table.oid != table.oid);
+        if let Some(replaced) = replaced {
+            changes.notes.extend(former_keys::track_replacement(db, &mut followed, replaced)?);
+        }
         // A swap shows that the table had the rows of the replaced one already in its own collection.
-        if let Some(replaced) = previous_entry.filter(|it| it.table.oid != table.oid)
+        if let Some(replaced) = replaced
             && let Some(shadow) =
                 journal.source.active_tables().find(|it| it.table.oid == table.oid)
             && selection.tables.iter().all(|it| it.followed.collection != shadow.collection)

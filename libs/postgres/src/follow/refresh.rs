@@ -2,7 +2,7 @@
 //! gap. Only then does the journal (the collection with the follower's state) adopt the definition, and a
 //! copy of the table's rows begins. A table is followed while it has a `membership` in the publication.
 
-use blockdb::{LogBound, Result};
+use blockdb::Result;
 
 use super::FollowerContext;
 use super::copies::ActiveCopies;
@@ -10,9 +10,8 @@ use super::prepare::PreparedSession;
 use super::stream::run_stream;
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
-use crate::history::former_keys::FormerKey;
 use crate::history::journal::{JournalEvent, StreamPosition, string_array};
-use crate::history::target_collection;
+use crate::history::{former_keys, target_collection};
 use crate::source::table::{DefinitionChange, Table};
 use crate::source::{server, slot};
 
@@ -60,7 +59,9 @@ pub(super) fn refresh_definitions(
                 JournalEvent::for_table("partition_rewritten", followed).with_field("since", since),
             );
         }
-        track_former_keys(follower, followed, table)?;
+        if let Some(note) = former_keys::track_alteration(follower.db, followed, table)? {
+            follower.progress.warn(&note);
+        }
         followed.adopt_definition(table);
         if followed.awaits_copy() {
             let (log_size, has_records) =
@@ -86,40 +87,6 @@ pub(super) fn refresh_definitions(
         .then_some(catalog.server.now_us));
     let position = StreamPosition { lsn: Some(lsn), checked_us, ..journal.position };
     journal.commit_source(source, position, events).map(|()| has_refreshed)
-}
-
-/// Remembers a key that the later definition `new` replaces, and warns if the copy cannot recognise erased rows.
-fn track_former_keys(
-    follower: FollowerContext<'_>,
-    followed: &mut FollowedTable,
-    new: &Table,
-) -> Result<()> {
-    let old = followed.table.clone();
-    let has_key_changed = old.has_other_key_columns(new) || old.has_converted_key(new);
-    let is_readable = |key: &FormerKey| key.is_readable_in(followed, &old, new);
-    if !has_key_changed && followed.former_keys.iter().all(is_readable) {
-        return Ok(());
-    }
-    let collection = follower.db.collection(&followed.collection);
-    if collection.erasures(LogBound::Open, LogBound::Open)?.is_empty() {
-        return Ok(());
-    }
-    let mut keys = followed.former_keys.clone();
-    if has_key_changed {
-        let (size, _) = target_collection::acknowledged_size(follower.db, &followed.collection)?;
-        keys.push(FormerKey { columns: old.key_column_numbers(), size });
-    }
-    // A collection with personal keys does not know its erased keys.
-    if followed.has_personal_keys || !keys.iter().all(is_readable) {
-        follower.progress.warn(&format!(
-            "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
-             repeat their erasures after the copy",
-            new.name
-        ));
-    }
-    keys.retain(is_readable);
-    followed.former_keys = keys;
-    Ok(())
 }
 
 /// The event for a change that shows in the records.

@@ -94,6 +94,15 @@ impl TableSelection {
                 || selection.unused_collection_name(settings, known, name),
                 |it| it.collection.clone(),
             );
+            if previous_entry.is_none()
+                && let Some(namesake) = known.active_tables().find(|it| it.has_or_had_name(name))
+            {
+                selection.notes.push(format!(
+                    "the renamed table keeps the collection {}, and the new table {name} gets {collection}. Erasures \
+                     in the first do not apply to the second",
+                    namesake.collection
+                ));
+            }
             let mut followed =
                 build_journal_entry(collection, known, has_same_oids, previous_entry, table);
             let is_newly_named = previous_entry.is_none()

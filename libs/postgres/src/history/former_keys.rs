@@ -1,11 +1,12 @@
 //! Recognises an erased row after its table has got another primary key, as long as the table keeps the columns of the
 //! former key.
 
-use blockdb::{Code, Collection, Object, Result, Value};
+use blockdb::{Code, Collection, Db, LogBound, Object, Result, Value};
 use serde::{Deserialize, Serialize};
 
 use super::followed_table::FollowedTable;
 use super::key::record_key;
+use super::target_collection::acknowledged_size;
 use crate::source::table::Table;
 
 /// The types `bigint`, `smallint`, `integer`, `text`, `varchar` and `uuid`. Their values in a record show the text of a key.
@@ -22,7 +23,7 @@ pub(crate) struct FormerKey {
 
 impl FormerKey {
     /// Whether the rows of the later definition `new` still have the values that this key had in `old`.
-    pub fn is_readable_in(&self, followed: &FollowedTable, old: &Table, new: &Table) -> bool {
+    fn is_readable_in(&self, followed: &FollowedTable, old: &Table, new: &Table) -> bool {
         self.columns.iter().all(|number| {
             old.converted_columns(new).all(|it| it.number != *number)
                 && followed
@@ -40,6 +41,71 @@ impl FormerKey {
         let texts: Option<Vec<String>> = self.columns.iter().map(text).collect();
         texts.map(|it| record_key(&Vec::from_iter(it.iter().map(String::as_bytes)))).transpose()
     }
+}
+
+/// Remembers a key that the later definition `new` of the same table replaces. Returns a note if the copy cannot recognise
+/// erased rows.
+pub(crate) fn track_alteration(
+    db: &Db,
+    followed: &mut FollowedTable,
+    new: &Table,
+) -> Result<Option<String>> {
+    let old = followed.table.clone();
+    let has_key_changed = old.has_other_key_columns(new) || old.has_converted_key(new);
+    update(db, followed, has_key_changed.then(|| old.key_column_numbers()), &old, new)
+}
+
+/// [`track_alteration`] for a table that takes the collection of the `replaced` one. Their columns correspond by name.
+pub(crate) fn track_replacement(
+    db: &Db,
+    followed: &mut FollowedTable,
+    replaced: &FollowedTable,
+) -> Result<Option<String>> {
+    let table = followed.table.clone();
+    let new_number = |number: &i16| {
+        let old = replaced.table.column(*number)?;
+        let new = table.columns.iter().find(|it| it.name == old.name)?;
+        (old.type_oid == new.type_oid || old.is_widened_in(new)).then_some(new.number)
+    };
+    // No column has the number 0.
+    let translate =
+        |numbers: &[i16]| Vec::from_iter(numbers.iter().map(|it| new_number(it).unwrap_or(0)));
+    let translate_key = |key: &FormerKey| FormerKey { columns: translate(&key.columns), ..*key };
+    followed.former_keys = replaced.former_keys.iter().map(translate_key).collect();
+    let old_key = translate(&replaced.table.key_column_numbers());
+    let replaced_key = (old_key != table.key_column_numbers()).then_some(old_key);
+    update(db, followed, replaced_key, &table, &table)
+}
+
+/// Adds the columns of the `replaced_key`, and forgets the keys that the definition `new` does not show.
+fn update(
+    db: &Db,
+    followed: &mut FollowedTable,
+    replaced_key: Option<Vec<i16>>,
+    old: &Table,
+    new: &Table,
+) -> Result<Option<String>> {
+    let is_readable = |key: &FormerKey| key.is_readable_in(followed, old, new);
+    if replaced_key.is_none() && followed.former_keys.iter().all(is_readable)
+        || db.collection(&followed.collection).erasures(LogBound::Open, LogBound::Open)?.is_empty()
+    {
+        return Ok(None);
+    }
+    let mut keys = followed.former_keys.clone();
+    if let Some(columns) = replaced_key {
+        keys.push(FormerKey { columns, size: acknowledged_size(db, &followed.collection)?.0 });
+    }
+    // A collection with personal keys does not know its erased keys.
+    let note = (followed.has_personal_keys || !keys.iter().all(is_readable)).then(|| {
+        format!(
+            "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
+             repeat their erasures after the copy",
+            new.name
+        )
+    });
+    keys.retain(is_readable);
+    followed.former_keys = keys;
+    Ok(note)
 }
 
 /// Whether the last revision that `row` had under a former key is erased.

@@ -115,10 +115,8 @@ impl Table {
 
     /// Whether a key can name another row in the later definition `new`. A wider type of integers keeps the keys.
     pub fn may_reassign_keys(&self, new: &Table) -> bool {
-        let is_widened = |old: &Column| {
-            let new_type = new.column(old.number).map(|it| it.type_oid);
-            matches!((old.type_oid, new_type), (21, Some(23)) | (21 | 23, Some(20)))
-        };
+        let is_widened =
+            |old: &Column| new.column(old.number).is_some_and(|it| old.is_widened_in(it));
         self.has_other_key_columns(new)
             || self.converted_columns(new).any(|it| self.key.contains(&it.name) && !is_widened(it))
     }
@@ -232,6 +230,11 @@ impl Column {
         };
         self.changed_by.is_some() && self.labels != new.labels && !keeps_all_labels()
             || !self.label_versions.iter().all(|it| new.label_versions.contains(it))
+    }
+
+    /// Whether `new` has a wider type of integers.
+    pub fn is_widened_in(&self, new: &Column) -> bool {
+        matches!((self.type_oid, new.type_oid), (21, 23) | (21 | 23, 20))
     }
 
     /// Whether its type is `text` or `varchar`, which hold the same values.

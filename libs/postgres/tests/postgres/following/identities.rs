@@ -91,6 +91,14 @@ fn a_new_primary_key_brings_no_erased_row_back() {
     assert_eq!(fixture.newest_row("t", "b")["name"], "Bob");
     assert!(!json!(fixture.revisions("t")).to_string().contains("Ada"));
 
+    fixture.run_sql(
+        "BEGIN; CREATE TABLE next (number serial PRIMARY KEY, LIKE t); INSERT INTO next (id, code, name) TABLE t;
+        UPDATE next SET number = number + 10; DROP TABLE t; ALTER TABLE next RENAME TO t; COMMIT",
+    );
+    fixture.wait_until_history_is_complete(&mut follower, "t");
+    assert_eq!(fixture.newest_row("t", "12")["name"], "Bob");
+    assert!(!json!(fixture.revisions("t")).to_string().contains("Ada"));
+
     fixture.run_sql("ALTER TABLE t DROP id");
     fixture.wait_until_history_is_complete(&mut follower, "t");
     assert_contains_all(&follower.logged_notes(), &["cannot recognise erased rows"]);
