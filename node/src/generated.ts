@@ -245,6 +245,8 @@ export interface SubjectReport {
      * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
      */
     lastingKeys: number
+    /** The number of revisions of a followed table that stay, and name the person as their author. */
+    authored: number
   }[]
   /**
    * Collections that were not searched, because no field of their schema is marked with `x-subject`. Dropped

@@ -373,6 +373,9 @@ class ErasedFrom:
     lasting_keys: int = 0
     """The number of keys that name the person and stay in the log, because the collection does not
     have personal keys."""
+    authored: int = 0
+    """The number of revisions of a followed table that stay, and name the person as their
+    author."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

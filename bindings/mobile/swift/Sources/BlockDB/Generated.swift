@@ -306,6 +306,8 @@ public struct ErasedFrom: Codable, Hashable, Sendable {
     public let mentions: Int64?
     /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
     public let lastingKeys: Int64?
+    /// The number of revisions of a followed table that stay, and name the person as their author.
+    public let authored: Int64?
 }
 
 /// One erasure in the log of a collection.

@@ -31,7 +31,7 @@ impl FollowFixture {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_value_that_was_not_sent_is_no_change_and_no_gap() {
+fn a_value_that_was_not_sent_counts_neither_as_a_change_nor_as_a_gap() {
     let fixture = FollowFixture::with_schema(&format!(
         "CREATE TABLE t (id int PRIMARY KEY, n int, body text); INSERT INTO t VALUES (1, 0, {LARGE_TEXT_SQL})"
     ));

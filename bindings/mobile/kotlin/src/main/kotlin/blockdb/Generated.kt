@@ -365,6 +365,8 @@ data class ErasedFrom(
      * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
      */
     val lastingKeys: Long = 0,
+    /** The number of revisions of a followed table that stay, and name the person as their author. */
+    val authored: Long = 0,
 )
 
 /** One erasure in the log of a collection. */
