@@ -397,11 +397,14 @@ fn match_previous_entries<'k>(
     };
     let has_its_name =
         |entry: &FollowedTable, it: &TableDescription| it.table.name == entry.table.name;
-    // In a swap, one transaction gives both tables their names, and an earlier one has filled the new table. Savepoints
-    // give its statements other transaction ids, so a table with the same columns counts too.
+    // In a swap, one transaction gives both tables their names. A table that this transaction has also created, with other
+    // columns, is unrelated. Savepoints give the statements of a swap other transaction ids, so a table with nearly the same
+    // columns counts too.
     let is_replaced_by = |entry: &FollowedTable, new: &TableDescription| {
         let is_swap = |old: &TableDescription| {
-            old.named_by_xid == new.named_by_xid && new.created_by_xid != new.named_by_xid
+            let is_unrelated = new.created_by_xid == new.named_by_xid
+                && !old.table.shares_most_columns_with(&new.table);
+            old.named_by_xid == new.named_by_xid && !is_unrelated
                 || new.table.has_columns_of(&old.table)
         };
         entry.membership.is_some()

@@ -3,61 +3,84 @@
 
 use super::table::{Column, Table};
 
-/// Tables with unrelated names and other columns are alike only if they share this many distinctive columns.
-const SHARED_COLUMNS_MIN: usize = 3;
+impl Column {
+    fn is_time(&self) -> bool {
+        matches!(self.type_oid, 1114 | 1184)
+    }
+
+    /// Whether it is neither a time nor `id`, which most tables have.
+    fn is_specific(&self) -> bool {
+        !self.is_time() && !self.name.eq_ignore_ascii_case("id")
+    }
+
+    /// Whether it is not a reference either, such as `user_id`, which unrelated tables often share.
+    fn is_distinctive(&self) -> bool {
+        self.is_specific() && !self.name.ends_with("_id") && !self.name.ends_with("Id")
+    }
+}
+
+/// How many columns of one kind a table has, and how many of them another table has too.
+struct Overlap {
+    shared: usize,
+    total: usize,
+}
+
+impl Overlap {
+    fn of(table: &Table, other: &Table, is_counted: impl Fn(&Column) -> bool) -> Overlap {
+        let columns = table.columns.iter().filter(|it| is_counted(it));
+        let is_shared = |column: &&Column| other.columns.iter().any(|it| it.name == column.name);
+        Overlap { shared: columns.clone().filter(is_shared).count(), total: columns.count() }
+    }
+
+    fn is_all(&self) -> bool {
+        self.shared == self.total
+    }
+
+    fn is_nearly_all(&self) -> bool {
+        self.shared * 4 > self.total * 3
+    }
+
+    fn is_most(&self) -> bool {
+        self.shared * 2 > self.total
+    }
+
+    fn is_half_or_more(&self) -> bool {
+        self.shared * 2 >= self.total
+    }
+}
 
 impl Table {
-    /// The names of the columns other than ids and times, which unrelated tables have in common.
-    fn distinctive_columns(&self) -> impl Iterator<Item = &str> {
-        let is_common = |column: &Column| {
-            let name = &column.name;
-            matches!(column.type_oid, 1114 | 1184)
-                || name.eq_ignore_ascii_case("id")
-                || name.ends_with("_id")
-                || name.ends_with("Id")
-        };
-        self.columns.iter().filter(move |it| !is_common(it)).map(|column| column.name.as_str())
-    }
-
-    fn has_column_named(&self, name: &str) -> bool {
-        self.columns.iter().any(|it| it.name == name)
-    }
-
     /// Whether `other` has most of the columns of this table, not counting its key and times.
     pub fn shares_most_columns_with(&self, other: &Table) -> bool {
-        let is_counted =
-            |it: &&Column| !matches!(it.type_oid, 1114 | 1184) && !self.key.contains(&it.name);
-        let columns = self.columns.iter().filter(is_counted);
-        columns.clone().filter(|it| other.has_column_named(&it.name)).count() * 2 > columns.count()
+        Overlap::of(self, other, |it| !it.is_time() && !self.key.contains(&it.name)).is_most()
     }
 
-    /// Whether `other` has all columns of this table.
-    fn has_all_columns_in(&self, other: &Table) -> bool {
-        self.columns.iter().all(|it| other.has_column_named(&it.name))
+    fn has_same_columns_as(&self, other: &Table) -> bool {
+        self.columns.len() == other.columns.len() && Overlap::of(self, other, |_| true).is_all()
     }
 
     /// Whether this table looks like a copy of `original`.
     pub fn may_be_copy_of(&self, original: &Table) -> bool {
-        let distinctive = original.distinctive_columns().count();
-        let shared = original.distinctive_columns().filter(|it| self.has_column_named(it)).count();
-        let has_all_columns = original.has_all_columns_in(self);
-        let has_same_columns = has_all_columns && self.has_all_columns_in(original);
+        let specific = Overlap::of(original, self, Column::is_specific);
+        let distinctive = Overlap::of(original, self, Column::is_distinctive);
+        let has_same_columns = self.has_same_columns_as(original);
         // Tools name their copies like `orders_new`, `_orders_new` and `lhmn_orders`.
         if self.name.table.contains(&original.name.table) {
             return has_same_columns
-                || shared * 2 > distinctive
-                || has_all_columns && original.columns.len() >= SHARED_COLUMNS_MIN;
+                || distinctive.is_most()
+                || specific.shared > 1 && specific.is_most();
         }
-        has_same_columns && distinctive > 0
-            || shared >= SHARED_COLUMNS_MIN
-                && shared * 4 > distinctive * 3
-                && shared * 2 >= self.distinctive_columns().count()
+        has_same_columns && (distinctive.shared > 0 || specific.shared > 1)
+            || specific.shared > 1
+                && distinctive.shared > 0
+                && specific.is_nearly_all()
+                && Overlap::of(self, original, Column::is_specific).is_half_or_more()
     }
 
-    /// Whether this table, which has taken the name of `original`, has nearly all of its columns and few others.
+    /// Whether this table, which has taken the name of `original`, has most of its columns and at most as many others.
     pub fn has_columns_of(&self, original: &Table) -> bool {
-        let shared = original.columns.iter().filter(|it| self.has_column_named(&it.name)).count();
-        original.shares_most_columns_with(self) && shared * 2 > self.columns.len()
-            || original.has_all_columns_in(self) && self.has_all_columns_in(original)
+        self.has_same_columns_as(original)
+            || original.shares_most_columns_with(self)
+                && Overlap::of(self, original, |it| !it.is_time()).is_half_or_more()
     }
 }

@@ -129,3 +129,31 @@ fn one_script_gives_a_role_all_rights_and_secrets_get_a_note() {
     run_advised_statements(&fixture, &follower.status().error.unwrap());
     follower.wait_until(|_| !fixture.newest_document_or_null("later", "1").is_null());
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn erased_and_excluded_rows_stay_out_of_rebuilt_tables_and_of_copies_with_other_names() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE orders (id int PRIMARY KEY, buyer text, total int, note text); INSERT INTO orders VALUES (1, 'SECRET'), (2, 'Bob');
+        CREATE TABLE customers (id int PRIMARY KEY, email text, name text); INSERT INTO customers VALUES (1, 'SECRET');
+        CREATE TABLE visits (id int PRIMARY KEY, patient_id text, doctor_id int); INSERT INTO visits VALUES (1, 'SECRET');
+        CREATE TABLE sessions (id int PRIMARY KEY, session_id text, data text); INSERT INTO sessions VALUES (1, 'SECRET')",
+    );
+    let settings = Settings { exclude: vec!["sessions.*".into()], ..fixture.settings("public.*") };
+    let mut follower = fixture.follow_and_catch_up_with(settings);
+    for name in ["orders", "customers", "visits"] {
+        fixture.db.collection(name).erase(&["1"], &erase_all_revisions_options()).unwrap();
+    }
+    fixture.run_sql(
+        "BEGIN; ALTER TABLE orders RENAME TO former;
+        CREATE TABLE orders (id int PRIMARY KEY, buyer text, note text, cents int, currency text, state text, region text);
+        INSERT INTO orders SELECT id, buyer, note, 5 FROM former;
+        CREATE TABLE clients (LIKE customers INCLUDING ALL, vip bool); INSERT INTO clients TABLE customers;
+        CREATE TABLE appointments (LIKE visits INCLUDING ALL); INSERT INTO appointments TABLE visits;
+        CREATE TABLE store (LIKE sessions INCLUDING ALL, ip text); INSERT INTO store TABLE sessions; COMMIT",
+    );
+    follower.wait_until(|_| fixture.newest_document_or_null("orders", "2")["cents"] == 5);
+    fixture.catch_up(&mut follower);
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    assert!(!fixture.any_revision_contains("SECRET"));
+}

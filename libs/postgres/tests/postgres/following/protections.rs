@@ -9,7 +9,7 @@ use super::{FollowFixture, FollowerHandle};
 
 impl FollowFixture {
     /// Whether any revision of any collection has `text`.
-    fn any_revision_contains(&self, text: &str) -> bool {
+    pub(super) fn any_revision_contains(&self, text: &str) -> bool {
         let names = self.db.collections("").unwrap().into_iter().map(|info| info.name);
         let mut records =
             names.flat_map(|name| self.db.collection(&name).changes(None, None).unwrap());
