@@ -2,7 +2,7 @@
 //! gap. Only then does the journal (the collection with the follower's state) adopt the definition, and a
 //! copy of the table's rows begins. A table is followed while it has a `membership` in the publication.
 
-use blockdb::{LogBound, Result};
+use blockdb::Result;
 
 use super::FollowerContext;
 use super::copies::ActiveCopies;
@@ -11,7 +11,7 @@ use super::stream::run_stream;
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
 use crate::history::journal::{JournalEvent, StreamPosition, string_array};
-use crate::history::target_collection;
+use crate::history::{former_keys, target_collection};
 use crate::source::table::{DefinitionChange, Table};
 use crate::source::{server, slot};
 
@@ -59,15 +59,8 @@ pub(super) fn refresh_definitions(
                 JournalEvent::for_table("partition_rewritten", followed).with_field("since", since),
             );
         }
-        let collection = follower.db.collection(&followed.collection);
-        if has_key_changed(&followed.table, table)
-            && !collection.erasures(LogBound::Open, LogBound::Open)?.is_empty()
-        {
-            follower.progress.warn(&format!(
-                "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
-                 repeat their erasures after the copy",
-                table.name
-            ));
+        if let Some(note) = former_keys::track_alteration(follower.db, followed, table)? {
+            follower.progress.warn(&note);
         }
         followed.adopt_definition(table);
         if followed.awaits_copy() {
@@ -94,12 +87,6 @@ pub(super) fn refresh_definitions(
         .then_some(catalog.server.now_us));
     let position = StreamPosition { lsn: Some(lsn), checked_us, ..journal.position };
     journal.commit_source(source, position, events).map(|()| has_refreshed)
-}
-
-/// Whether the key has other columns or converted values in the later definition `new`.
-fn has_key_changed(old: &Table, new: &Table) -> bool {
-    !old.preserves_keys_in(new)
-        && (old.key != new.key || old.converted_columns(new).any(|it| old.key.contains(&it.name)))
 }
 
 /// The event for a change that shows in the records.

@@ -1,0 +1,86 @@
+//! Whether a new table can hold the rows of another, as the shadow table of an online migration does. PostgreSQL does
+//! not record this, so the answer is a guess. It may keep data out of a history, and never decides what is erased.
+
+use super::table::{Column, Table};
+
+impl Column {
+    fn is_time(&self) -> bool {
+        matches!(self.type_oid, 1114 | 1184)
+    }
+
+    /// Whether it is neither a time nor `id`, which most tables have.
+    fn is_specific(&self) -> bool {
+        !self.is_time() && !self.name.eq_ignore_ascii_case("id")
+    }
+
+    /// Whether it is not a reference either, such as `user_id`, which unrelated tables often share.
+    fn is_distinctive(&self) -> bool {
+        self.is_specific() && !self.name.ends_with("_id") && !self.name.ends_with("Id")
+    }
+}
+
+/// How many columns of one kind a table has, and how many of them another table has too.
+struct Overlap {
+    shared: usize,
+    total: usize,
+}
+
+impl Overlap {
+    fn of(table: &Table, other: &Table, is_counted: impl Fn(&Column) -> bool) -> Overlap {
+        let columns = table.columns.iter().filter(|it| is_counted(it));
+        let is_shared = |column: &&Column| other.columns.iter().any(|it| it.name == column.name);
+        Overlap { shared: columns.clone().filter(is_shared).count(), total: columns.count() }
+    }
+
+    fn is_all(&self) -> bool {
+        self.shared == self.total
+    }
+
+    fn is_nearly_all(&self) -> bool {
+        self.shared * 4 > self.total * 3
+    }
+
+    fn is_most(&self) -> bool {
+        self.shared * 2 > self.total
+    }
+
+    fn is_half_or_more(&self) -> bool {
+        self.shared * 2 >= self.total
+    }
+}
+
+impl Table {
+    /// Whether `other` has most of the columns of this table, not counting its key and times.
+    pub fn shares_most_columns_with(&self, other: &Table) -> bool {
+        Overlap::of(self, other, |it| !it.is_time() && !self.key.contains(&it.name)).is_most()
+    }
+
+    fn has_same_columns_as(&self, other: &Table) -> bool {
+        self.columns.len() == other.columns.len() && Overlap::of(self, other, |_| true).is_all()
+    }
+
+    /// Whether this table looks like a copy of `original`.
+    pub fn may_be_copy_of(&self, original: &Table) -> bool {
+        let specific = Overlap::of(original, self, Column::is_specific);
+        let distinctive = Overlap::of(original, self, Column::is_distinctive);
+        let has_same_columns = self.has_same_columns_as(original);
+        // Tools name their copies like `orders_new`, `_orders_new` and `lhmn_orders`.
+        if self.name.table.contains(&original.name.table) {
+            return has_same_columns
+                || distinctive.is_most()
+                || specific.shared > 1 && specific.is_most();
+        }
+        has_same_columns && (distinctive.shared > 0 || specific.shared > 1)
+            || specific.shared > 1
+                && distinctive.shared > 0
+                && specific.is_nearly_all()
+                && Overlap::of(self, original, Column::is_specific).is_half_or_more()
+    }
+
+    /// Whether this table, which has taken the name of `original`, has most of its columns and at most as many others.
+    pub fn has_columns_of(&self, original: &Table) -> bool {
+        self.has_same_columns_as(original)
+            || original.shares_most_columns_with(self)
+                && Overlap::of(self, original, |it| !it.is_time()).is_half_or_more()
+    }
+}
