@@ -338,3 +338,13 @@ fn a_folder_that_has_lost_its_journal_is_refused() {
     shell.write("blockdb-auditor/journal.jsonl", "");
     assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
 }
+
+#[test]
+fn a_check_that_comes_first_after_a_harmless_restore_warns_and_does_not_fail() {
+    let shell = audited_database(
+        "blockdb backup saved && blockdb hold set pay a && blockdb hold set pay b",
+    );
+    restore(&shell, "saved");
+    shell.run_ok("blockdb prove pay p-1 -o receipt");
+    assert_prints(&shell, "check receipt", 0, &["warning below", "has lost the legal hold"]);
+}

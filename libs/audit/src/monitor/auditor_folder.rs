@@ -189,6 +189,15 @@ impl AuditorFolder {
             .map(|_| true)
     }
 
+    /// Verifies the new entries of the database, and stores their findings. It does nothing without a database, or if a
+    /// monitor runs in the folder.
+    pub fn verify_new_entries(&self) -> Result<()> {
+        match self.database_address().map(|address| self.catch_up(address)) {
+            Some(Err(error)) if error.code() != Code::Locked => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Runs one round. Returns its state, and its worst open problem.
     fn catch_up(&self, address: &DatabaseAddress) -> Result<(MonitorState, Option<Error>)> {
         let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;

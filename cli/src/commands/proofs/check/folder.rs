@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::path::Path;
 
-use blockdb::proof::{Assessment, Reader};
+use blockdb::proof::{Assessment, Reader, VerifierKeys};
 use blockdb::{Code, Reason};
 use blockdb_audit::monitor::{AuditCommand, AuditorFolder};
 
@@ -20,15 +20,28 @@ impl CheckCommand {
         path: &Path,
         output: &mut Output,
     ) -> CommandResult {
-        let keys = folder.trusted_keys()?;
-        // `memory` is the history that the auditor has verified before.
-        let reader = Reader { memory: Some(folder), ..Reader::new(&keys) };
         let headline = Cell::new(None);
         let save_checkpoint = |assessment: &Assessment, note: Option<&str>| {
             headline.set(Some(assessment.headline()));
             note.map_or(Ok(()), |note| folder.save_checkpoint(note))
         };
-        let result = self.check_with_reader(reader, &save_checkpoint, path, output);
+        let mut check = |keys: &VerifierKeys| {
+            // `memory` is the history that the auditor has verified before.
+            let reader = Reader { memory: Some(folder), ..Reader::new(keys) };
+            self.check_with_reader(reader, &save_checkpoint, path, output)
+        };
+        let keys = folder.trusted_keys()?;
+        let mut result = check(&keys);
+        // A restore can explain another history. A round names it, and follows a log that has lost no record.
+        if let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+            && error.reason() == Some(Reason::OtherHistory)
+        {
+            folder.verify_new_entries()?;
+            let new_keys = folder.trusted_keys()?;
+            if path.is_file() && new_keys.to_string() != keys.to_string() {
+                result = check(&new_keys);
+            }
+        }
 
         let file_name = path.file_name().unwrap_or_default().to_string_lossy();
         let record = |verdict: &str| {
