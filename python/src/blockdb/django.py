@@ -18,7 +18,7 @@ from django.conf import settings
 from django.core.signals import request_started
 from django.db import connections
 from django.db.backends.signals import connection_created
-from django.db.models.signals import post_init
+from django.db.models.signals import post_init, post_save
 from django.http import HttpRequest
 from django.urls import Resolver404, resolve
 
@@ -53,7 +53,8 @@ class WhoMiddleware:
         if self._is_async:
             markcoroutinefunction(self)
         if apps.is_installed("django.contrib.auth"):
-            post_init.connect(_remember_loaded_name, sender=settings.AUTH_USER_MODEL)
+            for signal in (post_init, post_save):
+                signal.connect(_remember_loaded_name, sender=settings.AUTH_USER_MODEL)
 
     def user(self, request: HttpRequest) -> object:
         """The name of the user, or None. It is read before each write, so a view can sign in.

@@ -43,12 +43,16 @@ export function columnAuthor(
   if (!isFollowed(after)) return 'transaction'
   const exists = (row?: JsonObject) => isFollowed(row) && change(row, 'ended') === undefined
   const isUpdate = change(after, 'op') === 'update'
+  const now = own(withAllColumns(after), column)
+  if (listed(after, 'migrated').includes(column)) {
+    // PostgreSQL sends only the combined result of a migration and the next update.
+    return isUpdate && now !== undefined ? 'unknown' : 'migration'
+  }
   if (before && exists(before) && exists(after)) {
     // An update cannot add or remove a column.
-    const [old, now] = [before, after].map(row => own(withAllColumns(row), column))
+    const old = own(withAllColumns(before), column)
     if (old === undefined ? now === null : now === undefined) return 'migration'
   }
-  if (listed(after, 'migrated').includes(column)) return isUpdate ? 'unknown' : 'migration'
   const lacksReplacedRow =
     change(after, 'after_gap') !== undefined ||
     (!exists(before) && change(after, 'old_key') === undefined)

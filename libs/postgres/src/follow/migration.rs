@@ -137,8 +137,15 @@ pub(super) fn mark_migrated_columns(
     };
     // Readers of earlier versions take a missing value for a removed one, and must not name the user for its return.
     let completed = unsent_columns(previous).into_iter().filter(|name| fields.contains(name));
-    let changed =
-        differing_columns(&fields, previous).chain(completed).filter(|name| has_changed(name));
+    // A null in a new column can be the work of a user who has removed its default.
+    let is_update = row.text("_change.op")? == Some("update");
+    let added_as_null = column_names(&fields).filter(|name| {
+        is_update
+            && fields.get(name).is_some_and(Value::is_null)
+            && column_names(previous).chain(unsent_columns(previous)).all(|it| it != *name)
+    });
+    let changed = differing_columns(&fields, previous).chain(completed).chain(added_as_null);
+    let changed = changed.filter(|name| has_changed(name));
     let migrated: Vec<String> =
         changed.chain(column_names(previous).filter(is_dropped)).map(str::to_owned).collect();
     if migrated.is_empty() {

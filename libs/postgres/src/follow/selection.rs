@@ -403,7 +403,7 @@ fn match_previous_entries<'k>(
     let is_replaced_by = |entry: &FollowedTable, new: &TableDescription| {
         let is_swap = |old: &TableDescription| {
             let is_unrelated = new.created_by_xid == new.named_by_xid
-                && !old.table.shares_most_columns_with(&new.table);
+                && !new.table.has_several_columns_of(&old.table);
             old.named_by_xid == new.named_by_xid && !is_unrelated
                 || new.table.has_columns_of(&old.table)
         };

@@ -5,7 +5,8 @@ use super::table::{Column, Table};
 
 impl Column {
     fn is_time(&self) -> bool {
-        matches!(self.type_oid, 1114 | 1184)
+        // The types are `timestamp`, `timestamptz` and `date`. A date such as a birthday is specific to its table.
+        matches!(self.type_oid, 1114 | 1184) || self.type_oid == 1082 && self.name.ends_with("_at")
     }
 
     /// Whether it is neither a time nor `id`, which most tables have.
@@ -77,10 +78,18 @@ impl Table {
                 && Overlap::of(self, original, Column::is_specific).is_half_or_more()
     }
 
-    /// Whether this table, which has taken the name of `original`, has most of its columns and at most as many others.
+    /// Whether this table has most of the columns of `original`, and these are more than one.
+    pub fn has_several_columns_of(&self, original: &Table) -> bool {
+        let overlap = Overlap::of(original, self, Column::is_specific);
+        overlap.shared > 1 && (overlap.is_most() || original.shares_most_columns_with(self))
+    }
+
+    /// Whether this table, which has taken the name of `original`, looks like a new form of it.
     pub fn has_columns_of(&self, original: &Table) -> bool {
+        let kept = Overlap::of(original, self, Column::is_specific);
+        let own = Overlap::of(self, original, Column::is_specific);
         self.has_same_columns_as(original)
-            || original.shares_most_columns_with(self)
-                && Overlap::of(self, original, |it| !it.is_time()).is_half_or_more()
+            || kept.shared > 1 && kept.is_all()
+            || original.shares_most_columns_with(self) && own.is_half_or_more()
     }
 }

@@ -157,3 +157,24 @@ fn erased_and_excluded_rows_stay_out_of_rebuilt_tables_and_of_copies_with_other_
     assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
     assert!(!fixture.any_revision_contains("SECRET"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_table_with_all_columns_replaces_another_but_one_shared_column_is_not_enough() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE tags (id int PRIMARY KEY, name text, created_at date); INSERT INTO tags VALUES (1, 'old');
+        CREATE TABLE t (id int PRIMARY KEY, mail text, name text); INSERT INTO t VALUES (1, 'SECRET'), (2, 'bob')",
+    );
+    drop(fixture.start_following("tags,t"));
+    fixture.db.collection("t").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    fixture.run_sql(
+        "BEGIN; ALTER TABLE tags RENAME TO labels;
+        CREATE TABLE tags (id int PRIMARY KEY, name text, created_at date, post_id int, color text); COMMIT;
+        CREATE TABLE next (LIKE t INCLUDING ALL, a int, b int, c int, d int); INSERT INTO next TABLE t;
+        ALTER TABLE t RENAME TO former; ALTER TABLE next RENAME TO t; UPDATE labels SET name = 'new'",
+    );
+    let _follower = fixture.start_following("tags,t");
+    assert_eq!(fixture.newest_row("tags", "1")["name"], "new");
+    assert_eq!(fixture.tables_with_missed_changes(), ["t"]);
+    assert!(!fixture.any_revision_contains("SECRET"));
+}

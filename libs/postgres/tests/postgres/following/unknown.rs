@@ -74,6 +74,11 @@ fn an_edit_is_not_booked_as_a_migration_after_a_rewrite() {
     fixture.run_sql("ALTER TABLE t ALTER n SET DEFAULT 1; VACUUM FULL t");
     drop(fixture.start_following("t"));
     assert_eq!(authors(&fixture.change_in_revision("1", 3)), ["n unknown"]);
+
+    fixture.run_sql("ALTER TABLE t ADD filled int DEFAULT 4");
+    fixture.run_sql(&as_user("ada", "UPDATE t SET filled = NULL"));
+    drop(fixture.start_following("t"));
+    assert_eq!(authors(&fixture.change_in_revision("1", 4)), ["filled unknown"]);
 }
 
 #[test]

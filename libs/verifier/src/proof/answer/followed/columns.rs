@@ -195,13 +195,16 @@ pub fn column_author(before: &Object, after: &Object, column: &str) -> ColumnAut
     let lacks_replaced_row = change_metadata_field(after, AFTER_GAP_FIELD).is_some()
         || (before.is_empty() || is_soft_deleted(before))
             && change_metadata_field(after, "old_key").is_none();
-    if compare_column(before, after, column) == ColumnComparison::Unknown {
+    // PostgreSQL sends only the combined result of a migration and the next update.
+    let is_combined_with_migration = is_update
+        && is_listed(after, MIGRATED_COLUMNS_FIELD, column)
+        && !matches!(StoredColumn::read(after, column), StoredColumn::Absent);
+    if compare_column(before, after, column) == ColumnComparison::Unknown
+        || is_combined_with_migration
+    {
         ColumnAuthor::Unknown
-    } else if is_added_or_dropped(before, after, column) {
+    } else if is_migrated(before, after, column) {
         ColumnAuthor::Migration
-    } else if is_listed(after, MIGRATED_COLUMNS_FIELD, column) {
-        // PostgreSQL sends only the combined result of a migration and the next update.
-        if is_update { ColumnAuthor::Unknown } else { ColumnAuthor::Migration }
     } else if is_update && lacks_replaced_row {
         ColumnAuthor::Unknown
     } else {
