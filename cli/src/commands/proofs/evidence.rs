@@ -30,7 +30,7 @@ Example:
   blockdb evidence people --filter '{\"$key\": \"ada\"}' --all-revisions -o ada.html
   blockdb evidence orders --since 2026-03 --until 2026-03 -o march.html
   blockdb evidence orders --since 2026-03 --until 2026-03 -o march.period
-  blockdb evidence orders --since 2026-03 --until 2026-03 --time paid_at -o paid.period
+  blockdb evidence orders --since 2026-03 --time paid_at -o paid.period
   blockdb check case-17.html --verifier-key auditor.key
 
 A period without a filter has every revision and erasure in it, and the proof

@@ -51,7 +51,7 @@ enum StateLine {
     Import(ImportTarget),
     File(FileState),
     Name(PathState),
-    Table(TableState),
+    Table(Box<TableState>),
     Batch(Vec<FileState>),
     Stored,
 }
@@ -222,7 +222,7 @@ impl ImportStateFile {
             text.extend(to_json_line(&StateLine::Name(path_state.clone())));
         }
         for table in self.tables_by_content_id.values() {
-            text.extend(to_json_line(&StateLine::Table(table.clone())));
+            text.extend(to_json_line(&StateLine::Table(Box::new(table.clone()))));
         }
         self.replace(&text)?;
         Ok(pending_sources)
@@ -315,7 +315,7 @@ impl ImportStateFile {
             self.import_target = Some(target);
         }
         for (content_id, structure) in std::mem::take(&mut batch.tables_by_content_id) {
-            let line = StateLine::Table(TableState { file: content_id, structure });
+            let line = StateLine::Table(Box::new(TableState { file: content_id, structure }));
             text.extend(to_json_line(&line));
             self.apply(line);
         }
@@ -425,7 +425,7 @@ impl ImportStateFile {
             }
             StateLine::Name(path_state) => self.set_path_state(path_state),
             StateLine::Table(table) => {
-                self.tables_by_content_id.insert(table.file.clone(), table);
+                self.tables_by_content_id.insert(table.file.clone(), *table);
             }
             StateLine::Batch(files) => {
                 self.mark_batch_committed();
