@@ -175,7 +175,11 @@ impl RestoreCommand {
         let source = report.source.as_ref().unwrap_or(&self.dir).display();
         print_note(cli.output, &format!("restored the state of {time} from {source}"));
         // Without these options, the restore can be a trial.
-        if self.replace || self.erasures.is_some() {
+        #[cfg(feature = "server")]
+        let replaces_server = self.replace;
+        #[cfg(not(feature = "server"))]
+        let replaces_server = false;
+        if replaces_server || self.erasures.is_some() {
             let text = "legal holds and retention rules that were set after this time are lost; set them again";
             print_note(cli.output, text);
         }
