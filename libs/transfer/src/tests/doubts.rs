@@ -57,6 +57,10 @@ impl Fixture {
     }
 }
 
+fn skipping() -> ImportOptions {
+    ImportOptions { on_existing: crate::OnExisting::Skip, ..Default::default() }
+}
+
 #[test]
 fn headings_and_subtotals_of_a_ledger_and_a_journal_are_left_out() {
     let ledger = ",Date,Type,Name,Debit,Credit\nRent,,,,,\n,2026-01-15,Check,Ada,100.00,\n,2026-01-16,Check,Bob,200.00,\n\
@@ -273,12 +277,12 @@ fn another_account_is_a_question_but_another_period_is_not() {
         )
     };
     let fixture = Fixture::new();
-    fixture.import(&statement("Checking 111", 15));
+    fixture.import_with(&statement("Checking 111", 15), &skipping());
     fixture.import(&statement("Checking 111", 31));
     fixture.answer(&statement("Main 111", 31), "same account");
     fixture.import(&statement("Main 111", 31));
     fixture.answer(&statement("Savings 222", 31), "in each record");
-    assert_eq!(fixture.values("Account"), json!([null, null, null, null, "Savings 222"]));
+    assert_eq!(fixture.values("Account"), json!([null, "Savings 222"]));
 }
 
 #[test]
@@ -295,7 +299,7 @@ fn an_account_is_found_in_titles_and_small_tables() {
             )
         };
         let fixture = Fixture::new();
-        fixture.import(&statement("1", "15"));
+        fixture.import_with(&statement("1", "15"), &skipping());
         fixture.import(&statement("1", "31"));
         assert!(fixture.question(&statement("2", "31")).cause.contains("account"));
     }
@@ -305,10 +309,8 @@ fn an_account_is_found_in_titles_and_small_tables() {
 fn the_constant_field_of_another_account_is_a_question() {
     let statement =
         |account: &str| format!("Account:,{account}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n");
-    let options = ImportOptions {
-        add_fields: vec![("Account".into(), "Savings".into())],
-        ..Default::default()
-    };
+    let options =
+        ImportOptions { add_fields: vec![("Account".into(), "Savings".into())], ..skipping() };
     let fixture = Fixture::new();
     fixture.import_with(&statement("Savings 222"), &options);
     let files = fixture.write_file("b.csv", &statement("Other 333"));
@@ -323,4 +325,105 @@ fn a_duration_is_not_a_time_of_day() {
         fixture.import(&format!("Date,{name},Text\n2026-01-15,7:30,a\n"));
         assert_eq!(fixture.values("_event_time"), json!([null]), "{name}");
     }
+}
+
+#[test]
+fn a_changing_title_is_not_an_account() {
+    for titles in [
+        ["Account statement 20260301-20260331", "Account statement 20260401-20260430"],
+        ["Card statement 202603", "Card statement 202604"],
+        ["Account summary,Balance 15000", "Account summary,Balance 16250"],
+        ["Gift card report,Run 100231", "Gift card report,Run 100232"],
+        ["IBAN:,DE89 3704 0044 0532 0130 00", "IBAN:,DE89370400440532013000"],
+        ["IBAN DE89 3704 0044 0532 0130 00", "IBAN DE89370400440532013000"],
+    ] {
+        let fixture = Fixture::new();
+        for title in titles {
+            let text = format!("{title}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n");
+            fixture.import_with(&text, &skipping());
+        }
+        assert_eq!(fixture.values("Text"), json!(["Fee"]), "{titles:?}");
+    }
+}
+
+#[test]
+fn another_account_is_no_question_if_no_row_can_be_lost() {
+    let statement =
+        |account: &str| format!("Account:,{account}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n");
+    let fixture = Fixture::new();
+    fixture.import(&statement("1111"));
+    let report = fixture.import(&statement("2222"));
+    assert!(report.inserted == 1 && report.notes.concat().contains("several accounts"));
+    let files = fixture.write_file("b.csv", &statement("2222"));
+    assert!(import_files(&fixture.db, "c", &files, &skipping()).is_err());
+
+    let fixture = Fixture::new();
+    for account in ["1111", "2222"] {
+        let text = format!("Account:,{account}\nDate,Account,Amount\n2026-01-10,{account},-5.00\n");
+        assert_eq!(fixture.import_with(&text, &skipping()).inserted, 1);
+    }
+}
+
+#[test]
+fn files_of_two_accounts_are_only_refused_if_they_share_a_row() {
+    let fixture = Fixture::new();
+    let import = |second_text: &str| {
+        let files = [("1111", "Fee"), ("2222", second_text)].map(|(account, text)| {
+            let text = format!("Account:,{account}\nDate,Text,Amount\n2026-01-10,{text},-5.00\n");
+            fixture.write_file(&format!("{account}.csv"), &text)
+        });
+        import_files(&fixture.db, "c", &files.concat(), &skipping())
+    };
+    assert_eq!(import("Tea").unwrap().inserted, 2);
+    assert_eq!(import("Tea").unwrap().unchanged, 2);
+    assert!(import("Fee").unwrap_err().detail().contains("stored only once"));
+}
+
+#[test]
+fn the_status_and_the_time_of_a_response_are_not_the_data_of_a_record() {
+    let items = r#"[{"id":1,"created_at":"2026-03-01T10:00:00Z"},{"id":2,"created_at":"2026-03-02T10:00:00Z"}]"#;
+    let response = |fields: &str| format!(r#"{{{fields},"data":{items}}}"#);
+    for fields in [
+        r#""status":"success","message":"OK","code":200"#,
+        r#""totalPages":3,"number":1,"last":false,"sort":{"sorted":false}"#,
+        r#""generated_at":"2026-03-03T00:00:00Z","count":2"#,
+        r#""meta":{"api_version":"2","generated":"2026-03-03T00:00:00Z","took_ms":4}"#,
+    ] {
+        let fixture = Fixture::new();
+        assert_eq!(fixture.import(&response(fields)).inserted, 2, "{fields}");
+        assert_eq!(fixture.import(&response(fields).replace(items, "[]")).inserted, 0, "{fields}");
+    }
+    for fields in [r#""status":"success","total":200"#, r#""totalPages":3,"number":4711"#] {
+        assert!(Fixture::new().question(&response(fields)).cause.contains("list of objects"));
+    }
+
+    let keyed = ImportOptions { key_field: Some("id".into()), ..skipping() };
+    let fixture = Fixture::new();
+    let report = fixture.import_with(&response(r#""region":"north""#), &keyed);
+    assert!(report.inserted == 2 && report.notes.concat().contains(r#"without "region""#));
+    assert_eq!(fixture.import_with(&response(r#""region":"south""#), &keyed).unchanged, 2);
+    let fixture = Fixture::new();
+    fixture.import_with(&format!(r#"{{"id":7,"name":"R-7","payments":{items}}}"#), &keyed);
+    assert_eq!(fixture.values("name"), json!(["R-7"]));
+}
+
+#[test]
+fn gaps_do_not_contradict_dates_with_points_or_a_confirmed_order() {
+    let table = |day: &str| {
+        format!("Date,Amount\n{day}/04/2026,1.50\n{day}/05/2026,1.50\n{day}/07/2026,1.50\n")
+    };
+    let fixture = Fixture::new();
+    fixture.import(&table("15").replace('/', "."));
+    assert_eq!(fixture.import(&table("03").replace('/', ".")).inserted, 3);
+    let fixture = Fixture::new();
+    fixture.import(&table("15"));
+    fixture.answer(&table("03"), "as before");
+    assert!(fixture.import(&table("04")).notes.concat().contains("could also be"));
+}
+
+#[test]
+fn row_numbers_that_are_compared_get_a_note() {
+    let text = "#,Date,Text,Amount\n3,2026-01-12,a,5.00\n2,2026-01-11,b,6.00\n";
+    let report = Fixture::new().import_with(text, &skipping());
+    assert!(report.notes.concat().contains("does not count 1, 2, 3"), "{report:?}");
 }

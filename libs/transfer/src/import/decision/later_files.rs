@@ -5,6 +5,7 @@ use std::path::Path;
 
 use blockdb::{Code, Error, Result, Value};
 
+use super::accounts::AccountFile;
 use super::paginated_json::{JsonOutline, list_ambiguity_error};
 use super::time::InputSample;
 use super::{FileLookahead, date_order};
@@ -23,7 +24,9 @@ const COMPARED_DATES_MAX: usize = 200;
 fn suggested_format(dates: &[Value], format: Option<&str>) -> Option<String> {
     let format = format?;
     let order = DateOrder::from_format(format).filter(|it| *it != DateOrder::Year)?;
-    date_order::suggests_other_order(dates, order)
+    // Dates with points hardly ever begin with the month, so gaps alone are no sign of that.
+    let is_usual = format.starts_with("%d.") && !date_order::has_proof(dates);
+    (!is_usual && date_order::suggests_other_order(dates, order))
         .then(|| date_order::exchange_day_and_month(format))
 }
 
@@ -33,7 +36,7 @@ fn separate_import_error(path: &Path, difference: &str) -> Error {
 }
 
 impl ImportRequest {
-    fn check_not_cancelled(&self) -> Result<()> {
+    pub(super) fn check_not_cancelled(&self) -> Result<()> {
         match self.messages.observer.is_cancelled() {
             true => Err(Error::new(Code::Unavailable, "the import was interrupted")),
             false => Ok(()),
@@ -49,22 +52,30 @@ impl ImportRequest {
             return Ok(false);
         };
         let list_path = lookahead.records_path().unwrap_or_default();
-        let is_page_list = profile.is_page_list || profile.records_at.is_none();
+        let mut is_page_list = profile.is_page_list || profile.records_at.is_none();
+        let mut has_noted = false;
         for path in &lookahead.paths {
             self.check_not_cancelled()?;
             let outline = JsonOutline::read(path, lookahead.encoding, &RecordsLocation::TopLevel);
             let Some(lost_fields) = outline.lost_fields(&list_path) else { continue };
-            if is_page_list {
-                return Err(list_ambiguity_error(
-                    &list_path,
-                    Some(lost_fields),
-                    &self.table_options.doubts,
+            if is_page_list && outline.may_lose_data(&list_path) {
+                if !outline.has_key_only_in_items(&list_path, self.options.key_field.as_deref()) {
+                    return Err(list_ambiguity_error(
+                        &list_path,
+                        Some(lost_fields),
+                        &self.table_options.doubts,
+                    ));
+                }
+                is_page_list = false;
+            }
+            if !std::mem::replace(&mut has_noted, true) {
+                self.messages.note(&format!(
+                    "only the items of {list_path:?} are stored, without {lost_fields}"
                 ));
             }
-            self.messages.note(&format!(
-                "only the items of {list_path:?} are stored, without {lost_fields}"
-            ));
-            break;
+            if !is_page_list {
+                break;
+            }
         }
         Ok(is_page_list)
     }
@@ -121,6 +132,12 @@ impl ImportRequest {
         else {
             return Ok(());
         };
+        if self.stored_import_profile.profile.time_format.as_deref() == Some(format) {
+            self.messages.note(&format!(
+                "the dates in {field:?} are read as {format} like earlier ones, but could also be {suggested}"
+            ));
+            return Ok(());
+        }
         let choices = [
             AmbiguityChoice::new(
                 format!("they are written as {suggested}"),
@@ -177,17 +194,15 @@ impl ImportRequest {
         }
     }
 
-    /// Looks at the files after the first one, so that their questions also come before anything is stored. `first_table` is the
-    /// table of the first file.
-    pub(super) fn check_other_files(
+    /// Looks at the files after the first one, so that their questions also come before anything is stored. Returns those
+    /// that name an account.
+    pub(super) fn check_other_files<'l>(
         &self,
-        lookahead: &FileLookahead,
-        first_table: Option<&TableStructure>,
+        lookahead: &'l FileLookahead,
         time_field: Option<&str>,
         time_format: Option<&str>,
-    ) -> Result<()> {
-        let first_account =
-            first_table.and_then(|it| it.account.as_ref()).filter(|_| !self.is_account_confirmed());
+    ) -> Result<Vec<AccountFile<'l>>> {
+        let mut account_files = Vec::new();
         let order = time_format.and_then(DateOrder::from_format);
         let mut undated_paths = Vec::new();
         for path in lookahead.paths.iter().skip(1) {
@@ -204,15 +219,8 @@ impl ImportRequest {
                         .record_and_make_error(cause, question.choices));
                 }
             };
-            if let Some((first, account)) =
-                first_account.zip(table.as_ref().and_then(|it| it.account.as_ref()))
-                && first != account
-            {
-                return Err(separate_import_error(
-                    path,
-                    &format!("is from the account {account:?} instead of {first:?}"),
-                ));
-            }
+            let account = table.as_ref().and_then(|it| it.account.clone());
+            account_files.extend(account.map(|it| (path.as_path(), it)));
             let Some(field) = time_field else { continue };
             // Opening a table has shown its columns, and often its order of day and month.
             let is_settled = |table: &TableStructure| {
@@ -249,6 +257,6 @@ impl ImportRequest {
                 path.display()
             ));
         }
-        Ok(())
+        Ok(account_files)
     }
 }

@@ -254,10 +254,6 @@ impl ImportRequest {
                 "none of the first documents has a JSON object in {field:?}; {UNPACK_OPTION} leaves lists and other values unchanged"
             ));
         }
-        let accounts = self.check_account(table.as_deref())?;
-        if !is_export {
-            self.check_has_added_fields(&documents)?;
-        }
         let input = InputSample {
             items,
             documents: &documents,
@@ -294,9 +290,14 @@ impl ImportRequest {
         let derived_source_field =
             time.derived.as_ref().and_then(|it| it.fields.first()).map(String::as_str);
         let time_field = derived_source_field.or(new_field).or(date_field.as_deref());
-        if let Some(lookahead) = lookahead.filter(|_| !is_export) {
-            let format = self.options.time_format.as_deref().or(date_format.as_deref());
-            self.check_other_files(lookahead, table.as_deref(), time_field, format)?;
+        let format = self.options.time_format.as_deref().or(date_format.as_deref());
+        let other_account_files = match lookahead.filter(|_| !is_export) {
+            Some(lookahead) => self.check_other_files(lookahead, time_field, format)?,
+            None => Vec::new(),
+        };
+        let accounts = self.check_accounts(&input, &other_account_files)?;
+        if !is_export {
+            self.check_has_added_fields(&documents)?;
         }
         let has_numeric_dates = match time_field {
             Some(field) => changed_reading::has_numeric_dates(&input, field)?,

@@ -1,6 +1,6 @@
 //! Looks at the first objects of a JSON file: whether they are pages of a web API with the records in a list, and in which
 //! order they have their fields. The fields around the list are not stored, so an object is only taken for a page if each of
-//! them is one that pages have.
+//! them is one that pages have. Where the list looks like records, the status and the time of a response are accepted too.
 
 use std::fmt;
 use std::path::Path;
@@ -30,6 +30,8 @@ const PAGING_NAME_PARTS: &str = "nextpage nexttoken nextlink nextcursor nextforw
 const ENVELOPE_FIELD_NAMES: &str = "kind apiversion metadata meta links next previous count page offset limit cursor etag object ok success";
 /// Texts in an object such as `metadata` that only concern the request.
 const REQUEST_FIELD_NAMES: &str = "requestid resourceversion continue";
+/// The status of a successful HTTP request.
+const HTTP_OK: usize = 200;
 
 /// A field of an object.
 struct Field {
@@ -45,6 +47,9 @@ enum Shape {
     /// An integer without a sign.
     Count(usize),
     Link,
+    /// A text that only says that a request has succeeded.
+    Success,
+    Time,
     Object(Vec<Field>),
     /// A list of objects: its length, and its first items.
     List(usize, Vec<Object>),
@@ -90,12 +95,26 @@ fn parse_fields(text: &str, levels: usize) -> serde_json::Result<Vec<Field>> {
 }
 
 impl Shape {
+    fn of_text(text: &str) -> Shape {
+        let is_time = || {
+            text.parse::<jiff::Timestamp>().is_ok() || text.parse::<jiff::civil::DateTime>().is_ok()
+        };
+        if text.eq_ignore_ascii_case("ok") || text.eq_ignore_ascii_case("success") {
+            Shape::Success
+        } else if text.contains(':') && is_time() {
+            Shape::Time
+        } else {
+            Shape::Other
+        }
+    }
+
     fn of(json: &str, levels: usize) -> Shape {
         let mut characters = json.chars().filter(|it| !it.is_whitespace());
         match (characters.next(), characters.next()) {
             (Some('n'), _) | (Some('['), Some(']')) | (Some('{'), Some('}')) => Shape::Empty,
             (Some('t' | 'f'), _) => Shape::Flag,
             (Some('"'), _) if json.starts_with("\"/") || json.starts_with("\"http") => Shape::Link,
+            (Some('"'), _) => Shape::of_text(json.trim_matches('"')),
             (Some('{'), _) if levels > 0 => {
                 parse_fields(json, levels - 1).map_or(Shape::Other, Shape::Object)
             }
@@ -171,7 +190,38 @@ impl Field {
                 (is_envelope || has_page_field) && fields.iter().all(describes_request)
             }
             Shape::List(..) => is_envelope && (has_paging || list.has_usual_list_name()),
-            Shape::Other => is_envelope,
+            Shape::Success | Shape::Time | Shape::Other => is_envelope,
+        }
+    }
+
+    /// Whether this field only concerns the response with `list` and the `others`, and so cannot be the data of a record.
+    fn describes_response(&self, list: &Field, others: &[&Field]) -> bool {
+        let has_paging = others.iter().any(|it| it.is_paging());
+        match (&self.shape, &list.shape) {
+            _ if self.describes_page(list, has_paging) => true,
+            (Shape::Success, _) | (Shape::Time, Shape::Empty) => true,
+            (Shape::Time, Shape::List(_, items)) => has_times(items),
+            (Shape::Count(HTTP_OK), _)
+                if self.normalized_name().ends_with("code") || self.is_one_of("status") =>
+            {
+                true
+            }
+            // The number of a page is at most the number of pages.
+            (Shape::Count(number), _) if self.is_one_of("number") => others.iter().any(|it| {
+                it.is_one_of("totalpages")
+                    && matches!(it.shape, Shape::Count(pages) if *number <= pages)
+            }),
+            (Shape::Object(fields), _) if self.is_one_of(ENVELOPE_FIELD_NAMES) => {
+                fields.iter().all(|it| {
+                    it.is_one_of(REQUEST_FIELD_NAMES)
+                        || it.describes_page(list, true)
+                        || it.describes_response(list, others)
+                })
+            }
+            (Shape::Object(fields), _) => {
+                has_paging && fields.iter().all(|it| matches!(it.shape, Shape::Flag))
+            }
+            _ => false,
         }
     }
 }
@@ -261,6 +311,29 @@ impl JsonOutline {
         })
     }
 
+    /// Whether a field around the list at `path` could be the data of a record.
+    pub fn may_lose_data(&self, path: &str) -> bool {
+        let mut splits = self.objects.iter().filter_map(|it| split_at_list(it, path));
+        splits.any(|(others, list)| !others.iter().all(|it| it.describes_response(list, &others)))
+    }
+
+    /// Whether the items at `path` have the key, and the objects around them have neither that nor an id. The items must also
+    /// have their own times or come in pages, because the parts of a document can have keys too.
+    pub fn has_key_only_in_items(&self, path: &str, key_field: Option<&str>) -> bool {
+        let Some(key) = key_field.and_then(|it| it.split(['.', ',']).next()) else { return false };
+        let mut splits = self.objects.iter().filter_map(|it| split_at_list(it, path));
+        splits.all(|(others, list)| {
+            let has_key = match &list.shape {
+                Shape::List(_, items) => {
+                    items.iter().all(|it| it.contains(key))
+                        && (has_times(items) || others.iter().any(|it| it.is_paging()))
+                }
+                _ => true,
+            };
+            has_key && !others.iter().any(|it| it.name == key || it.is_one_of("id key uuid"))
+        })
+    }
+
     /// The path of the only list of objects, if the file is a single object.
     pub fn only_list_path(&self) -> Option<String> {
         let [object] = &self.objects[..] else { return None };
@@ -323,8 +396,16 @@ impl JsonOutline {
                 doubtful_paths.push(path);
             }
         }
+        let mut keyed_paths =
+            doubtful_paths.iter().filter(|it| self.has_key_only_in_items(it, key_field));
+        if let (Some(path), None) = (keyed_paths.next(), keyed_paths.next()) {
+            return Ok(Some(path.clone()));
+        }
         match &doubtful_paths[..] {
             [] => Ok(None),
+            [path] if self.lost_fields(path).is_some() && !self.may_lose_data(path) => {
+                Ok(Some(path.clone()))
+            }
             [path] => Err(list_ambiguity_error(path, self.lost_fields(path), ambiguities)),
             several => {
                 let lists = several.iter().map(|it| {

@@ -31,6 +31,7 @@ pub struct ContentKeyGenerator {
     occurrence_counts: HashMap<[u8; 16], u32>,
     has_noted_duplicate: bool,
     has_noted_row_numbers: bool,
+    has_noted_other_numbers: bool,
 }
 
 impl ContentKeyGenerator {
@@ -46,6 +47,7 @@ impl ContentKeyGenerator {
             occurrence_counts: HashMap::new(),
             has_noted_duplicate: false,
             has_noted_row_numbers: false,
+            has_noted_other_numbers: false,
         }
     }
 
@@ -82,6 +84,16 @@ impl ContentKeyGenerator {
                 "the column {column:?} counts 1, 2, 3, so rows are compared without it"
             ));
         }
+        if let Some([column, ..]) = comparison.columns()
+            && self.fields.is_empty()
+            && comparison.may_have_row_number()
+            && comparison.ignored_column().is_none()
+            && !std::mem::replace(&mut self.has_noted_other_numbers, true)
+        {
+            batch.add_note(format!(
+                "from {line} on, the column {column:?} does not count 1, 2, 3, so it is compared; a stored row with another number is stored again"
+            ));
+        }
         let missing_fields_error = || Error::invalid("the document has none of the key fields");
         let hash =
             self.next_hash(document, comparison.columns())?.ok_or_else(missing_fields_error)?;
@@ -99,7 +111,7 @@ impl ContentKeyGenerator {
 
     /// Returns `None` if all fields of the key are missing. A whole row has
     /// these `columns`, or else all fields.
-    pub(super) fn next_hash(
+    pub fn next_hash(
         &mut self,
         document: &Document,
         columns: Option<&[String]>,

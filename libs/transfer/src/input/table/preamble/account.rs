@@ -8,9 +8,18 @@ use crate::input::table::values::{begins_with_date, is_data_value, is_month};
 const ACCOUNT_WORDS: &str = "account card iban konto kontonummer compte cuenta conto rekening";
 /// A statement shows at least so many digits of a card.
 const NUMBER_DIGITS_MIN: usize = 4;
+/// Shorter words, such as `No.` or `in`, do not change what a label names.
+const LABEL_WORD_LETTERS_MIN: usize = 3;
 
+/// Whether a text announces an account or its number. `Account summary` and `Card statement` do not.
 fn is_label(text: &str) -> bool {
-    number::has_word(text, ACCOUNT_WORDS) && !number::has_word(text, "balance")
+    let last_word = text
+        .split(|it: char| !it.is_alphabetic())
+        .rfind(|it| it.chars().count() >= LABEL_WORD_LETTERS_MIN && *it != "ending")
+        .unwrap_or_default();
+    number::has_word(text, ACCOUNT_WORDS)
+        && !number::has_word(text, "balance")
+        && (number::has_word(last_word, ACCOUNT_WORDS) || number::is_code_field_name(last_word))
 }
 
 /// Whether a word belongs to a period or a balance, which change with each statement.
@@ -32,9 +41,21 @@ fn numbers_in(text: &str) -> impl Iterator<Item = &str> {
     text.split(' ').filter(has_digits).filter(|it| !is_changing(it))
 }
 
+/// The number that directly follows a label in a title such as `Statement for account 1234 5678 from March`.
+fn number_in_title(title: &str) -> Vec<&str> {
+    let words = Vec::from_iter(title.split_whitespace());
+    let has_digit = |word: &&str| word.contains(|it: char| it.is_ascii_digit());
+    let follows_label = |at: &usize| has_digit(&words[*at]) && is_label(&words[..*at].join(" "));
+    let Some(start) = (1..words.len()).find(follows_label) else { return Vec::new() };
+    let groups = words[start..].iter().copied().take_while(|it| has_digit(it) && !is_changing(it));
+    let groups = Vec::from_iter(groups);
+    let digit_count = groups.concat().bytes().filter(u8::is_ascii_digit).count();
+    if digit_count >= NUMBER_DIGITS_MIN { groups } else { Vec::new() }
+}
+
 /// Whether a row is the header of a small table, such as `Account name,Account number`.
 fn is_header(row: &TextRow) -> bool {
-    let label_count = row.cells.iter().filter(|it| is_label(it)).count();
+    let label_count = row.cells.iter().filter(|it| number::has_word(it, ACCOUNT_WORDS)).count();
     (row.nonempty_count() > 2 || label_count > 1) && !row.cells.iter().any(|it| is_data_value(it))
 }
 
@@ -46,9 +67,9 @@ fn account_in(row: &TextRow) -> Vec<&str> {
         .flat_map(|it| it.splitn(2, ':'))
         .map(str::trim)
         .filter(|it| !it.is_empty());
-    let Some(label) = parts.next().filter(|it| is_label(it)) else { return Vec::new() };
-    let mut account = Vec::from_iter(numbers_in(label));
-    if account.is_empty() && !number::has_word(label, "statement") {
+    let Some(label) = parts.next() else { return Vec::new() };
+    let mut account = number_in_title(label);
+    if account.is_empty() && is_label(label) && !number::has_word(label, "statement") {
         let value = parts.next().unwrap_or_default();
         match value.split(' ').any(is_changing) {
             true => account.extend(numbers_in(value)),
