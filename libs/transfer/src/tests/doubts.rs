@@ -347,7 +347,7 @@ fn a_changing_title_is_not_an_account() {
 }
 
 #[test]
-fn another_account_is_no_question_if_no_row_can_be_lost() {
+fn another_account_is_accepted_if_no_row_can_be_lost() {
     let statement =
         |account: &str| format!("Account:,{account}\nDate,Text,Amount\n2026-01-10,Fee,-5.00\n");
     let fixture = Fixture::new();

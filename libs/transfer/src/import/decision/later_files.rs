@@ -24,7 +24,7 @@ const COMPARED_DATES_MAX: usize = 200;
 fn suggested_format(dates: &[Value], format: Option<&str>) -> Option<String> {
     let format = format?;
     let order = DateOrder::from_format(format).filter(|it| *it != DateOrder::Year)?;
-    // Dates with points hardly ever begin with the month, so gaps alone are no sign of that.
+    // Dates with points hardly ever begin with the month, so gaps alone do not suggest that.
     let is_usual = format.starts_with("%d.") && !date_order::has_proof(dates);
     (!is_usual && date_order::suggests_other_order(dates, order))
         .then(|| date_order::exchange_day_and_month(format))
