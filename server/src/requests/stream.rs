@@ -90,6 +90,11 @@ impl<T: Send + 'static> ChunkSender<T> {
         self.sender.is_closed()
     }
 
+    /// Waits until the client has disconnected.
+    pub async fn closed(&self) {
+        self.sender.closed().await;
+    }
+
     fn slow_client_error(&self) -> Error {
         let idle_ms = self.idle_timeout.as_millis();
         let detail = format!(

@@ -22,7 +22,7 @@ const LOSS_ALERT_DURATION: Duration = Duration::from_secs(3600);
 /// Forwarding at one moment. The counts are those of this process.
 #[derive(Clone, Debug, Default)]
 pub struct ForwardStatus {
-    /// Whether this node forwards. Otherwise it stands by.
+    /// Whether this node forwards. Otherwise another node should.
     pub is_active: bool,
     /// The age of the oldest event that waits. `None` if it is unknown.
     pub lag: Option<Duration>,
