@@ -64,7 +64,9 @@ pub async fn stream_feed(
     let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
     let task = spawn(async move {
         let _permit = permit;
-        stream_live_changes(reader, commits, &sender, start_us, accepts_stale).await
+        sender
+            .until_closed(stream_live_changes(reader, commits, &sender, start_us, accepts_stale))
+            .await
     });
     let messages = with_producer_error(app, receiver, task);
     Ok(Response::new(Box::pin(messages.map(move |message| message.map_err(to_status)))))

@@ -90,9 +90,13 @@ impl<T: Send + 'static> ChunkSender<T> {
         self.sender.is_closed()
     }
 
-    /// Waits until the client has disconnected.
-    pub async fn closed(&self) {
-        self.sender.closed().await;
+    /// Runs `producer` until the client disconnects. An idle feed would notice this only at its next heartbeat, and
+    /// keep its place in the tenant's limit until then.
+    pub async fn until_closed(&self, producer: impl Future<Output = Result<()>>) -> Result<()> {
+        tokio::select! {
+            result = producer => result,
+            () = self.sender.closed() => Ok(()),
+        }
     }
 
     fn slow_client_error(&self) -> Error {

@@ -117,11 +117,7 @@ pub async fn stream_events(
     };
     let task = spawn(async move {
         let _permit = permit;
-        // An idle feed would otherwise keep its place in the tenant's limit until the next heartbeat.
-        tokio::select! {
-            result = feed.run(commits) => result,
-            () = feed.sender.closed() => Ok(()),
-        }
+        feed.sender.until_closed(feed.run(commits)).await
     });
     let stream = with_producer_error(&call.app, receiver, task)
         .map(|chunk| Ok::<_, Infallible>(chunk.unwrap_or_else(error_event)));
