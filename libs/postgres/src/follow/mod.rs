@@ -18,6 +18,7 @@ mod permission_script;
 mod prepare;
 mod reader;
 mod refresh;
+mod replacements;
 mod rollback;
 mod selection;
 mod shadow_tables;

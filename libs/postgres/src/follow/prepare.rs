@@ -300,7 +300,11 @@ fn inspect_source(
             mark_unused_partitions(conn, &followed.table, table)?;
         }
     }
-    let mut selection = TableSelection::from_catalog(settings, &listing, source, &server, &found);
+    let protected =
+        existing_journal.as_ref().map(|it| shadow_tables::protected_collections(it, &found));
+    let protected = protected.transpose()?.unwrap_or_default();
+    let mut selection =
+        TableSelection::from_catalog(settings, &listing, source, &server, &found, &protected);
     existing_journal.iter().try_for_each(|it| {
         shadow_tables::protect_copied_rows(it, &server, &found, &mut selection)
     })?;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::hosting::collections::is_similar_name;
 
+use super::replacements::Replacements;
 use crate::exclusion_patterns::{Exclusion, matches_pattern};
 use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::journal::SourceState;
@@ -63,13 +64,14 @@ pub(super) fn build_search(
 }
 
 impl TableSelection {
-    /// `found` is the result of [`build_search`].
+    /// `found` is the result of [`build_search`]. `protected_collections` is explained in [`Replacements`].
     pub fn from_catalog(
         settings: &Settings,
         table_list: &TableList,
         known: &SourceState,
         server: &ServerInfo,
         found: &[TableDescription],
+        protected_collections: &BTreeSet<String>,
     ) -> TableSelection {
         let mut selection = TableSelection::default();
         // OIDs of the journal are valid only for the server whose `identity` it has recorded.
@@ -77,8 +79,10 @@ impl TableSelection {
         selection.gather_exclusions(table_list, known, found);
         selection.collect_excluded_tables(table_list, known, has_same_oids, found);
         let listed = selection.resolve_listed_tables(table_list, known, server, found);
+        let replacements =
+            Replacements { table_list, known, has_same_oids, found, protected_collections };
         for (described, previous_entry) in
-            listed.iter().zip(match_previous_entries(known, has_same_oids, found, &listed))
+            listed.iter().zip(replacements.match_previous_entries(&listed))
         {
             let table = &described.table;
             let name = &described.table.name;
@@ -88,6 +92,18 @@ impl TableSelection {
                     "another table has taken the former name and the collection of {name}, so {name} is not followed any \
                      more; to follow it, add it to the list of tables"
                 ));
+                continue;
+            }
+            let is_related = has_same_oids
+                && known
+                    .tables
+                    .iter()
+                    .any(|it| it.table.oid == table.oid || is_partition_related(it, table));
+            if previous_entry.is_none()
+                && !is_related
+                && let Some(reason) = replacements.reason_to_wait(name)
+            {
+                selection.mark_unfollowed(name, &reason);
                 continue;
             }
             let collection = previous_entry.map_or_else(
@@ -125,11 +141,6 @@ impl TableSelection {
                 permission_problems.extend(described.permission_problems.iter().cloned());
                 permission_problems.extend(read_permission_problem(&followed, described, server));
             }
-            let is_related = has_same_oids
-                && known
-                    .tables
-                    .iter()
-                    .any(|it| it.table.oid == table.oid || is_partition_related(it, table));
             if previous_entry.is_none_or(|it| it.membership.is_none())
                 && !table_list.names.contains(name)
                 && !is_related
@@ -382,50 +393,6 @@ fn storage_problems(followed: &FollowedTable, table: &Table) -> Vec<String> {
         problems.push(format!("the table {name} cannot be stored: {cause}; rename or exclude it"));
     }
     problems
-}
-
-/// For each table, the entry whose collection it continues. A collection belongs to its table. It passes to another one with its name
-/// only in a swap, or if its table has no use for it.
-fn match_previous_entries<'k>(
-    known: &'k SourceState,
-    has_same_oids: bool,
-    found: &[TableDescription],
-    listed: &[&TableDescription],
-) -> Vec<Option<&'k FollowedTable>> {
-    let is_its_table = |entry: &FollowedTable, it: &TableDescription| {
-        has_same_oids && it.table.oid == entry.table.oid
-    };
-    let has_its_name =
-        |entry: &FollowedTable, it: &TableDescription| it.table.name == entry.table.name;
-    // In a swap, one transaction gives both tables their names. A table that this transaction has also created, with other
-    // columns, is unrelated. Savepoints give the statements of a swap other transaction ids, so a table with nearly the same
-    // columns counts too.
-    let is_replaced_by = |entry: &FollowedTable, new: &TableDescription| {
-        let is_swap = |old: &TableDescription| {
-            let is_unrelated = new.created_by_xid == new.named_by_xid
-                && !new.table.has_several_columns_of(&old.table);
-            old.named_by_xid == new.named_by_xid && !is_unrelated
-                || new.table.has_columns_of(&old.table)
-        };
-        entry.membership.is_some()
-            && has_its_name(entry, new)
-            && found.iter().find(|it| is_its_table(entry, it)).is_none_or(is_swap)
-    };
-    let mut unclaimed_entries = known.newest_table_per_collection();
-    let mut previous_entries = vec![None; listed.len()];
-    for continues in [
-        &is_replaced_by as &dyn Fn(&FollowedTable, &TableDescription) -> bool,
-        &is_its_table,
-        &has_its_name,
-    ] {
-        unclaimed_entries.retain(|entry| {
-            let claimant = (0..listed.len()).find(|index| {
-                previous_entries[*index].is_none() && continues(entry, listed[*index])
-            });
-            claimant.map(|index| previous_entries[index] = Some(*entry)).is_none()
-        });
-    }
-    previous_entries
 }
 
 /// Whether one of the two is or was a partition of the other.

@@ -4,11 +4,14 @@
 //! decides. The journal, the collection with the follower's state, remembers a twin, because later migrations
 //! can hide the likeness.
 
+use std::collections::BTreeSet;
+
 use blockdb::{LogBound, Result};
 
 use super::selection::TableSelection;
 use crate::history::followed_table::FollowedTable;
 use crate::history::journal::Journal;
+use crate::history::personal_data_marks::SubjectMarks;
 use crate::history::target_collection::describe_collection;
 use crate::source::catalog::TableDescription;
 use crate::source::server::ServerInfo;
@@ -62,30 +65,68 @@ fn inherit_from_similar_tables(journal: &Journal<'_>, new_entry: &mut FollowedTa
     new_entry.record_excluded_columns(&table);
 }
 
-/// Names a table whose erased or excluded rows `new_entry` may have.
+/// Names a table whose erased, personal or excluded rows `new_entry` may have.
 fn find_original_table(
     journal: &Journal<'_>,
     excluded: &[&Table],
     new_entry: &FollowedTable,
 ) -> Result<Option<String>> {
     let table = &new_entry.table;
-    for known in journal
-        .source
-        .tables
-        .iter()
-        .filter(|it| it.collection != new_entry.collection && table.may_be_copy_of(&it.table))
-    {
+    let is_copy_of =
+        |original: &Table| table.may_be_copy_of(original) || original.has_similar_columns(table);
+    for known in journal.source.tables.iter().filter(|it| it.collection != new_entry.collection) {
         let name = &known.table.name;
+        let is_copy = is_copy_of(&known.table);
+        if !is_copy && !known.table.shares_most_columns_with(table) {
+            continue;
+        }
         if let Some(column) = table.key.iter().find(|it| known.excludes_column_name(it)) {
             return Ok(Some(format!("{name}, whose column {column} is excluded")));
         }
-        let erasures =
-            || journal.db.collection(&known.collection).erasures(LogBound::Open, LogBound::Open);
-        if describe_collection(journal.db, &known.collection)?.is_some() && !erasures()?.is_empty()
-        {
+        if (is_copy || table.name.table.contains(&name.table)) && has_erased_rows(journal, known)? {
             return Ok(Some(format!("{name}, which has erased rows")));
         }
+        if known.table.has_similar_columns(table)
+            && let Some(column) = SubjectMarks::read(journal.db, &[known])?.withheld_from(table)
+        {
+            return Ok(Some(format!("{name}, whose column {column} is marked as personal")));
+        }
     }
-    let original = excluded.iter().find(|it| table.may_be_copy_of(it));
+    let original = excluded.iter().find(|it| is_copy_of(it));
     Ok(original.map(|it| format!("{}, which is excluded", it.name)))
+}
+
+/// The collections with erased rows, personal data or excluded columns, among those whose table shares a present or
+/// former name with another of the `source_tables`.
+pub(super) fn protected_collections(
+    journal: &Journal<'_>,
+    source_tables: &[TableDescription],
+) -> Result<BTreeSet<String>> {
+    let mut collections = BTreeSet::new();
+    for entry in journal.source.newest_table_per_collection() {
+        let is_namesake = |it: &TableDescription| {
+            it.table.oid != entry.table.oid && entry.has_or_had_name(&it.table.name)
+        };
+        if source_tables.iter().any(is_namesake)
+            && (entry.has_personal_keys
+                || entry.table.columns.iter().any(|it| entry.is_excluded(it))
+                || !SubjectMarks::read(journal.db, &[entry])?.is_empty()
+                || has_erased_rows(journal, entry)?)
+        {
+            collections.insert(entry.collection.clone());
+        }
+    }
+    Ok(collections)
+}
+
+/// Also counts the erasures in `predecessors`, the other collections that have had this table.
+fn has_erased_rows(journal: &Journal<'_>, entry: &FollowedTable) -> Result<bool> {
+    for name in entry.predecessors.iter().chain([&entry.collection]) {
+        if describe_collection(journal.db, name)?.is_some()
+            && !journal.db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

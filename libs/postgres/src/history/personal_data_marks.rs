@@ -155,6 +155,14 @@ struct SubjectMark<'k> {
     field_schema: Value,
 }
 
+impl SubjectMark<'_> {
+    /// Whether the column is a key such as `id`, which can mean something else in `table`.
+    fn may_mean_other_in(&self, table: &Table) -> bool {
+        self.column.eq_ignore_ascii_case("id")
+            || self.table.key == [self.column.as_str()] && table.key.contains(&self.column)
+    }
+}
+
 impl<'k> SubjectMarks<'k> {
     pub fn read(db: &Db, followed_tables: &[&'k FollowedTable]) -> Result<Self> {
         let mut marks = Vec::new();
@@ -169,6 +177,16 @@ impl<'k> SubjectMarks<'k> {
             }));
         }
         Ok(SubjectMarks(marks))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A marked key that `table` has too, and whose mark does not pass to it by its name alone.
+    pub fn withheld_from(&self, table: &Table) -> Option<&str> {
+        let keys = self.0.iter().filter(|it| it.may_mean_other_in(table));
+        keys.map(|it| it.column.as_str()).find(|key| table.columns.iter().any(|it| it.name == *key))
     }
 
     /// Marks the `new_columns` of `table` like those with their names, and returns notes. A key such as `id` means
@@ -186,9 +204,7 @@ impl<'k> SubjectMarks<'k> {
         let mut fields = properties(&own_schema);
         let mut notes = Vec::new();
         for mark in self.0.iter().filter(|it| new_columns.contains(&it.column.as_str())) {
-            let is_specific_to_table = mark.column.eq_ignore_ascii_case("id")
-                || mark.table.key == [mark.column.as_str()] && table.key.contains(&mark.column);
-            if is_specific_to_table && !is_original(mark.table) {
+            if mark.may_mean_other_in(table) && !is_original(mark.table) {
                 let is_unmarked = !fields.get(&mark.column).is_some_and(is_marked);
                 notes.extend((is_unmarked && table.may_be_copy_of(mark.table)).then(|| {
                     format!(

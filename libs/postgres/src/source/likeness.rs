@@ -4,9 +4,13 @@
 use super::table::{Column, Table};
 
 impl Column {
+    fn is_timestamp(&self) -> bool {
+        matches!(self.type_oid, 1114 | 1184)
+    }
+
     fn is_time(&self) -> bool {
-        // The types are `timestamp`, `timestamptz` and `date`. A date such as a birthday is specific to its table.
-        matches!(self.type_oid, 1114 | 1184) || self.type_oid == 1082 && self.name.ends_with("_at")
+        // The type 1082 is `date`. A date such as a birthday is specific to its table.
+        self.is_timestamp() || self.type_oid == 1082 && self.name.ends_with("_at")
     }
 
     /// Whether it is neither a time nor `id`, which most tables have.
@@ -54,6 +58,20 @@ impl Table {
     /// Whether `other` has most of the columns of this table, not counting its key and times.
     pub fn shares_most_columns_with(&self, other: &Table) -> bool {
         Overlap::of(self, other, |it| !it.is_time() && !self.key.contains(&it.name)).is_most()
+            || self.overlap_outside_key(other).is_most()
+    }
+
+    /// Whether `other` has nearly all columns of this table, and at most as many more. A single column is enough, so this
+    /// test is for tables with erased, personal or excluded data, where a missed copy does more harm than a false alarm.
+    pub fn has_similar_columns(&self, other: &Table) -> bool {
+        let kept = self.overlap_outside_key(other);
+        let own = Overlap { shared: kept.shared, ..other.overlap_outside_key(self) };
+        kept.is_nearly_all() && own.is_half_or_more()
+    }
+
+    /// Timestamps are not counted either.
+    fn overlap_outside_key(&self, other: &Table) -> Overlap {
+        Overlap::of(self, other, |it| !it.is_timestamp() && !self.key.contains(&it.name))
     }
 
     fn has_same_columns_as(&self, other: &Table) -> bool {

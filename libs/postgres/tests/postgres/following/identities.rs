@@ -34,7 +34,7 @@ fn a_renamed_table_keeps_its_history_when_a_view_or_an_unrelated_table_takes_its
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn shared_columns_neither_stop_a_new_table_nor_give_it_the_mark_of_a_key() {
+fn a_few_shared_columns_neither_stop_a_new_table_nor_give_it_the_mark_of_a_key() {
     let fixture = FollowFixture::with_schema(
         "CREATE TABLE users (id int PRIMARY KEY, email text, name text); INSERT INTO users VALUES (7, 'ada@example.org', 'Ada');
         CREATE TABLE tokens (key text PRIMARY KEY, created timestamptz, user_id int);
@@ -47,10 +47,9 @@ fn shared_columns_neither_stop_a_new_table_nor_give_it_the_mark_of_a_key() {
     fixture.db.collection("users").set_schema(&marks).unwrap();
     fixture.db.collection("likes").erase(&["1"], &erase_all_revisions_options()).unwrap();
     let tables = [
-        ("suppliers", "email text, name text"),
-        ("members", "project_id int, user_id int"),
-        ("admins", "user_id int"),
-        ("users_new", "email text, name text"),
+        ("suppliers", "email text, phone text"),
+        ("members", "project_id int, user_id int, role text"),
+        ("users_new", "email text, name text, a int, b int, c int"),
         ("part", "gone int"),
     ];
     for (name, columns) in tables {
@@ -176,5 +175,106 @@ fn a_table_with_all_columns_replaces_another_but_one_shared_column_is_not_enough
     let _follower = fixture.start_following("tags,t");
     assert_eq!(fixture.newest_row("tags", "1")["name"], "new");
     assert_eq!(fixture.tables_with_missed_changes(), ["t"]);
+    assert!(!fixture.any_revision_contains("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_rebuild_with_any_columns_keeps_erasures_and_marks() {
+    for tables in ["payments,notes,people", "public.*"] {
+        let fixture = FollowFixture::with_schema(
+            "CREATE TABLE payments (id int PRIMARY KEY, payer text, amount int); INSERT INTO payments VALUES (1, 'SECRET'), (2, 'Bob');
+            CREATE TABLE notes (id int PRIMARY KEY, body text, created_at timestamptz); INSERT INTO notes VALUES (1, 'SECRET'), (2, 'b');
+            CREATE TABLE people (id int PRIMARY KEY, nick text, tier int); INSERT INTO people VALUES (77, 'Lovelace')",
+        );
+        let mut follower = fixture.start_following(tables);
+        for name in ["payments", "notes"] {
+            fixture.db.collection(name).erase(&["1"], &erase_all_revisions_options()).unwrap();
+        }
+        let marks = doc! { "properties": { "id": { "x-subject": true } } };
+        fixture.db.collection("people").set_schema(&marks).unwrap();
+        fixture.run_sql(
+            "BEGIN; ALTER TABLE payments RENAME TO payments_old; ALTER TABLE notes RENAME TO notes_old;
+            ALTER TABLE people RENAME TO people_old;
+            CREATE TABLE payments (id int PRIMARY KEY, name text, cents int); INSERT INTO payments TABLE payments_old;
+            CREATE TABLE notes (LIKE notes_old INCLUDING ALL, a int DEFAULT 5, b int); INSERT INTO notes TABLE notes_old;
+            CREATE TABLE people (id int PRIMARY KEY, handle text, level int); INSERT INTO people TABLE people_old; COMMIT",
+        );
+        follower.wait_until(|_| fixture.newest_document_or_null("notes", "2")["a"] == 5);
+        fixture.catch_up(&mut follower);
+        assert_eq!(fixture.newest_row("payments", "2")["name"], "Bob");
+        assert_eq!(fixture.newest_row("people", "77")["handle"], "Lovelace");
+        assert_eq!(fixture.compare_with_source().1.unfollowed, 0);
+        fixture.db.erase_subject("77", "request").unwrap();
+        assert!(
+            !fixture.any_revision_contains("SECRET") && !fixture.any_revision_contains("Lovelace")
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_of_a_narrow_table_with_protected_data_waits() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE api_keys (id int PRIMARY KEY, secret text, created_at timestamptz); INSERT INTO api_keys VALUES (1, 'SECRET');
+        CREATE TABLE subscribers (id int PRIMARY KEY, addr text, created_at timestamptz); INSERT INTO subscribers VALUES (1, 'SECRET');
+        CREATE TABLE users (id int PRIMARY KEY, nick text); INSERT INTO users VALUES (77, 'SECRET')",
+    );
+    let settings = Settings { exclude: vec!["api_keys.*".into()], ..fixture.settings("public.*") };
+    let mut follower = fixture.follow_and_catch_up_with(settings);
+    fixture.db.collection("subscribers").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    let marks = doc! { "properties": { "id": { "x-subject": true } } };
+    fixture.db.collection("users").set_schema(&marks).unwrap();
+    fixture.run_sql(
+        "BEGIN; CREATE TABLE credentials (LIKE api_keys INCLUDING ALL, scope text); INSERT INTO credentials TABLE api_keys;
+        CREATE TABLE recipients (LIKE subscribers INCLUDING ALL, ok bool); INSERT INTO recipients TABLE subscribers;
+        CREATE TABLE members (LIKE users INCLUDING ALL); INSERT INTO members TABLE users; COMMIT",
+    );
+    follower.wait_until(|status| status.error.is_some());
+    fixture.catch_up(&mut follower);
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    fixture.db.erase_subject("77", "request").unwrap();
+    assert!(!fixture.any_revision_contains("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_later_table_with_the_former_name_of_one_with_erased_rows_replaces_it_or_waits() {
+    let names = ["viewed", "later", "changed", "unrelated"];
+    let create = |name| {
+        format!(
+            "CREATE TABLE {name} (id int PRIMARY KEY, v text); INSERT INTO {name} VALUES (1, 'SECRET'), (2, 'old');"
+        )
+    };
+    let fixture = FollowFixture::with_schema(&names.map(create).concat());
+    let mut follower = fixture.start_following(&names.join(","));
+    for name in names {
+        fixture.db.collection(name).erase(&["1"], &erase_all_revisions_options()).unwrap();
+    }
+    let renames = names.map(|name| format!("ALTER TABLE {name} RENAME TO {name}_old;")).concat();
+    fixture.run_sql(&format!("BEGIN; {renames} CREATE VIEW viewed AS TABLE viewed_old; COMMIT"));
+    follower.wait_until(|_| fixture.follower_journal_events("table_renamed").len() == names.len());
+    fixture.run_sql(&format!(
+        "BEGIN; DROP VIEW viewed; {} {} UPDATE viewed SET v = 'new' WHERE id = 2; UPDATE later SET v = 'new' WHERE id = 2;
+        CREATE TABLE changed (id int PRIMARY KEY, w text); INSERT INTO changed TABLE changed_old;
+        CREATE TABLE unrelated (id int PRIMARY KEY, n int); INSERT INTO unrelated VALUES (1, 5); COMMIT",
+        create("viewed"),
+        create("later")
+    ));
+    let has_new_row = |name: &str| fixture.newest_document_or_null(name, "2")["v"] == "new";
+    follower.wait_until(|_| has_new_row("viewed") && has_new_row("later"));
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert_contains_all(
+        &follower.logged_notes(),
+        &["drop changed_old", "once with unrelated_old instead of unrelated"],
+    );
+
+    fixture.run_sql("DROP TABLE changed_old");
+    follower.wait_until(|_| fixture.newest_document_or_null("changed", "2")["w"] == "old");
+    drop(follower);
+    drop(fixture.start_following("viewed,later,changed,unrelated_old"));
+    let _follower = fixture.start_following("viewed,later,changed,unrelated_old,unrelated");
+    assert_eq!(fixture.newest_row("unrelated-2", "1")["n"], 5);
+    fixture.assert_no_differences();
     assert!(!fixture.any_revision_contains("SECRET"));
 }
