@@ -2,29 +2,29 @@
 //!
 //! A query reads the event time with the format and the zone of its collection, but a map does not know these settings.
 //! So the bounds are converted as for a query, and spelled as the map sorts its values. Only the records show whether
-//! the map reads their times like the query, so they are compared once for each proof.
+//! the map reads their times like the query, so they are compared for each proof.
+//!
+//! A proof always has the filter of its request, because earlier clients refuse any other. So the database refuses a
+//! filter that needs another spelling, and the client asks again with the filter in that error.
+
+use std::sync::Arc;
 
 use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
-use crate::error::{Code, Error, Result};
+use crate::error::{Code, Error, Result, Violation};
 use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
 use crate::query::path::argument;
-use crate::query::{Filter, Sort};
+use crate::query::{
+    EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
+};
 use crate::shard::read::find::{ShardQuery, to_encoded_record};
 use crate::shard::state::CollectionView;
 
 /// The characters of a field's name in the name of a suggested index.
 const SUGGESTED_NAME_CHARS_MAX: usize = 40;
-
-/// How a proof spells its query.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Spelling {
-    /// As the caller has written it.
-    Original,
-    /// As the map at this position of the commitment sorts its values.
-    OfMap(usize),
-}
+/// The rule of the violation that carries a provable filter. Clients recognise it by this text.
+const PROVABLE_FILTER_RULE: &str = "the same times, written as the index sorts them";
 
 /// The request for a proof whose filter selects times.
 pub(super) struct TimeQuery<'a> {
@@ -35,7 +35,38 @@ pub(super) struct TimeQuery<'a> {
     resolved: ProvenQuery,
     /// The conditions that select no times.
     other_conditions: Object,
-    reads_event_time: bool,
+    /// The other fields than the event time whose conditions select times.
+    plain_time_fields: Vec<PlainTimeField>,
+}
+
+/// A field in which a query reads only times with an offset. It warns of others, but the reader of a proof would not
+/// see this warning.
+struct PlainTimeField {
+    as_event_time: Arc<EventTime>,
+    /// The filter with the meaning that it would have if this field were the event time.
+    filter: Filter,
+}
+
+impl PlainTimeField {
+    /// The error for a record that the query leaves out, although its time can be in the period.
+    fn refuse_unread_time(&self, record: &EncodedRecord<'_>) -> Result<Option<Error>> {
+        let field = self.as_event_time.field();
+        let seq = record.seq;
+        let value = PathValues::in_document(record.document.borrowed(), field)?.into_value();
+        if value.as_str().is_some_and(starts_with_year_last_date) {
+            return Ok(Some(misread_error(seq)));
+        }
+        if !self.filter.accepts_record(record)? {
+            return Ok(None);
+        }
+        let field = field.as_str();
+        let detail = format!(
+            "the field {field:?} has local times, such as that of the record with seq {seq}, and a period reads these only \
+             in the event time; ask for its days as text instead, with a provable index on {field} and a filter such as \
+             {{{field:?}: {{\"$gte\": \"2026-03-01\", \"$lt\": \"2026-04-01\"}}}}"
+        );
+        Ok(Some(Error::new(Code::PreconditionFailed, detail)))
+    }
 }
 
 impl<'a> TimeQuery<'a> {
@@ -52,6 +83,18 @@ impl<'a> TimeQuery<'a> {
         let query_filter = plain_filter.clone().with_event_time(event_time.as_ref());
         let reads_event_time = query_filter != plain_filter;
         let mut time_fields = request.query.time_fields();
+        let event_field = event_time.as_ref().map(|it| it.field().as_str());
+        let mut plain_time_fields = Vec::new();
+        for name in &time_fields {
+            let field = argument("$time", name).unwrap_or(name);
+            // Metadata such as `$key` is not a field.
+            if Some(field) != event_field
+                && let Ok(as_event_time) = EventTime::new(field, None, None).map(Arc::new)
+            {
+                let filter = query_filter.clone().with_event_time(Some(&as_event_time));
+                plain_time_fields.push(PlainTimeField { as_event_time, filter });
+            }
+        }
         if let Some(event_time) = event_time.filter(|_| reads_event_time) {
             let field = event_time.field().as_str();
             let names = [field.to_owned(), format!("$time({field})")];
@@ -64,7 +107,7 @@ impl<'a> TimeQuery<'a> {
             }
             time_fields.extend(names);
         }
-        if time_fields.is_empty() || filter.contains("$time") {
+        if time_fields.is_empty() || filter.contains("$time") || filter.contains("$key") {
             return Ok(None);
         }
         let resolved = ProvenQuery { filter: Document::from_value(&filter)?, ..request.query };
@@ -72,7 +115,7 @@ impl<'a> TimeQuery<'a> {
             filter.remove(field);
         }
         let other_conditions = filter;
-        Ok(Some(TimeQuery { request, query_filter, resolved, other_conditions, reads_event_time }))
+        Ok(Some(TimeQuery { request, query_filter, resolved, other_conditions, plain_time_fields }))
     }
 
     /// Refuses a query that no map can prove in any spelling, before a commitment is made for it.
@@ -87,20 +130,21 @@ impl<'a> TimeQuery<'a> {
         }
     }
 
-    /// The first spelling for which a map of `commitment` has exactly the records of the query.
-    pub(super) fn choose_spelling(
+    /// Succeeds if a map of `commitment` has exactly the records of the query for the filter as it is written. If it has
+    /// them for another spelling, the error has this filter for [`provable_filter`].
+    pub(super) fn check_provable(
         &self,
         view: &CollectionView,
         commitment: &MapCommitment,
-    ) -> Result<Spelling> {
+    ) -> Result<()> {
         let end_seq = self.request.query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         let view = &view.clone().truncated_to(end_seq.min(commitment.end));
         let detail = "no provable index of the last statement can prove this range of times";
         let mut refusal = Error::new(Code::PreconditionFailed, detail);
         let mut tried_filters = Vec::new();
-        let of_maps = (0..commitment.maps.len()).map(Spelling::OfMap);
-        for spelling in [Spelling::Original].into_iter().chain(of_maps) {
-            let Some(request) = self.spelled_request(spelling, commitment) else { continue };
+        let spellings =
+            commitment.maps.iter().filter_map(|map| self.request_for(&map.definition, &map.kinds));
+        for request in [self.request.clone()].into_iter().chain(spellings) {
             let query = &request.query;
             if tried_filters.contains(&query.filter) || query.check_time_operands().is_err() {
                 continue;
@@ -115,29 +159,17 @@ impl<'a> TimeQuery<'a> {
                     continue;
                 }
             };
-            // Without the event time, the window of a map means the same as the filter of a query.
-            if matches!(spelling, Spelling::Original) && !self.reads_event_time {
-                return Ok(spelling);
-            }
+            let is_as_written = query.filter == self.request.query.filter;
             match self.first_difference(view, query, &map.definition, &map.kinds)? {
-                None => return Ok(spelling),
-                Some(seq) => refusal = misread_error(seq),
+                None if is_as_written => return Ok(()),
+                None => return Err(other_spelling_error(&query.filter)),
+                Some(error) => refusal = error,
             }
         }
         Err(self.advise(view, refusal)?)
     }
 
-    /// The request in this spelling. `None` if the map cannot express it.
-    pub(super) fn spelled_request(
-        &self,
-        spelling: Spelling,
-        commitment: &MapCommitment,
-    ) -> Option<CompletenessProofRequest<'a>> {
-        let Spelling::OfMap(index) = spelling else { return Some(self.request.clone()) };
-        let map = commitment.maps.get(index)?;
-        self.request_for(&map.definition, &map.kinds)
-    }
-
+    /// The request as a map sorts its values. `None` if the map cannot express it.
     fn request_for(
         &self,
         definition: &Definition,
@@ -147,14 +179,15 @@ impl<'a> TimeQuery<'a> {
         Some(CompletenessProofRequest { query, ..self.request.clone() })
     }
 
-    /// The position of a record that either the caller's query or the proof of `spelled` has, but not both.
+    /// The error for a record that either the caller's query or the proof of `spelled` has, but not both, or whose time
+    /// neither can read.
     fn first_difference(
         &self,
         view: &CollectionView,
         spelled: &ProvenQuery,
         definition: &Definition,
         kinds: &[ValueKinds],
-    ) -> Result<Option<u64>> {
+    ) -> Result<Option<Error>> {
         let window = spelled.window(definition, kinds)?;
         let filter = Filter::parse(&self.other_conditions)?;
         let candidates = ShardQuery { filter, sort: Sort::default(), limit: None, after_seq: None };
@@ -167,15 +200,21 @@ impl<'a> TimeQuery<'a> {
             let is_proven = definition
                 .encode_value(document.borrowed(), record.provenance.actor, &mut entry.bytes)
                 .is_ok_and(|()| window.contains(&entry));
-            if is_proven != self.query_filter.accepts_record(&record)? {
-                return Ok(Some(leaf.seq));
+            let is_found = self.query_filter.accepts_record(&record)?;
+            for field in self.plain_time_fields.iter().filter(|_| !is_found) {
+                if let Some(error) = field.refuse_unread_time(&record)? {
+                    return Ok(Some(error));
+                }
+            }
+            if is_proven != is_found {
+                return Ok(Some(misread_error(leaf.seq)));
             }
         }
         Ok(None)
     }
 
-    /// Replaces `refusal` by an error that names the index which would prove the query, or says that none would.
-    fn advise(&self, view: &CollectionView, mut refusal: Error) -> Result<Error> {
+    /// Replaces the text of `refusal` by one that names the index which would prove the query, or says that none would.
+    fn advise(&self, view: &CollectionView, refusal: Error) -> Result<Error> {
         let [time_field] = &self.resolved.time_fields()[..] else { return Ok(refusal) };
         let plain_field = argument("$time", time_field).unwrap_or(time_field);
         let converted_field = format!("$time({plain_field})");
@@ -186,7 +225,7 @@ impl<'a> TimeQuery<'a> {
                     && wanted.sum().is_none_or(|it| map.sum() == Some(it))
             })
         };
-        let mut misread_seq = None;
+        let mut difference = None;
         for (field, kind) in [(&*converted_field, 0), (plain_field, ValueKinds::TEXT)] {
             let mut fields: Vec<&str> = self.other_conditions.iter().map(|it| it.0).collect();
             let mut kinds = vec![ValueKinds::default(); fields.len()];
@@ -198,17 +237,18 @@ impl<'a> TimeQuery<'a> {
                 continue;
             };
             match self.first_difference(view, &spelled, &definition, &kinds)? {
-                Some(seq) => misread_seq = misread_seq.or(Some(seq)),
+                Some(error) => difference = difference.or(Some(error)),
                 None if exists(&definition) && !self.counts_soft_deleted(view) => {
                     return Ok(refusal);
                 }
-                None => return Ok(self.missing_index_error(view, plain_field, fields)),
+                None => {
+                    let advice = self.missing_index_error(view, plain_field, fields);
+                    return Ok(advice.with_code(refusal.code()));
+                }
             }
         }
-        if let Some(seq) = misread_seq {
-            refusal = misread_error(seq);
-        }
-        Ok(refusal)
+        let code = refusal.code();
+        Ok(difference.map_or(refusal, |error| error.with_code(code)))
     }
 
     fn counts_soft_deleted(&self, view: &CollectionView) -> bool {
@@ -230,6 +270,7 @@ impl<'a> TimeQuery<'a> {
         let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let name = &descriptor.name;
         let sum = self.request.sum_field.map(|sum| format!(" --sum {}", quote(sum)));
+        let has_index = descriptor.indexes.iter().any(|it| it.provable && it.fields == fields);
         let mut detail = format!(
             "collection {name:?} has no provable index for the times in {time_field:?}; its operator must first run \
              `blockdb index create {name} {} {} --provable{}`",
@@ -239,10 +280,11 @@ impl<'a> TimeQuery<'a> {
         );
         if let Some(field) = soft_delete_field {
             let condition = Value::Object(Object::from_iter([(field, Value::Null)]));
-            detail += &format!(
-                "; maps have soft-deleted records, so then add {} to the filter",
+            let advice = format!(
+                "an index has soft-deleted records too, so add {} to the filter",
                 serde_json::json!(condition)
             );
+            detail = if has_index { advice } else { format!("{detail}; {advice}") };
         }
         Error::new(Code::PreconditionFailed, detail)
     }
@@ -261,6 +303,20 @@ fn index_name(descriptor: &CollectionDescriptor, time_field: &str, fields: &[&st
         name += "_2";
     }
     name
+}
+
+fn other_spelling_error(filter: &Document) -> Error {
+    let json = filter.to_json();
+    let detail = format!("the index sorts these times in another notation; use the filter {json}");
+    let violation =
+        Violation { path: "filter".to_owned(), rule: PROVABLE_FILTER_RULE.to_owned(), found: json };
+    Error::new(Code::PreconditionFailed, detail).with_errors(vec![violation])
+}
+
+/// The filter with which a refused request for a proof has to be repeated, if `error` names one.
+pub fn provable_filter(error: &Error) -> Result<Option<Document>> {
+    let violation = error.errors().iter().find(|it| it.rule == PROVABLE_FILTER_RULE);
+    violation.map(|it| Document::from_json(&it.found)).transpose()
 }
 
 fn misread_error(seq: u64) -> Error {
