@@ -96,6 +96,32 @@ fn a_month_of_local_days_outside_the_event_time_is_not_proven_empty() {
 }
 
 #[test]
+fn a_month_of_values_that_the_query_cannot_read_as_times_is_never_proven_complete() {
+    let shell = Shell::with_server();
+    let dates = [r#""2026/03/14""#, "20260314", r#""2026-03""#, r#""March 14 2026""#];
+    for (number, date) in dates.into_iter().enumerate() {
+        let name = format!("bills{number}");
+        shell.run_ok(&format!("blockdb create {name}"));
+        shell.run_ok(&format!(r#"blockdb insert {name} '{{"due": "2026-03-02T10:00:00Z"}}'"#));
+        shell.run_ok(&format!(r#"blockdb insert {name} '{{"due": {date}}}'"#));
+        let assert_is_refused = |arguments: &str| {
+            let output = shell.run(&format!("blockdb {arguments}"));
+            let has_reason = output.stderr.contains("whose times cannot be read");
+            let has_index_advice = output.stderr.contains("index create");
+            assert!(output.status == 1 && has_reason && !has_index_advice, "{date}: {output:?}");
+        };
+        let evidence = format!("evidence {name} {MARCH} --time due -o");
+        assert_is_refused(&format!("{evidence} m.period"));
+        shell.run_ok(&format!("blockdb index create {name} by_due '$time(due)' --provable"));
+        assert_is_refused(&format!("{evidence} m.period"));
+        let filter = r#"{"$time(due)": {"$gte": "2026-03-01T00:00:00Z"}}"#;
+        assert_is_refused(&format!("prove {name} --filter '{filter}' -o m.answer"));
+        let summary = shell.run_ok(&format!("blockdb --output json {evidence} m.html"));
+        assert!(summary.contains(r#""complete":false"#), "{date}: {summary}");
+    }
+}
+
+#[test]
 fn days_in_a_filter_mean_the_same_in_queries_proofs_checks_and_verified_reads() {
     let shell = shell_with_bookings(Shell::new(), ["2026-02-28T23:30:00Z", "2026-03-31T22:30:00Z"]);
     shell.run_ok("blockdb index create bookings by_at '$time(at)' --provable");

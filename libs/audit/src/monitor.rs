@@ -41,6 +41,7 @@ mod round_driver;
 mod scratch_state;
 mod state;
 mod state_store;
+mod unplaced;
 mod unwitnessed;
 mod verdict;
 mod webhook;
@@ -301,6 +302,8 @@ impl Monitor {
             self.journal.monitored_up_to().max(self.journal.shown_up_to(AuditCommand::Verify));
         self.store_whether_webhook_exists()?;
         self.require_journal()?;
+        // A checkpoint that is stored during the round can be newer than those of the round.
+        let unplaced_checkpoints = unplaced::read(&self.options.folder)?;
         let is_first_round = self.state_store.state.logs.is_empty()
             || !self.options.folder.join(CHECKPOINTS_FILE).exists();
         // A further pass follows if the journal has settled a replaced or a missing log without the auditor.
@@ -348,6 +351,7 @@ impl Monitor {
             now_us,
         );
         self.publish_alarms(new_alarms)?;
+        self.place_checkpoints(unplaced_checkpoints)?;
         self.finish_verdict(verified_log_count, is_first_round)?;
         if self.command != AuditCommand::Monitor || new_leaf_count > 0 {
             self.log(

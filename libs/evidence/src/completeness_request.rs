@@ -10,6 +10,7 @@ use blockdb::{
 
 use crate::file_builder::{RECEIPTS_BYTES_MAX, Selection, check_size_limit, too_large_error};
 use crate::reader::file::RECORDS_MAX;
+use crate::unread_times::require_readable_times;
 
 /// Why a file has no completeness proof. Its records are proven, but not that no others match.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +96,10 @@ pub(crate) fn request_completeness(
         && selection.as_of_seq.is_none()
         && db.collection(name).describe()?.settings.is_followed();
     let is_period_proof = uses_source_time || period::times_of(&filter).is_some();
+    if !is_period_proof && let Err(error) = require_readable_times(&db.collection(name), selection)
+    {
+        return to_unproven_reason(error).map(Err);
+    }
     // A period has all its revisions. Where there can be none, the file keeps the form that earlier checkers expect.
     let should_prove_history = selection.all_revisions
         || is_period_proof && db.collection(name).describe()?.settings.revisions;

@@ -47,6 +47,7 @@ mod previous_values;
 mod reader;
 #[cfg(test)]
 mod tests;
+mod unread_times;
 
 // `reader` finds the verifier's modules under these names, here and in `bindings/web`.
 use blockdb::hosting::text;
@@ -65,3 +66,4 @@ pub use pages::checker_page;
 pub use reader::completeness::{Completeness, earlier_position};
 pub use reader::file::{RECORDS_MAX, UnsignedMetadata, is_html};
 pub use reader::proofs::ReceiptFindings;
+pub use unread_times::require_readable_times;

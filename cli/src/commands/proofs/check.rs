@@ -119,21 +119,12 @@ struct CheckRequest<'a> {
     save_checkpoint: SaveCheckpoint<'a>,
 }
 
-type SaveCheckpoint<'a> = &'a dyn Fn(&Assessment, Option<&str>) -> blockdb::Result<()>;
+type SaveCheckpoint<'a> = &'a dyn Fn(&Assessment, &str) -> blockdb::Result<()>;
 
 impl CheckRequest<'_> {
-    /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
-    /// verified.
-    fn save_checkpoint_if_proven(
-        &self,
-        signed_note: &str,
-        assessment: &Assessment,
-        output: &Output,
-    ) {
-        let is_of_verified_history =
-            assessment.is_proven() && assessment.warnings().all(|it| it.topic != "history");
-        let note = Some(signed_note).filter(|_| is_of_verified_history);
-        if let Err(error) = (self.save_checkpoint)(assessment, note) {
+    /// Gives the checkpoint `signed_note` and the verdict of its file to the auditor's folder.
+    fn remember_checkpoint(&self, signed_note: &str, assessment: &Assessment, output: &Output) {
+        if let Err(error) = (self.save_checkpoint)(assessment, signed_note) {
             print_note(
                 output.format(),
                 &format!("your folder does not remember this file: {}", error.detail_with_place()),
@@ -339,7 +330,7 @@ impl CheckCommand {
             }
         }
         let assessment = &checked.assessment;
-        request.save_checkpoint_if_proven(&signed_note, assessment, output);
+        request.remember_checkpoint(&signed_note, assessment, output);
         verdict::print_assessment(output, assessment, detail_rows(&checked))?;
         self.export_records(assessment, output, || {
             Ok(checked.body_matches.then(|| Ok(checked.record.clone())).into_iter())

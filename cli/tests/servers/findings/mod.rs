@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
 
 mod lives;
+mod unplaced;
 mod witnessed;
 
 use blockdb::{CollectionOptions, doc};

@@ -3,6 +3,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
 
+use std::path::{Path, PathBuf};
+
 use blockdb::hosting::system::{Host, if_exists, replace_file};
 use blockdb::hosting::text::hex;
 use blockdb::proof::{
@@ -21,17 +23,7 @@ const EXTENSION: &str = "checkpoint";
 impl AuditorFolder {
     /// Remembers the signed checkpoint `note` of a proven file.
     pub fn save_checkpoint(&self, note: &str) -> Result<()> {
-        // These lines carry leaves, such as the reason of an erasure, which must not reach an exported file.
-        let note: String =
-            note.split_inclusive('\n').filter(|line| !is_extension_line(line)).collect();
-        let folder = self.path.join(CHECKED_DIR);
-        let path = folder.join(hex(&hash_leaf(note.as_bytes()))).with_extension(EXTENSION);
-        if path.exists() {
-            return Ok(());
-        }
-        std::fs::create_dir_all(&folder)
-            .map_err(|error| Error::storage("create", &folder, error))?;
-        replace_file(&*Host::real().vfs, &path, note.as_bytes())
+        store_checkpoint(&self.path.join(CHECKED_DIR), note)
     }
 
     /// Adds the remembered checkpoints to `keys`, except for those that a revocation has made invalid.
@@ -99,30 +91,47 @@ impl AuditorFolder {
     }
 
     pub(super) fn saved_checkpoints(&self) -> Result<Vec<KeptCheckpoint>> {
-        let folder = self.path.join(CHECKED_DIR);
-        let to_error = |error| Error::storage("read", &folder, error);
-        let mut checkpoints = Vec::new();
-        for entry in if_exists(std::fs::read_dir(&folder)).map_err(to_error)?.into_iter().flatten()
-        {
-            let path = entry.map_err(to_error)?.path();
-            if path.extension().is_some_and(|it| it == EXTENSION) {
-                // `within` puts the path before the message of an error.
-                let parsed =
-                    KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?);
-                checkpoints
-                    .extend(parsed.map_err(|error| error.within(path.display().to_string()))?);
-            }
-        }
-        checkpoints.sort_by(|a, b| a.note.cmp(&b.note));
-        Ok(checkpoints)
+        let files = read_checkpoints(&self.path.join(CHECKED_DIR))?;
+        Ok(files.into_iter().map(|(_, checkpoint)| checkpoint).collect())
     }
 }
 
-fn other_history_finding(checkpoint: &Checkpoint) -> Finding {
+/// Stores the signed checkpoint `note` as a file of `folder`.
+pub fn store_checkpoint(folder: &Path, note: &str) -> Result<()> {
+    // These lines carry leaves, such as the reason of an erasure, which must not reach an exported file.
+    let note: String = note.split_inclusive('\n').filter(|line| !is_extension_line(line)).collect();
+    let path = folder.join(hex(&hash_leaf(note.as_bytes()))).with_extension(EXTENSION);
+    if path.exists() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(folder).map_err(|error| Error::storage("create", folder, error))?;
+    replace_file(&*Host::real().vfs, &path, note.as_bytes())
+}
+
+/// The checkpoints in `folder`, each with the path of its file.
+pub fn read_checkpoints(folder: &Path) -> Result<Vec<(PathBuf, KeptCheckpoint)>> {
+    let to_error = |error| Error::storage("read", folder, error);
+    let mut checkpoints = Vec::new();
+    for entry in if_exists(std::fs::read_dir(folder)).map_err(to_error)?.into_iter().flatten() {
+        let path = entry.map_err(to_error)?.path();
+        if path.extension().is_some_and(|it| it == EXTENSION) {
+            // `within` puts the path before the message of an error.
+            let parsed =
+                KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?)
+                    .map_err(|error| error.within(path.display().to_string()))?;
+            checkpoints.extend(parsed.into_iter().map(|it| (path.clone(), it)));
+        }
+    }
+    checkpoints.sort_by(|(_, a), (_, b)| a.note.cmp(&b.note));
+    Ok(checkpoints)
+}
+
+pub fn other_history_finding(checkpoint: &Checkpoint) -> Finding {
     let name = LogName::of(&checkpoint.origin).collection();
     let root = hex(&checkpoint.root);
     let text = format!(
-        "a file of {name:?} that you have checked is of another history than the database (its root is {root}); check your files again"
+        "a file or a state of {name:?} that you have checked is of another history than the database (its root is {root}); \
+         keep your files and your folder, and ask the operator"
     );
     let id = format!("file {root}");
     Finding { text, ..Finding::new(FindingKind::OtherHistory, Severity::Failure, name, id, "") }

@@ -73,7 +73,7 @@ impl AuditorFolder {
     }
 
     /// Verifies the database of `monitor_options`, and stores its state and the findings in the folder. The keys in
-    /// `options` are not used. If a monitor has locked the folder, only the findings are stored.
+    /// `options` are not used. If a monitor has locked the folder, only the findings and the newest checkpoints are stored.
     ///
     /// It fails only for wrong options and for a fault of the folder, so that a server that is down hides no finding.
     pub fn audit(
@@ -98,6 +98,9 @@ impl AuditorFolder {
         let round_folder = AuditorFolder { path: monitor.options.folder.clone(), ..self.clone() };
         let report =
             round_folder.verify_in_round(&mut monitor, &monitor_options, options, progress);
+        if scratch_state.is_some() {
+            self.save_checkpoints_of_copy(&monitor)?;
+        }
         let (mut report, database) = match report {
             Ok(report) => (report, monitor_options.open_database()),
             Err(error) if is_usage_error(&error) => return Err(error),

@@ -9,6 +9,8 @@ use blockdb::hosting::system::{Host, if_exists};
 use blockdb::hosting::text::hex;
 use blockdb::{Error, Result};
 
+use super::unplaced::UNPLACED_DIR;
+
 /// The copied files. `monitor.json` comes before the checkpoints, which must not be older than its sizes.
 const STATE_FILES: [&str; 5] =
     ["auditor.json", "monitor.json", "journal.jsonl", "unwitnessed.json", super::CHECKPOINTS_FILE];
@@ -29,14 +31,20 @@ impl ScratchState {
     }
 
     fn copy_from(&self, folder: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(self.path.join(ROOTS_DIR))?;
-        let mut root_files = Vec::new();
-        for entry in if_exists(std::fs::read_dir(folder.join(ROOTS_DIR)))?.into_iter().flatten() {
-            root_files.push(Path::new(ROOTS_DIR).join(entry?.file_name()));
+        let mut files = Vec::new();
+        // A monitor removes an unplaced checkpoint only after it has stored the roots that contain it.
+        for subfolder in [UNPLACED_DIR, ROOTS_DIR] {
+            std::fs::create_dir_all(self.path.join(subfolder))?;
+            let mut names = Vec::new();
+            for entry in if_exists(std::fs::read_dir(folder.join(subfolder)))?.into_iter().flatten()
+            {
+                names.push(Path::new(subfolder).join(entry?.file_name()));
+            }
+            // This puts `NAME.json` before `NAME.roots`.
+            names.sort();
+            files.extend(names);
         }
-        // This puts `NAME.json` before `NAME.roots`.
-        root_files.sort();
-        for file in root_files.iter().map(PathBuf::as_path).chain(STATE_FILES.map(Path::new)) {
+        for file in files.iter().map(PathBuf::as_path).chain(STATE_FILES.map(Path::new)) {
             if_exists(std::fs::copy(folder.join(file), self.path.join(file)))?;
         }
         Ok(())

@@ -11,8 +11,9 @@ use blockdb::proof::answer::{AnswerDecoder, AnswerHeader, Checker};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Collection, Db, Document, Error, Reason, Result};
 
-use crate::file_builder::{Evidence, witnesses_of};
+use crate::file_builder::{Evidence, Selection, witnesses_of};
 use crate::reader::proofs::fingerprints_of_signers;
+use crate::unread_times::require_readable_times;
 
 /// A completeness proof whose first page has arrived.
 #[derive(Debug)]
@@ -36,6 +37,8 @@ impl IndexedWriter {
         recipient: ProofRecipient<'_>,
     ) -> Result<IndexedWriter> {
         let collection = db.collection(name);
+        let selection = Selection { filter: filter.to_object(), ..Selection::default() };
+        require_readable_times(&collection, &selection)?;
         let request = ProveFind {
             collection: name.to_owned(),
             filter: filter.clone(),

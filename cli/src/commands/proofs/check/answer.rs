@@ -238,7 +238,7 @@ impl CheckCommand {
                 assessment.add_required("time", CheckStatus::Open, stale_error.detail());
             }
         }
-        request.save_checkpoint_if_proven(&head.checkpoint, &assessment, output);
+        request.remember_checkpoint(&head.checkpoint, &assessment, output);
         verdict::print_assessment(output, &assessment, detail_rows(&verdict))?;
         let mut checked = CheckedAnswer::assessed(verdict, assessment);
         checked.since = checked.since.or(checkpoint_relation.map(checkpoint_relation_name));

@@ -50,7 +50,7 @@ impl CheckCommand {
         evidence
             .signed_checkpoints
             .iter()
-            .for_each(|note| request.save_checkpoint_if_proven(note, &evidence.assessment, output));
+            .for_each(|note| request.remember_checkpoint(note, &evidence.assessment, output));
         verdict::print_assessment(output, &evidence.assessment, detail_rows(&evidence))?;
         // Export or print the records, if they are proven.
         let previous_documents = evidence.previous_documents()?;

@@ -21,9 +21,12 @@ impl CheckCommand {
         output: &mut Output,
     ) -> CommandResult {
         let headline = Cell::new(None);
-        let save_checkpoint = |assessment: &Assessment, note: Option<&str>| {
+        let save_checkpoint = |assessment: &Assessment, note: &str| {
             headline.set(Some(assessment.headline()));
-            note.map_or(Ok(()), |note| folder.save_checkpoint(note))
+            folder.save_if_unplaced(note)?;
+            let is_of_verified_history =
+                assessment.is_proven() && assessment.warnings().all(|it| it.topic != "history");
+            if is_of_verified_history { folder.save_checkpoint(note) } else { Ok(()) }
         };
         let mut check = |keys: &VerifierKeys| {
             // `memory` is the history that the auditor has verified before.

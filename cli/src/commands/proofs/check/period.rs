@@ -52,7 +52,7 @@ impl CheckCommand {
 
         let assessment = &checked.assessment;
         // `note` is the signed checkpoint of the file.
-        request.save_checkpoint_if_proven(&checked.note, assessment, output);
+        request.remember_checkpoint(&checked.note, assessment, output);
         self.export_records(assessment, output, || {
             let file = PeriodReader::open(new_bar().wrap_read(files::open(path)?), reader.keys)?;
             Ok(file.records(&checked.verdict))

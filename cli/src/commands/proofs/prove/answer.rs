@@ -81,6 +81,16 @@ impl ProveCommand {
         let keys = self.recipient_keys()?;
         let prove = |db: &Db| {
             let collection = db.collection(&self.name);
+            #[cfg(feature = "server")]
+            blockdb_evidence::require_readable_times(
+                &collection,
+                &blockdb_evidence::Selection {
+                    filter: filter.to_object(),
+                    as_of_seq,
+                    all_revisions: history,
+                    ..Default::default()
+                },
+            )?;
             let answer = proof_recipient(db, keys.as_ref()).issue_completeness_proof(
                 &collection,
                 &filter,
