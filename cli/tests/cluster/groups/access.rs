@@ -110,10 +110,16 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
 
     // The groups that erase the records about a person do not know the caller, and still keep to its tenant.
     let admin_db = cluster.connect_options.connect(&cluster.urls()).unwrap();
+    let error = admin_db.collection("acme.b").insert(doc! {}).unwrap_err();
+    assert_eq!(error.code(), Code::StorageFull, "the limit binds tokens without the tenant too");
+    run_as_admin("tenant set acme");
     for name in ["acme.a", "acme.b", "other"] {
         let collection = admin_db.collection(name);
         collection.set_schema(&doc! { "properties": { "id": { "x-subject": true } } }).unwrap();
-        collection.insert(doc! { "id": "ada" }).unwrap();
+        wait::until("the group knows that the limit is gone", || {
+            let result = collection.insert(doc! { "id": "ada" });
+            result.map_err(|error| assert_eq!(error.code(), Code::StorageFull)).is_ok()
+        });
     }
     let officer_token = run_as_admin(
         "--output table token create officer --role eraser --role reader --tenant acme",
