@@ -79,7 +79,7 @@ for (const [place, open] of Object.entries(places)) {
     const db = await open(t)
     const file = await written(t, 'a.json', '{"shop": 1, "data": [{"id": "a"}, {"id": "b"}]}')
     const load = options => db.importFiles('c', file, { keyField: 'id', ...options })
-    await refused(load, 'invalid_argument', 'add recordsAt: "data" (each item is a record)')
+    await refused(load, 'invalid_argument', 'add recordsAt: "data" (each item is a record')
     assert.deepEqual(await db.collections(), [])
     assert.equal((await load({ recordsAt: 'data' })).inserted, 2)
     const advice = 'db.collection("c").configure({ revisions: true })'
