@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use blockdb::api::access::{AccessRequest, NewTenant};
 use blockdb::{
     Code, CollectionOptions, Db, IndexOptions, Options, TransactionOptions, Tuning, doc,
 };
@@ -514,6 +515,8 @@ fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own()
         collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
         (0..count).for_each(|n| drop(collection.insert(doc! { "n": n }).unwrap()));
     }
+    let tenant = NewTenant { name: "acme".to_owned(), ..NewTenant::default() };
+    server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     server.http_get("/health/ready");
     // A trailing slash is ignored.
     let metrics = server.http_get("/metrics/");
