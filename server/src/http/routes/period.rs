@@ -82,7 +82,7 @@ impl RequestedPeriod {
         call: &HttpCall,
         filter: Object,
     ) -> Result<(Object, HeaderWarnings)> {
-        if self.is_unbounded() && self.time_zone.is_none() {
+        if self.is_unbounded() && self.time.is_none() && self.time_zone.is_none() {
             return Ok((filter, HeaderWarnings::default()));
         }
         let name = call.path_param("collection");
@@ -117,6 +117,11 @@ impl RequestedPeriod {
         collection: &Collection,
         filter: Object,
     ) -> Result<(Object, HeaderWarnings)> {
+        if self.is_unbounded() && self.time.is_some() {
+            return Err(Error::invalid(
+                "`time` names the field of a period; add `since` or `until`",
+            ));
+        }
         let period =
             Period::parse(self.since.as_deref(), self.until.as_deref(), self.time_zone.as_deref())?;
         let period = match self.present {
