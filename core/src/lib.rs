@@ -60,6 +60,7 @@ mod database;
 mod disk;
 mod embedded;
 mod erasure;
+mod followed;
 mod host;
 #[cfg_attr(doc, doc(hidden))]
 pub mod hosting;

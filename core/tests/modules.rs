@@ -1,6 +1,7 @@
 //! The layout of the sources. Each module of the engine and of the server uses only modules that are listed before it,
 //! so that it can be understood and tested without the later ones. No folder has more files than a reader can survey.
-//! Other crates use the engine only through its public API and the module `hosting`.
+//! Other crates use the engine only through its public API and the module `hosting`. What the engine and the verifier
+//! know of PostgreSQL is in one module of each.
 
 #![allow(clippy::disallowed_methods)] // The test reads the project's own sources.
 
@@ -31,6 +32,7 @@ const ENGINE_MODULES: &[&str] = &[
     "checker",
     "client",
     "embedded",
+    "followed",
     "legacy_api",
     "sharding",
     "hosting",
@@ -112,6 +114,11 @@ const ENGINE_EXCEPTIONS: &[LayerException] = &[
     LayerException { importer: "database/other_groups.rs", allowed_path: "backup" },
     // The one description of an operation includes how the embedded engine runs it.
     LayerException { importer: "api/operation", allowed_path: "embedded" },
+    // The places that call the guards and readers of followed collections by their paths.
+    LayerException { importer: "transaction/session", allowed_path: "followed::erasure_fence" },
+    LayerException { importer: "erasure", allowed_path: "followed::subjects" },
+    LayerException { importer: "verify/retention_audit", allowed_path: "followed::writer_audit" },
+    LayerException { importer: "embedded/query.rs", allowed_path: "followed::query_warnings" },
     // Programs use parts of both engines through aliases in `api`.
     LayerException { importer: "api/mod.rs", allowed_path: "client" },
     LayerException { importer: "api/mod.rs", allowed_path: "embedded" },
@@ -429,4 +436,103 @@ fn internals_are_found_in_product_code_and_its_dependencies_but_not_in_tests() {
     let manifest =
         "[features]\na = [\"blockdb/internals\"]\n[dev-dependencies]\nb.features = [\"tested\"]";
     assert_eq!(features_with_internals(manifest), ["a = [\"blockdb/internals\"]"]);
+}
+
+/// The sources of the engine and the verifier, without their tests, by their paths in the project.
+fn trusted_sources() -> Vec<(String, String)> {
+    let project = project_root();
+    let folders = ["core/src", "libs/verifier/src"].map(|it| folder_tree(&project.join(it)));
+    let mut sources = Vec::new();
+    for file in folders.iter().flatten().flat_map(|folder| files_and_subfolders(folder).0) {
+        let path = file.strip_prefix(&project).expect("the file is in the project");
+        if file_name(path).ends_with(".rs") && !is_test(path) {
+            let text = std::fs::read_to_string(&file).expect("a source file can be read");
+            let path = path.to_string_lossy().replace('\\', "/");
+            sources.push((path, without_tests(&text).to_owned()));
+        }
+    }
+    sources.sort();
+    sources
+}
+
+fn is_in_followed_module(path: &str) -> bool {
+    path.contains("/followed/") || path.ends_with("/followed.rs")
+}
+
+#[test]
+fn only_the_modules_for_followed_collections_mention_postgresql() {
+    let mut sources = trusted_sources();
+    sources.retain(|(_, text)| text.to_lowercase().contains("postgres"));
+    assert!(!sources.is_empty(), "the sources were not found");
+    let paths = sources.iter().map(|(path, _)| path);
+    let others: Vec<&String> = paths.filter(|path| !is_in_followed_module(path)).collect();
+    assert!(others.is_empty(), "move this knowledge to the module `followed`: {others:#?}");
+}
+
+/// The files that treat followed collections specially. This list may only shrink: a new rule belongs in the add-on.
+const FOLLOWED_COLLECTION_USERS: &[&str] = &[
+    "core/src/api/collection/followed_tables.rs",
+    "core/src/api/diff/comparison.rs",
+    "core/src/api/diff/mod.rs",
+    "core/src/api/info.rs",
+    "core/src/api/operation/followed_tables.rs",
+    "core/src/collection/descriptor.rs",
+    "core/src/database/admin.rs",
+    "core/src/database/proofs/completeness.rs",
+    "core/src/database/proofs/period.rs",
+    "core/src/database/proofs/period_range.rs",
+    "core/src/database/recovery.rs",
+    "core/src/embedded/collection.rs",
+    "core/src/embedded/group_insert.rs",
+    "core/src/embedded/query.rs",
+    "core/src/embedded/soft_delete.rs",
+    "core/src/erasure/subjects.rs",
+    "core/src/erasure/subjects/search.rs",
+    "core/src/hosting/mod.rs",
+    "core/src/shard/apply.rs",
+    "core/src/shard/derived_files/maps/commitment.rs",
+    "core/src/shard/maps/proof_metadata.rs",
+    "core/src/shard/replica/feature_checks.rs",
+    "core/src/sharding/transactions/branch_calls.rs",
+    "core/src/sharding/transactions/coordinator.rs",
+    "core/src/transaction/branch_commit.rs",
+    "core/src/transaction/commit.rs",
+    "core/src/transaction/session/reads.rs",
+    "core/src/verify/retention_audit/audit_state.rs",
+    "core/src/verify/retention_audit/log_summary.rs",
+    "core/src/verify/retention_audit/verdict.rs",
+    "libs/verifier/src/legacy_api.rs",
+    "libs/verifier/src/proof/answer/caveats.rs",
+    "libs/verifier/src/proof/answer/log_facts.rs",
+    "libs/verifier/src/proof/answer/period.rs",
+    "libs/verifier/src/proof/answer/period/accumulator.rs",
+];
+
+#[test]
+fn no_further_file_treats_followed_collections_specially() {
+    let markers = ["followed::", "is_followed(", "follower_journal", "is_journal("];
+    let mut sources = trusted_sources();
+    sources.retain(|(path, text)| {
+        !is_in_followed_module(path) && markers.iter().any(|marker| text.contains(marker))
+    });
+    let paths: Vec<&str> = sources.iter().map(|(path, _)| path.as_str()).collect();
+    assert_eq!(paths, FOLLOWED_COLLECTION_USERS);
+}
+
+#[test]
+fn each_invariant_of_the_design_has_an_assertion_or_a_reason_for_having_none() {
+    let page = std::fs::read_to_string(project_root().join("docs/internals/design.md"));
+    let page = page.expect("the page can be read");
+    let section = page.split("\n## ").find(|it| it.starts_with("Invariants"));
+    let section = section.expect("the page lists the invariants");
+    let numbers = section.lines().filter_map(|line| line.split_once(". ")?.0.parse::<u32>().ok());
+    let numbers: Vec<u32> = numbers.collect();
+    assert!(numbers.len() >= 23, "the invariants were not found");
+    let sources = trusted_sources();
+    for number in numbers {
+        let message_start = format!("\"invariant {number}: ");
+        let is_asserted = sources.iter().any(|(_, text)| text.contains(&message_start));
+        let has_reason = section.contains(&format!("\n| {number} |"));
+        assert_ne!(is_asserted, has_reason, "invariant {number} needs exactly one of the two");
+    }
 }

@@ -252,7 +252,7 @@ pub struct SettingsInfo {
 }
 
 impl SettingsInfo {
-    /// Whether its revisions have the form and the times of a table of PostgreSQL.
+    /// Whether its revisions have the form and the times of a table that `follow` copies.
     pub fn is_followed(&self) -> bool {
         // `ENDED` is the path of the field with which a follower marks deleted rows.
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)

@@ -91,7 +91,7 @@ impl LogChecker<'_> {
         // Check the writer, the times and the auditor's rules.
         let now_us = self.host.clock.wall_us();
         if self.options.verifier_keys.is_none() {
-            summary.assess_cdc_writer(name, &mut report.assessment);
+            summary.assess_followed_writer(name, &mut report.assessment);
         }
         summary.assess_times(name, Some(now_us), &mut report.assessment);
         if let Some(keys) = &self.options.verifier_keys {

@@ -111,8 +111,7 @@ pub struct CollectionDescriptor {
     pub generation_before_recovery: Option<u64>,
     /// The options that earlier file imports have saved.
     pub import_profile: Option<ImportProfile>,
-    /// The journal of the PostgreSQL follower that owns the collection (`follower_ownership.rs`). A journal names
-    /// itself.
+    /// The journal of the follower that owns the collection (`followed/ownership.rs`). A journal names itself.
     pub follower_journal: Option<String>,
 }
 

@@ -14,7 +14,6 @@
 pub mod column_policy;
 pub mod declaration;
 pub mod descriptor;
-pub mod follower_ownership;
 pub mod id;
 pub mod index;
 pub mod metadata_toml;

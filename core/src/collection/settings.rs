@@ -88,12 +88,6 @@ impl CollectionSettings {
         EventTime::from_settings(self.time_settings())
     }
 
-    /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
-    pub fn is_postgres_capture(&self) -> bool {
-        // `ENDED` is the field with which a follower marks the records of deleted rows.
-        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
-    }
-
     /// Whether records would expire earlier with `retain_max_days` set to `days`.
     pub fn is_retention_shortened_by(&self, days: u64) -> bool {
         days > 0 && (self.retain_max_days == 0 || days < self.retain_max_days)

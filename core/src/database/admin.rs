@@ -119,15 +119,7 @@ impl Database {
             let detail = "personal_keys can only be set when a collection is created; copy the records to a new one";
             return Err(Error::new(Code::Unsupported, detail));
         }
-        let new_max_days = descriptor.settings.retain_max_days;
-        if descriptor.settings.is_postgres_capture()
-            && view.descriptor.settings.is_retention_shortened_by(new_max_days)
-        {
-            return Err(Error::new(
-                Code::PreconditionFailed,
-                "retain_max_days would erase rows that PostgreSQL still has, and stop the follower; erase old revisions instead",
-            ));
-        }
+        view.descriptor.settings.check_followed_rows_kept(&descriptor.settings)?;
         if !descriptor.settings.provable {
             descriptor
                 .indexes
@@ -196,7 +188,7 @@ impl Database {
         {
             return self.purge_dropped(name, actor)?.ok_or(lookup_error);
         }
-        self.check_cdc_journal_not_needed(name)?;
+        self.check_journal_not_needed(name)?;
         // Writers and other operations must not wait for the archive. If it is unavailable, the last blocks are not
         // signed now.
         match fetch_signed_leaves(self.shard.snapshot().by_name(name)?) {

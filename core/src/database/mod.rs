@@ -17,7 +17,6 @@
 pub mod admin;
 pub mod archive;
 pub mod background;
-mod cdc_coverage;
 mod collection_declaration;
 pub mod encrypt;
 pub(crate) mod folder_lock;

@@ -89,7 +89,7 @@ impl CollectionRef<'_> {
             return Ok(newest_view);
         }
         if let LogBound::Place(LogPosition::Time(time)) = as_of
-            && newest_view.descriptor.settings.is_postgres_capture()
+            && newest_view.descriptor.settings.is_followed()
         {
             let end_seq = newest_view.end_seq_at_source_time(time)?;
             horizon.map_or(Ok(()), |horizon| horizon.check(&newest_view, as_of, end_seq))?;
@@ -124,7 +124,6 @@ impl CollectionRef<'_> {
     /// Returns the view for a write outside of transactions.
     pub fn writable_view(&self) -> Result<CollectionView> {
         let view = self.writable_view_in_transaction()?;
-        // A collection that captures a PostgreSQL table refuses writes that do not update its follower's journal.
         view.descriptor.check_follower_write(|_| false)?;
         Ok(view)
     }

@@ -5,7 +5,6 @@ mod bulk;
 pub(crate) mod change_feed;
 pub mod collection;
 pub mod group_insert;
-mod history_coverage_warnings;
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod hung_archive_tests;

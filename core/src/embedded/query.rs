@@ -8,7 +8,7 @@ use crate::api::record::Record;
 use crate::archive::ArchiveTraffic;
 use crate::document::{Document, Object, Value};
 use crate::embedded::collection::CollectionRef;
-use crate::embedded::history_coverage_warnings::check_coverage;
+use crate::followed::query_warnings::check_coverage;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::{self, NON_BLOCKING_RECORDS_MAX};
@@ -50,7 +50,6 @@ pub fn find_with_view(
         non_blocking::check_may_block()?;
     }
     let parsed = query.parse()?;
-    // For a followed PostgreSQL table, this adds warnings about moments that its history does not cover.
     check_coverage(target, query.as_of, &parsed.shard_query.filter, query.warnings.as_ref())?;
     let view = query_view(target, query.as_of, query.all_revisions)?;
     if non_blocking::is_attempt_active() {
@@ -76,7 +75,7 @@ pub fn count(target: CollectionRef<'_>, query: Option<&FindQuery>) -> Result<u64
     check_coverage(target, request.as_of, &shard_query.filter, request.warnings.as_ref())?;
     let view = query_view(target, request.as_of, request.all_revisions)?;
 
-    // A collection that follows a PostgreSQL table can have a record that lists the gaps of its history.
+    // A followed collection can have a record that lists the gaps of its history.
     if shard_query.filter.matches_everything()
         && !(request.all_revisions && view.latest_gaps_record()?.is_some())
     {

@@ -72,9 +72,9 @@ impl SoftDeleteFilter {
         view: &CollectionView,
         query: &'q ShardQuery,
     ) -> Result<Cow<'q, ShardQuery>> {
-        // A collection that follows a PostgreSQL table can have a record that lists the gaps of its history.
+        // A followed collection can have a record that lists the gaps of its history.
         // Only that record has the field `GAPS`, so it can be hidden like a soft-deleted one.
-        let should_hide_gap_list = view.descriptor.settings.is_postgres_capture()
+        let should_hide_gap_list = view.descriptor.settings.is_followed()
             && matches_gap_list(view, &query.filter)?;
         let soft_deletes = if should_hide_gap_list {
             SoftDeleteFilter(Some(FieldPath::parse(GAPS)?))

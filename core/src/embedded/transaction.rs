@@ -97,7 +97,6 @@ impl EmbeddedSession {
         let target = self.collection(name);
         let view = target.writable_view_in_transaction()?;
         let item = target.assign_key(&view, item)?;
-        // The record that lists the gaps in the history of a followed PostgreSQL table must not lose any of them.
         view.check_gaps_preserved(&item.key, &item.document)?;
         let key = item.key.clone();
         let write = || self.session.write(&view, item, precondition);

@@ -6,8 +6,7 @@
 //! stored. It follows from the erasure leaves with the same reason, so it is complete after a repetition too.
 
 mod export;
-mod followed_rows;
-mod identifier;
+pub(crate) mod identifier;
 mod report;
 mod search;
 
@@ -258,11 +257,11 @@ fn add_authored_in_unmarked_collections(
     report: &mut SubjectReport,
 ) -> Result<()> {
     for (name, id) in state.ids_by_name.iter().filter(|(name, _)| query.includes_collection(name)) {
-        let view = state.live_view(*id).filter(|it| it.descriptor.settings.is_postgres_capture());
+        let view = state.live_view(*id).filter(|it| it.descriptor.settings.is_followed());
         let index = report.collections.partition_point(|it| it.collection < *name);
         let is_searched = report.collections.get(index).is_some_and(|it| it.collection == *name);
         let Some(view) = view.filter(|_| !is_searched) else { continue };
-        let authored = followed_rows::count_authored_revisions(view, &query.subject)?;
+        let authored = crate::followed::subjects::count_authored_revisions(view, &query.subject)?;
         if authored > 0 {
             let entry = ErasedFrom {
                 collection: name.clone(),

@@ -5,8 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::document::Timestamp;
-use crate::proof::answer::followed::{CoverageWarning, GAPS};
 
 /// Why a result can differ from what the caller expects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,23 +57,6 @@ impl Warning {
             since: None,
             until: None,
         }
-    }
-
-    /// The warning that the PostgreSQL history in the collection `name` may not cover the requested period.
-    pub(crate) fn for_incomplete_history(cause: CoverageWarning, name: &str) -> Warning {
-        Warning {
-            since: cause.period().since.map(|it| it.to_string()),
-            until: cause.period().until.map(|it| it.to_string()),
-            ..Warning::new(cause.code(), GAPS, cause.message_for(name))
-        }
-    }
-
-    /// The warning about a time after the `end` of a history that no follower continues.
-    pub(crate) fn for_time_after_history_end(end: Timestamp, name: &str) -> Warning {
-        let message = format!(
-            "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
-        );
-        Warning { since: Some(end.to_string()), ..Warning::new("after_history", GAPS, message) }
     }
 }
 

@@ -508,7 +508,7 @@ fn hide_erased(collection: &OpenCollection, part: &BatchPart) {
     collection.ledger.hide_records(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
 }
 
-/// Gives provable indexes the definitions of their maps. If a PostgreSQL follower owns the collection, lets
+/// Gives provable indexes the definitions of their maps. If a follower owns the collection, lets
 /// its indexes accept values that exceed their limits.
 fn apply_index_settings(
     indexes: &[Arc<SecondaryIndex>],

@@ -17,7 +17,7 @@ use crate::transaction::session::{SessionInner, TransactionSession, TransactionS
 
 impl TransactionSession {
     /// Notes the journals whose positions the transaction revises in any group, so that it may write to their
-    /// collections. A journal is the collection with the position of a PostgreSQL follower.
+    /// collections.
     pub fn set_follower_journals(&self, journals: &[String]) -> Result<()> {
         self.run_call(|inner| {
             inner.revised_journals = journals.to_vec();

@@ -183,8 +183,7 @@ impl TransactionSession {
         self.check_not_moved(inner, &state)?;
         for part in inner.write_set.iter() {
             let view = state.live_view_of(&part.collection, &part.name)?;
-            // A collection that a PostgreSQL follower fills accepts only transactions that also revise the
-            // follower's position in its *journal* collection.
+            // A followed collection accepts only transactions that also revise its follower's position.
             view.descriptor.check_follower_write(|journal| {
                 let revises_position = |it: &CollectionWrites| {
                     it.name == journal && it.newest_write(JOURNAL_POSITION_KEY).is_some()

@@ -11,7 +11,6 @@ use crate::host::{archive_bypass, suspension};
 use crate::ledger::LedgerBodySlot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::lsm::TableEntry;
-use crate::proof::answer::followed::GAPS_KEY;
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
 use crate::shard::commit::admin_op::add_admin_leaf;
@@ -226,18 +225,7 @@ fn find_erasable(
 ) -> Result<ErasurePlan> {
     let collection = &view.collection;
     let name = &view.descriptor.name;
-    if view.descriptor.is_journal() {
-        let detail = format!(
-            "{name} is the journal of a follower: it shows what the history covers, and cannot be erased"
-        );
-        return Err(Error::new(Code::PreconditionFailed, detail));
-    }
-    // The record `GAPS_KEY` lists the gaps in the changes that were captured from PostgreSQL.
-    if view.descriptor.settings.is_postgres_capture() && keys.contains(&GAPS_KEY) {
-        let detail =
-            format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");
-        return Err(Error::new(Code::PreconditionFailed, detail));
-    }
+    view.descriptor.check_coverage_not_erased(keys)?;
     // Collect the selected revisions of each key, except for erased and protected ones.
     // Damage can have made some keys unknown. Then the revisions of a key cannot be listed reliably.
     collection.check_no_lost_keys()?;

@@ -15,7 +15,6 @@ mod bulk_insert;
 mod commit;
 mod duplicates;
 mod erase;
-mod erasure_fence;
 mod grouped_inserts;
 pub mod locks;
 mod merged_reads;
@@ -25,7 +24,7 @@ mod two_phase;
 pub mod write;
 mod write_admission;
 mod write_preparation;
-mod write_set;
+pub(crate) mod write_set;
 
 #[cfg(all(test, not(schedule_exploration)))]
 mod tests;
@@ -36,7 +35,6 @@ pub use bulk_insert::{
 };
 pub use commit::{CommittedRecord, CommittedTransaction};
 pub use erase::{ErasedRevisions, ErasureSelection, LoggedErasure, erase, plan_erasure};
-pub use erasure_fence::erasure_fence_key;
 pub use grouped_inserts::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 pub use locks::LockManager;
 pub use merged_reads::MergedRecords;

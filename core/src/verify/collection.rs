@@ -187,7 +187,7 @@ impl Verification<'_> {
         let now_us =
             self.options.has_caller_evidence().then(|| self.shard.env.host.clock.wall_us());
         if self.options.verifier_keys.is_none() {
-            log_summary.assess_cdc_writer(name, &mut report.assessment);
+            log_summary.assess_followed_writer(name, &mut report.assessment);
         }
         log_summary.assess_times(name, now_us, &mut report.assessment);
         report_skipped_blocks(view, &scope, &summary, report);

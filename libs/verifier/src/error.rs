@@ -155,7 +155,7 @@ define_reasons! {
     DeclarationDiffers "declaration_differs" CollectionExists "The collection lacks the declared schema or a declared index, and the call may not change it.";
     TransactionLost "transaction_lost" TransactionExpired "The server does not know the transaction, for example after a restart. Nothing was committed.";
     TimeAhead "time_ahead" PreconditionFailed "A group refuses a time that is ahead of its leader's clock.";
-    SourceProblems "source_problems" PreconditionFailed "PostgreSQL has several problems; `errors` lists them.";
+    SourceProblems "source_problems" PreconditionFailed "The database to be followed has several problems; `errors` lists them.";
     OtherHistory "other_history" IntegrityViolation "After a restore or a drop, a log with another origin does not continue the known one.";
     OtherQuestion "other_question" IntegrityViolation "The completeness proof is valid, but for another query.";
     UnknownSigner "unknown_signer" IntegrityViolation "The verifier keys are of this database, but none has signed the checkpoint.";

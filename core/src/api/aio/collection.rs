@@ -98,7 +98,7 @@ impl Collection {
         get_revision(key: by_ref str, revision: by_value u64) -> Option<Record>;
         /// Returns the revision of `key` that was the newest one at an earlier moment ([`crate::Collection::get_as_of`]).
         get_as_of(key: by_ref str, moment: by_value LogBound) -> Option<Record>;
-        /// Why the state at an earlier time can differ from the PostgreSQL table that the collection follows.
+        /// Why the state at an earlier time can differ from the table that the collection follows.
         warnings_at(moment: by_value LogBound) -> Vec<crate::Warning>;
         /// Like [`Collection::warnings_at`], for the period of a diff.
         warnings_between(after: by_value LogBound, until: by_value LogBound) -> Vec<crate::Warning>;

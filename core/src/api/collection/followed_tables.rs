@@ -1,4 +1,4 @@
-//! The calls for collections that follow a table of PostgreSQL. The *journal* of a follower is a separate
+//! The calls for collections that follow a table of another database. The *journal* of a follower is a separate
 //! collection in which it records its progress. Its name identifies the follower.
 
 use super::Collection;

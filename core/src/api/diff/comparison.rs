@@ -42,8 +42,8 @@ pub(super) struct RevisionComparison {
     /// The last change of each field.
     authors: BTreeMap<Vec<String>, FieldAuthor>,
     erased_revisions: Vec<u64>,
-    /// Whether the collection follows a table of PostgreSQL.
-    is_captured_from_postgres: bool,
+    /// Whether the collection follows a table of another database.
+    is_followed: bool,
 }
 
 impl RevisionComparison {
@@ -51,12 +51,12 @@ impl RevisionComparison {
     pub fn new(
         from_revision: u64,
         record: Option<Record>,
-        is_captured_from_postgres: bool,
+        is_followed: bool,
     ) -> Result<Self> {
         let erased_revisions =
             Vec::from_iter((from_revision > 0 && record.is_none()).then_some(from_revision));
         let first_document =
-            record.map(|it| fields_of(&it, is_captured_from_postgres)).transpose()?;
+            record.map(|it| fields_of(&it, is_followed)).transpose()?;
         let first_document = first_document.unwrap_or_default();
         Ok(RevisionComparison {
             from_revision,
@@ -65,13 +65,13 @@ impl RevisionComparison {
             first_document,
             authors: BTreeMap::new(),
             erased_revisions,
-            is_captured_from_postgres,
+            is_followed,
         })
     }
 
     /// Adds the next revision that is not erased.
     pub fn add(&mut self, record: Record) -> Result<()> {
-        let document = fields_of(&record, self.is_captured_from_postgres)?;
+        let document = fields_of(&record, self.is_followed)?;
         let Record { revision, timestamp, actor, .. } = record;
         self.erased_revisions.extend(self.previous_revision + 1..revision);
         // The revision before an erased one does not show what this revision has replaced.
@@ -79,7 +79,7 @@ impl RevisionComparison {
         let follows_erased = self.previous_revision + 1 < revision;
         let replaced_row = if follows_erased { &no_row } else { &self.previous_document };
         for Difference { field_path, .. } in differences(&self.previous_document, &document) {
-            let author = match self.is_captured_from_postgres {
+            let author = match self.is_followed {
                 true => column_author(replaced_row, &document, &field_path[0]),
                 false => ColumnAuthor::Transaction,
             };
@@ -113,7 +113,7 @@ impl RevisionComparison {
         for Difference { field_path: names, before, after } in
             differences(&self.first_document, document)
         {
-            if self.is_captured_from_postgres
+            if self.is_followed
                 && names[0] != CHANGE_METADATA_FIELD
                 && compare_column(&self.first_document, document, &names[0])
                     != ColumnComparison::Changed
@@ -126,7 +126,7 @@ impl RevisionComparison {
             let (before, after) = (before.cloned(), after.cloned());
             fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
         }
-        let unknown_fields = match self.is_captured_from_postgres {
+        let unknown_fields = match self.is_followed {
             true => unknown_columns(&self.first_document, document),
             false => Vec::new(),
         };
@@ -159,9 +159,9 @@ impl RevisionComparison {
 }
 
 /// The document of a revision. That of a followed row gets the columns that are stored in its `_change`.
-fn fields_of(record: &Record, is_captured_from_postgres: bool) -> Result<Object> {
+fn fields_of(record: &Record, is_followed: bool) -> Result<Object> {
     let fields = record.document.try_to_object()?;
-    Ok(if is_captured_from_postgres { with_all_columns(fields) } else { fields })
+    Ok(if is_followed { with_all_columns(fields) } else { fields })
 }
 
 /// The fields in which two documents differ, sorted by name.

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! This runs in the caller's process and uses only queries, so it works the same on a folder and through a
-//! server. It holds three revisions of one key at a time. A *followed* collection is one that change data
-//! capture fills from a PostgreSQL table.
+//! server. It holds three revisions of one key at a time. A *followed* collection has the changes
+//! of a table in another database, its *source*.
 
 mod comparison;
 mod revisions;
@@ -204,7 +204,7 @@ impl Collection {
         let erasures = first_erasure.map(Ok).into_iter().chain(erasures);
 
         let mut filter = key_filter(key);
-        // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
+        // The times of a followed collection are those of its source.
         filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
         // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
         let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
@@ -271,9 +271,8 @@ impl Collection {
     }
 }
 
-/// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.
+/// Gives a revision of a follower the time of its commit in the source, and the application's user.
 fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
-    // `committed` is the commit time in PostgreSQL. It is `None` if no follower has written the revision.
     if is_followed && let Some(time) = followed::committed(&record.document)? {
         record.timestamp = time;
         record.actor = followed::revision_author(&record.document.try_to_object()?);

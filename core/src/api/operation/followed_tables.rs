@@ -1,4 +1,4 @@
-//! Operations on a collection that follows a table of PostgreSQL: which follower owns it, and which times its
+//! Operations on a collection that follows a table of another database: which follower owns it, and which times its
 //! history covers. The *journal* of a follower is a separate collection in which it records its progress. The
 //! field `journal` has the name of that collection.
 

@@ -188,7 +188,7 @@ impl Prover<'_> {
         view: &CollectionView,
         mut time_us_min: i64,
     ) -> Result<Arc<LiveCommitment>> {
-        // The coverage states how far the history of a followed PostgreSQL table is complete.
+        // The coverage states how far the history of a followed table is complete.
         let coverage = self.handle.coverage(&view.descriptor.name)?;
         let current = view.current_commitment()?;
         // The follower of a quiet table advances without a new leaf.

@@ -8,6 +8,7 @@ use super::completeness::{CompletenessProofRequest, only_prevents_new_leaf};
 use super::period_range::{PeriodTimes, find_coverage_leaf, salt_and_body};
 use super::{LeafInclusion, Prover, encode_leaf, root_mismatch_error};
 use crate::document::Document;
+use crate::proof::answer::followed::messages::PERIOD_HAS_ALL_REVISIONS;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
@@ -36,12 +37,9 @@ impl Prover<'_> {
         if query.form == Form::Totals || request.since_checkpoint.or(request.cursor).is_some() {
             return Err(Error::invalid("the proof of a period takes no totals, since or cursor"));
         }
-        // `is_source_time` means that the period refers to the times of PostgreSQL's commits.
         if period_times.is_source_time && (query.form != Form::History || query.as_of_seq.is_some())
         {
-            return Err(Error::invalid(
-                "a period of PostgreSQL's commits has all revisions, and takes no earlier state",
-            ));
+            return Err(Error::invalid(PERIOD_HAS_ALL_REVISIONS));
         }
         let (view, note) = self.checkpoint_for_period(
             name,
@@ -90,7 +88,7 @@ impl Prover<'_> {
                 .prepared_txn_barrier()
                 .view_after_prepared_resolved(name, ReadScope::Collection)
         };
-        // The coverage says what the history of a followed PostgreSQL table is known to contain.
+        // The coverage says what the history of a followed table is known to contain.
         let coverage = self.handle.coverage(name)?.filter(|_| !uses_last_checkpoint);
         let view = resolved_view()?;
         if let Some(coverage) = coverage

@@ -20,7 +20,7 @@ const SEARCHED_LEAVES_MAX: usize = 200_000;
 pub(super) struct PeriodTimes {
     /// In microseconds since 1970.
     pub range_us: RangeInclusive<i64>,
-    /// Whether they are those of PostgreSQL's commits.
+    /// Whether they are those of the commits in the source of a followed collection.
     pub is_source_time: bool,
 }
 
@@ -106,7 +106,7 @@ impl CoverageLeaf {
 
 /// The newest such leaf of a followed collection.
 pub(super) fn find_coverage_leaf(view: &CollectionView) -> Result<Option<CoverageLeaf>> {
-    if !view.descriptor.settings.is_postgres_capture() {
+    if !view.descriptor.settings.is_followed() {
         return Ok(None);
     }
     let mut reader = view.collection.ledger.reader();

@@ -24,7 +24,7 @@ pub struct SubjectId<'a> {
 
 /// How a value compares with a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SubjectMatch {
+pub(crate) enum SubjectMatch {
     /// It is another value.
     None,
     /// It contains the subject next to other text or values, so it can also be about other people.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::followed_rows::{ColumnAliases, is_author};
+use crate::followed::subjects::{ColumnAliases, is_author, is_row_deletion};
 use super::identifier::{SubjectId, SubjectMatch};
 use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionDescriptor, CollectionStatus};
@@ -199,7 +199,7 @@ impl SearchableCollection<'_> {
         let marks: Vec<_> = self.schemas.iter().filter_map(DataSubjectMarks::from_schema).collect();
         let mut matches = SubjectMatches::default();
         let mut affected_keys = BTreeSet::new();
-        let is_followed = view.descriptor.settings.is_postgres_capture();
+        let is_followed = view.descriptor.settings.is_followed();
         let mut authored_seqs = Vec::new();
         // Compare the marked fields and the key of each record with the subject.
         let mut reader = collection.ledger.reader();
@@ -321,14 +321,3 @@ fn add_other_revisions(
     Ok(())
 }
 
-/// Whether the revision at `seq` records the deletion of a followed row, and its key is not personal.
-fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
-    // A collection with a `follower_journal` is written by the follower of a PostgreSQL database.
-    if view.descriptor.follower_journal.is_none() || view.collection.has_personal_keys {
-        return Ok(false);
-    }
-    let document =
-        none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
-    // `ENDED` is the field that marks a deleted row.
-    Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
-}

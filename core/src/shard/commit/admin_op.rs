@@ -158,7 +158,7 @@ impl<'a> AdminOp<'a> {
     ) -> Result<()> {
         self.shard.env.feature_levels.check_descriptor_supported(self.shard, descriptor)?;
         if let Some(current_view) = self.shard.snapshot().live_view(descriptor.id) {
-            current_view.descriptor.check_change_allowed_for_captured_table(descriptor)?;
+            current_view.descriptor.check_change_of_owned_collection(descriptor)?;
         }
         let mut batch = BatchBuilder::new(self.permit, None).with_actor(self.actor.clone());
         batch.begin_collection_part(self.shard.env.system_collection_id);

@@ -24,7 +24,7 @@ pub(in crate::shard) struct ProofMetadataCollector {
 
 impl ProofMetadataCollector {
     /// Reads the new descriptors and erasures, and returns the proof metadata. `coverage` has the times for
-    /// which a collection that follows a PostgreSQL table equals this table.
+    /// which a followed collection equals its table.
     pub fn update(
         &mut self,
         shard: &Shard,

@@ -8,7 +8,6 @@ pub mod by_time;
 pub mod find;
 pub mod keys;
 mod leaf_batch;
-mod source_time;
 
 use std::collections::VecDeque;
 use std::ops::Bound;

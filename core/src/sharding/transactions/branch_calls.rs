@@ -58,7 +58,7 @@ define_rpc_messages! {
     struct NextPageCall as "More" { cursor: u64, should_fetch_more: bool, }
     /// One page of the records of a search, and the cursor for the next page.
     struct SearchPage as "Found" { records: Vec<Record>, cursor: Option<u64>, }
-    /// Precedes the commit of a PostgreSQL follower. A journal is the collection with its position. See
+    /// Precedes the commit of a transaction that revises the journal of a follower. See
     /// [`TransactionSession::set_follower_journals`](crate::transaction::TransactionSession::set_follower_journals).
     struct SetJournalsCall as "Journals" { txn: TxnId, names: Vec<String>, }
     /// The first step of a commit over several groups: waits until no other transaction has read a range that

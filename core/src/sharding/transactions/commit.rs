@@ -54,8 +54,7 @@ impl TxnCoordinator {
         let write_groups: Vec<u32> =
             progress.write_groups.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let needs_check = !write_groups.is_empty() && progress.branches.len() > 1;
-        // A journal is the collection with the position of a PostgreSQL follower. Only a transaction that
-        // revises this position may write to the follower's collections.
+        // Only a transaction that revises the journal of a follower may write to its collections.
         if needs_check && !progress.journals.is_empty() {
             self.send_journal_names(progress)?;
         }

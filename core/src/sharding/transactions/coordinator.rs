@@ -103,7 +103,7 @@ pub(in crate::sharding) struct TxnProgress {
     pub branches: BTreeMap<u32, u64>,
     /// The group of each write, in the order of the calls.
     pub write_groups: Vec<u32>,
-    /// The journals that it revises. A journal is the collection with the position of a PostgreSQL follower.
+    /// The journals of followers that it revises.
     pub journals: Vec<String>,
     /// The group of each collection that it has used.
     collection_groups: BTreeMap<String, u32>,

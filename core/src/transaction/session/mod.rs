@@ -100,8 +100,7 @@ pub(super) struct SessionInner {
     pub owner: LockOwner,
     /// The uncommitted writes.
     pub write_set: WriteSet,
-    /// The journals whose positions the transaction revises in other groups. A journal is the collection with
-    /// the position of a PostgreSQL follower.
+    /// The journals of followers whose positions the transaction revises in other groups.
     pub revised_journals: Vec<String>,
     /// The ranges and filters that it has registered as predicates.
     predicates: Vec<(CollectionId, Arc<ScanPredicate>)>,

@@ -21,7 +21,7 @@ use crate::limits::TRANSACTION_PREDICATES_MAX;
 use crate::shard::read::KeyRange;
 use crate::shard::read::find::{ShardQuery, to_encoded_record};
 use crate::shard::state::CollectionView;
-use crate::transaction::erasure_fence;
+use crate::followed::erasure_fence;
 use crate::transaction::locks::{LockMode, Predicate, ScanPredicate};
 use crate::transaction::merged_reads::{MergeOrder, MergedRecords};
 use crate::transaction::session::{SessionInner, TransactionSession, view_in_state};

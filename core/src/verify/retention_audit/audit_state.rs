@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::cdc_writer::CdcWriterState;
+use crate::followed::writer_audit::FollowedWriterState;
 use crate::backup::mirror::DeferredRemovals;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::{LEGAL_HOLDS_FIELD, LegalHold};
@@ -60,8 +60,8 @@ pub struct CollectionAuditState {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_holds: BTreeMap<String, u64>,
     /// The follower that owns it.
-    #[serde(skip_serializing_if = "CdcWriterState::is_unknown")]
-    pub writer: CdcWriterState,
+    #[serde(skip_serializing_if = "FollowedWriterState::is_unknown")]
+    pub writer: FollowedWriterState,
 }
 
 /// A change that lets records expire earlier.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::cdc_writer::CdcWriterCheck;
+use crate::followed::writer_audit::FollowedWriterCheck;
 use super::times::TimeCheck;
 use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::document::Document;
@@ -16,7 +16,7 @@ use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};
 use crate::shard::erasure::postponed::REQUEST_FIELD;
 
 /// The fields that a stored leaf and a received one have in common.
-pub(super) struct LeafFields<'a> {
+pub(crate) struct LeafFields<'a> {
     pub kind: LeafKind,
     pub seq: u64,
     time_us: i64,
@@ -67,7 +67,7 @@ pub struct LogSummary {
     /// The leaves without a body.
     pub(crate) bodyless_seqs: Positions,
     pub(super) time_check: TimeCheck,
-    pub(super) cdc_writer_check: CdcWriterCheck,
+    pub(crate) followed_writer_check: FollowedWriterCheck,
     pub(crate) admin_leaves: Vec<AdminLeaf>,
     /// The requests for an erasure that a rule or a hold has postponed.
     pub(super) erasure_requests: Vec<(AdminLeaf, Erasure)>,
@@ -127,7 +127,7 @@ impl LogSummary {
     }
 
     fn add(&mut self, entry: LeafFields<'_>) {
-        self.cdc_writer_check.add(&entry);
+        self.followed_writer_check.add(&entry);
         let LeafFields { kind, seq, time_us, key, actor, body, .. } = entry;
         self.extend_seqs(seq..seq + 1);
         self.time_check.add(kind, seq, time_us);
@@ -177,7 +177,7 @@ impl LogSummary {
         self.document_bytes += next.document_bytes;
         self.last_header_hash = next.last_header_hash.or(self.last_header_hash);
         self.time_check.append(next.time_check);
-        self.cdc_writer_check.append(next.cdc_writer_check);
+        self.followed_writer_check.append(next.followed_writer_check);
         self.admin_leaves.extend(next.admin_leaves);
         self.erasure_requests.extend(next.erasure_requests);
         self.bodyless_seqs.add(&next.bodyless_seqs);

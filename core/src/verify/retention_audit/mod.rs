@@ -6,11 +6,10 @@
 //! [`RetentionEvent`] to the second.
 
 mod audit_state;
-mod cdc_writer;
 mod drops;
 mod erasures;
 mod event;
-mod log_summary;
+pub(crate) mod log_summary;
 mod restores;
 mod times;
 mod verdict;
@@ -150,8 +149,7 @@ impl RetentionAuditor {
         let mut audit_state = self.audit_states.get(&id.to_string()).cloned().unwrap_or_default();
         let time_events = summary.time_check.audit(&mut audit_state, Some(inputs.now_us));
         let mut admin_events = audit_admin_leaves(&mut audit_state, id, summary, inputs)?;
-        // `writer` is what is known about the PostgreSQL follower that owns the collection.
-        admin_events.extend(summary.check_cdc_writer(name, &mut audit_state.writer));
+        admin_events.extend(summary.check_followed_writer(name, &mut audit_state.writer));
         if !summary.seqs.is_empty() {
             audit_state.next_seq = summary.seqs.end;
             audit_state.head = summary.last_header_hash.unwrap_or(audit_state.head);

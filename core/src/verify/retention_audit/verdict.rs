@@ -2,7 +2,7 @@
 //! unless it is proven, and `add_caveat` one that only informs. `CheckStatus::Open` means neither proven
 //! nor refuted.
 
-use super::cdc_writer::CdcWriterState;
+use crate::followed::writer_audit::FollowedWriterState;
 use super::{
     AuditInputs, CollectionAuditState, ErasureEntry, LeafBatchReader, LogSummary, RetentionAuditor,
     RetentionEvent, RetentionEventKind, format_time_and_actor,
@@ -23,8 +23,8 @@ impl LogSummary {
 
     /// Adds the writes to a followed collection that its follower has not made. [`LogSummary::assess_retention_rules`] includes
     /// them.
-    pub(crate) fn assess_cdc_writer(&self, name: &str, verdict: &mut Assessment) {
-        for event in self.check_cdc_writer(name, &mut CdcWriterState::default()) {
+    pub(crate) fn assess_followed_writer(&self, name: &str, verdict: &mut Assessment) {
+        for event in self.check_followed_writer(name, &mut FollowedWriterState::default()) {
             verdict.add_notice("rules", CheckStatus::Failed, event.sentence(name));
         }
     }

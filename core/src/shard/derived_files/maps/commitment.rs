@@ -4,7 +4,7 @@
 //! A *run* is the file of a map for one range of leaves. *Full runs* consist of whole *units* of 65,536
 //! leaves, and the *tail* is the run of the leaves after them. The *facts* (`LogFacts`) are a separate leaf
 //! with metadata that proofs carry: soft-delete fields, expired records, and the `Coverage`, which is the
-//! times for which the collection equals the PostgreSQL table that it follows.
+//! times for which the collection equals the table that it follows.
 
 use std::sync::Arc;
 use std::time::Duration;

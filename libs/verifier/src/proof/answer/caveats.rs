@@ -65,9 +65,7 @@ impl Claim {
                 CoverageWarning::Behind(self.facts.followed_until).message_for("the collection");
             assessment.add_notice("completeness", CheckStatus::Open, text);
         } else if let Some(time) = self.facts.followed_until {
-            let text = format!(
-                "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
-            );
+            let text = super::followed::messages::followed_until_note(time);
             assessment.add_caveat("coverage", CheckStatus::Open, text);
         }
     }

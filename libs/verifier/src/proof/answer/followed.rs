@@ -1,9 +1,12 @@
-//! Collections that follow a table of PostgreSQL. Each revision has the time of its commit there, and one
+//! All that the verifier knows about collections that follow a table of PostgreSQL, their *source*.
+//!
+//! Each revision has the time of its commit there, and one
 //! soft-deleted record lists the periods whose changes can be missing. It is an ordinary record, so every
 //! verifier accepts its leaf. The *journal* is the collection in which the follower stores its own state.
 
 mod columns;
 mod coverage;
+pub mod messages;
 
 pub use self::columns::{
     ColumnAuthor, ColumnChange, ColumnComparison, changed_columns, column_author, column_hash,

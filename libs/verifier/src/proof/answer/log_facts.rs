@@ -1,5 +1,5 @@
 //! Facts about a log that a reader needs to interpret its answers (completeness proofs): the field that marks
-//! soft-deleted records, which erasures were expiry, and how much the collection has of a PostgreSQL table
+//! soft-deleted records, which erasures were expiry, and how much the collection has of a table
 //! that it follows.
 //!
 //! A map commitment (statement) has no field for them, and earlier verifiers accept no further leaf in the
@@ -31,7 +31,7 @@ pub struct LogFacts {
     pub ended_before: Vec<String>,
     /// At least so many erased records have expired, and none of them was committed after this time.
     pub expired: Option<(u64, Timestamp)>,
-    /// If the collection follows PostgreSQL, it has at least the commits up to this time, except for those in `gaps`.
+    /// If the collection follows a table, it has at least the commits up to this time, except for those in `gaps`.
     pub followed_until: Option<Timestamp>,
     /// The periods whose changes can be missing.
     pub gaps: Vec<Gap>,

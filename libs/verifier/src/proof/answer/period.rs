@@ -1,7 +1,7 @@
 //! The proof of all records of a period. Commit times never decrease, so a period is a range of the log. The proof has
 //! each leaf of this range and its two neighbours, and so needs no map, no statement and no audit.
 //!
-//! For a followed table, a period can be one of PostgreSQL's commits. Its range begins in the same way, and extends to
+//! For a followed table, a period can be one of the commits in its source. Its range begins in the same way, and extends to
 //! the first revision with a later commit, or to a leaf that states how far the follower has come. It shows the
 //! document of each record that it leaves out.
 //!
@@ -32,9 +32,9 @@ use crate::proof::{
     Assessment, CheckStatus, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals,
     Replacement, VerifiedCheckpoint, VerifierKeys, integrity_error,
 };
+use super::followed::messages::{COMMITTED_IN_SOURCE, HAS_EVERY_CHANGE, STORED_LATER_WARNING};
 
 const DAY_US: i64 = 86_400_000_000;
-const STORED_LATER_WARNING: &str = "the collection follows PostgreSQL, whose changes of this period can have been stored later; ask for a file that was made without --time";
 
 /// The first bytes of the proof: the text `blockdb/period@1`.
 const PERIOD_MAGIC: &[u8] = b"\x70blockdb/period@1";
@@ -65,7 +65,7 @@ pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
     time_range(filter, "$time", |_| None)
 }
 
-/// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
+/// [`times_of`] for a range of commit times in the source, which a followed collection can prove.
 pub fn source_time_range(filter: &Document) -> Option<RangeInclusive<i64>> {
     [followed::TIME, "$time(_change.time)"]
         .into_iter()
@@ -317,13 +317,13 @@ impl Period {
         period_time_range(&self.question.filter).unwrap_or(i64::MIN..=i64::MAX)
     }
 
-    /// Whether these are the times of PostgreSQL's commits.
+    /// Whether these are the times of the commits in the source.
     pub fn uses_source_times(&self) -> bool {
         source_time_range(&self.question.filter).is_some()
     }
 
     fn commit_verb(&self) -> &'static str {
-        if self.uses_source_times() { "committed in PostgreSQL" } else { "stored" }
+        if self.uses_source_times() { COMMITTED_IN_SOURCE } else { "stored" }
     }
 
     /// The beginning of the period, if it has one.
@@ -358,7 +358,7 @@ impl Period {
         if !covered_times.is_empty() {
             let mut text = match source_coverage {
                 Some(_) => format!(
-                    "the file has every change that PostgreSQL committed{}",
+                    "{HAS_EVERY_CHANGE}{}",
                     describe_times(&covered_times)
                 ),
                 None => {

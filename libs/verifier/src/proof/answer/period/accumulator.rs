@@ -46,9 +46,9 @@ pub(super) struct PeriodAccumulator {
     /// The time of the first leaf in the range that marks a restore or a recovery.
     restored_us: Option<i64>,
     gaps: Vec<Gap>,
-    /// Whether `times` are those of PostgreSQL's commits.
+    /// Whether `times` are those of the commits in the source.
     uses_source_times: bool,
-    /// Whether the range has a revision that PostgreSQL committed after the period.
+    /// Whether the range has a revision that the source committed after the period.
     has_later_commit: bool,
     /// What the last leaf with such facts states, and its position.
     coverage: Option<Coverage>,

@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use super::identifier::{SubjectId, SubjectMatch};
+use crate::erasure::subjects::identifier::{SubjectId, SubjectMatch};
 use crate::disk::damage::none_if_corrupt;
 use crate::document::{Object, Value};
 use crate::error::Result;
 use crate::host::supervision;
-use crate::proof::answer::followed::revision_author;
+use crate::proof::answer::followed::{ENDED, revision_author};
 use crate::shard::state::CollectionView;
 
 /// All names that each renamed column has had, by each of these names.
 #[derive(Default)]
-pub(super) struct ColumnAliases(BTreeMap<String, Vec<String>>);
+pub(crate) struct ColumnAliases(BTreeMap<String, Vec<String>>);
 
 impl ColumnAliases {
     pub fn from_renames(renames: Vec<[String; 2]>) -> Self {
@@ -41,12 +41,12 @@ impl ColumnAliases {
 }
 
 /// Whether the application has named the person as the user who made this revision.
-pub(super) fn is_author(subject: &SubjectId<'_>, row: &Object) -> bool {
+pub(crate) fn is_author(subject: &SubjectId<'_>, row: &Object) -> bool {
     revision_author(row).is_some_and(|user| subject.compare(&user.into()) == SubjectMatch::Exact)
 }
 
 /// Counts the readable revisions that the person has made in a collection without marks.
-pub(super) fn count_authored_revisions(
+pub(crate) fn count_authored_revisions(
     view: &CollectionView,
     subject: &SubjectId<'_>,
 ) -> Result<u64> {
@@ -64,4 +64,14 @@ pub(super) fn count_authored_revisions(
         }
     }
     Ok(count)
+}
+
+/// Whether the revision at `seq` records the deletion of a followed row, and its key is not personal.
+pub(crate) fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
+    if view.descriptor.follower_journal.is_none() || view.collection.has_personal_keys {
+        return Ok(false);
+    }
+    let document =
+        none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
+    Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
 }

@@ -1,6 +1,5 @@
-//! Change data capture from PostgreSQL. Assigns a collection to the *follower* that copies a table into it, and finds
-//! the times that its history covers. The *journal* is a collection of the follower. It has the beginning, the
-//! migrations and the time that the follower has reached. The gaps are a record of the followed collection itself.
+//! Assigns a collection to its follower, and finds the times that its history covers. The journal has the beginning,
+//! the migrations and the time that the follower has reached. The gaps are a record of the followed collection itself.
 
 use crate::collection::CollectionDescriptor;
 use crate::database::Database;
@@ -12,7 +11,7 @@ use crate::host::{non_blocking, supervision};
 use crate::proof::LeafKind;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{
-    Coverage, CoverageWarning, Gap, JOURNAL_POSITION_KEY, JOURNAL_SOURCE_KEY, coverage_key,
+    Coverage, CoverageWarning, GAPS, Gap, JOURNAL_POSITION_KEY, JOURNAL_SOURCE_KEY, coverage_key,
     is_journal_name,
 };
 use crate::query::Warning;
@@ -41,7 +40,7 @@ impl Database {
         match view.descriptor.follower_journal.as_deref() {
             Some(owner) if owner == journal => return Ok(()),
             None if is_in_journal
-                && (name == journal || view.descriptor.settings.is_postgres_capture()) => {}
+                && (name == journal || view.descriptor.settings.is_followed()) => {}
             _ => {
                 return Err(Error::invalid(format!(
                     "collection {name:?} does not belong to the follower with the journal {journal:?}"
@@ -61,7 +60,7 @@ impl Database {
     }
 
     /// Refuses to drop a journal before the collections that it has in this group.
-    pub(super) fn check_cdc_journal_not_needed(&self, name: &str) -> Result<()> {
+    pub(crate) fn check_journal_not_needed(&self, name: &str) -> Result<()> {
         let state = self.shard.snapshot();
         if !state.by_name(name)?.descriptor.is_journal() {
             return Ok(());
@@ -153,12 +152,31 @@ impl Database {
     }
 }
 
+impl Warning {
+    /// The warning that the history in the collection `name` may not cover the requested period.
+    fn for_incomplete_history(cause: CoverageWarning, name: &str) -> Warning {
+        Warning {
+            since: cause.period().since.map(|it| it.to_string()),
+            until: cause.period().until.map(|it| it.to_string()),
+            ..Warning::new(cause.code(), GAPS, cause.message_for(name))
+        }
+    }
+
+    /// The warning about a time after the `end` of a history that no follower continues.
+    fn for_time_after_history_end(end: Timestamp, name: &str) -> Warning {
+        let message = format!(
+            "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
+        );
+        Warning { since: Some(end.to_string()), ..Warning::new("after_history", GAPS, message) }
+    }
+}
+
 impl GroupHandle<'_> {
     /// See [`Database::coverage`].
     pub fn coverage(self, name: &str) -> Result<Option<Coverage>> {
         self.check_open()?;
         let descriptor = self.shard.current_state().by_name(name)?.descriptor.clone();
-        if !descriptor.settings.is_postgres_capture() {
+        if !descriptor.settings.is_followed() {
             return Ok(None);
         }
         non_blocking::check_may_block()?;

@@ -1,4 +1,4 @@
-//! Orders the commit of a PostgreSQL follower with erasures. A follower leaves out the changes of erased
+//! Orders the commit of a follower with erasures. A follower leaves out the changes of erased
 //! rows, but a row can be erased between this decision and the commit. So after its writes, whose locks keep
 //! further erasures out, it reads a reserved key: the fence. This read fails if an erasure that the follower
 //! has not seen concerns one of the writes. A server of an earlier version finds no such record.
@@ -17,14 +17,14 @@ pub fn erasure_fence_key(seen_leaf_count: u64) -> String {
 
 /// Fails with `erased` if `key` is a fence, and a later erasure may have erased a record that the
 /// transaction revises in this collection.
-pub(super) fn check_erasure_fence(
+pub(crate) fn check_erasure_fence(
     view: &CollectionView,
     collection_writes: &CollectionWrites,
     key: &str,
 ) -> Result<()> {
     let seen_leaf_count = key.strip_prefix(FENCE_KEY_PREFIX).and_then(|it| it.parse::<u64>().ok());
     let Some(seen_leaf_count) =
-        seen_leaf_count.filter(|_| view.descriptor.settings.is_postgres_capture())
+        seen_leaf_count.filter(|_| view.descriptor.settings.is_followed())
     else {
         return Ok(());
     };

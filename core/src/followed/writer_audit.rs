@@ -1,13 +1,11 @@
-//! Checks that only its PostgreSQL follower has written to a followed collection or a journal, as far as this
-//! one log shows it. A *journal* is the collection with the follower's position, and a *gap* a period whose
-//! changes were not captured. From the leaf that names the journal on, each record is part of a transaction
-//! and names a commit of PostgreSQL, the gaps only grow, the `ended_field` stays, and neither the gaps nor a
-//! journal are erased.
+//! Checks that only its follower has written to a followed collection or a journal, as far as this one log shows it.
+//! From the leaf that names the journal on, each record is part of a transaction and names a commit of PostgreSQL, the
+//! gaps only grow, the `ended_field` stays, and neither the gaps nor a journal are erased.
 
 use serde::{Deserialize, Serialize};
 
-use super::log_summary::LeafFields;
-use super::{LogSummary, RetentionEvent, RetentionEventKind};
+use crate::verify::retention_audit::log_summary::LeafFields;
+use crate::verify::retention_audit::{LogSummary, RetentionEvent, RetentionEventKind};
 use crate::document::{Document, Timestamp};
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{ENDED, GAPS_KEY, Gap, committed};
@@ -15,7 +13,7 @@ use crate::proof::{LeafKind, split_keyed};
 
 /// The facts about a range of leaves. Its reader cannot know whether an earlier leaf has named a journal.
 #[derive(Default)]
-pub(super) struct CdcWriterCheck {
+pub(crate) struct FollowedWriterCheck {
     /// The position of the first leaf that names a journal, and this name.
     journal_assignment: Option<(u64, String)>,
     /// The last record outside of a transaction.
@@ -29,7 +27,7 @@ pub(super) struct CdcWriterCheck {
 /// What a monitor remembers about a followed collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CdcWriterState {
+pub struct FollowedWriterState {
     /// The position of the leaf that names the journal, and this name.
     claim: Option<(u64, String)>,
     /// The position of the newest record of gaps, and their bounds in microseconds.
@@ -37,13 +35,13 @@ pub struct CdcWriterState {
     gaps: Vec<[Option<i64>; 2]>,
 }
 
-impl CdcWriterState {
-    pub(super) fn is_unknown(&self) -> bool {
-        *self == CdcWriterState::default()
+impl FollowedWriterState {
+    pub(crate) fn is_unknown(&self) -> bool {
+        *self == FollowedWriterState::default()
     }
 }
 
-impl CdcWriterCheck {
+impl FollowedWriterCheck {
     pub fn add(&mut self, leaf: &LeafFields<'_>) {
         // A received leaf has a personal key in its body.
         let key_and_body = || match leaf.key {
@@ -72,7 +70,7 @@ impl CdcWriterCheck {
         }
     }
 
-    pub fn append(&mut self, next: CdcWriterCheck) {
+    pub fn append(&mut self, next: FollowedWriterCheck) {
         self.journal_assignment = self.journal_assignment.take().or(next.journal_assignment);
         self.non_transactional_seq = next.non_transactional_seq.or(self.non_transactional_seq);
         self.commitless_seq = next.commitless_seq.or(self.commitless_seq);
@@ -82,12 +80,12 @@ impl CdcWriterCheck {
 
 impl LogSummary {
     /// Returns an event for each rule that these next leaves of the collection `name` break.
-    pub(super) fn check_cdc_writer(
+    pub(crate) fn check_followed_writer(
         &self,
         name: &str,
-        state: &mut CdcWriterState,
+        state: &mut FollowedWriterState,
     ) -> Vec<RetentionEvent> {
-        let check = &self.cdc_writer_check;
+        let check = &self.followed_writer_check;
         // `claim` is the leaf that assigns the collection to a follower: its position, and the name of the journal.
         state.claim = state.claim.take().or_else(|| check.journal_assignment.clone());
         let is_journal = state.claim.as_ref().is_some_and(|(_, journal)| journal == name);

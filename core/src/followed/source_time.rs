@@ -44,7 +44,7 @@ impl CollectionView {
     /// Returns when PostgreSQL committed the newest revision. `None` for any other collection, and if the newest
     /// leaves have none.
     pub fn last_source_commit_time(&self) -> Result<Option<Timestamp>> {
-        let end_seq = if self.descriptor.settings.is_postgres_capture() { self.end_seq } else { 0 };
+        let end_seq = if self.descriptor.settings.is_followed() { self.end_seq } else { 0 };
         let newest_seqs = (0..end_seq).rev().take(SEARCHED_LEAVES_MAX);
         Ok(self.first_source_commit(newest_seqs)?.map(|(_, time)| time))
     }
@@ -72,7 +72,7 @@ impl CollectionView {
 
     /// Returns the newest record that lists the gaps, and these gaps.
     pub fn latest_gaps_record(&self) -> Result<Option<(StoredLeaf, Vec<Gap>)>> {
-        let is_followed = self.descriptor.settings.is_postgres_capture();
+        let is_followed = self.descriptor.settings.is_followed();
         let leaf = if is_followed { self.get(GAPS_KEY.as_bytes(), None)? } else { None };
         let Some((record, leaf)) = leaf.and_then(|leaf| Some((leaf.record_document()?, leaf)))
         else {

@@ -1,13 +1,31 @@
-//! Protects the collections of a PostgreSQL follower, the process that captures the changes of a PostgreSQL
-//! database.
+//! Protects the collections of a follower.
 //!
-//! A follower owns its collections and its *journal*, the collection in which it stores its position. Their
-//! records are written only in a transaction that also updates this position. No change of their definitions
-//! may hide the history or stop the follower.
+//! A follower owns its collections and its journal. Their records are written only in a transaction that also updates
+//! its position. No change of their definitions may hide the history or stop the follower.
 
-use super::{CollectionDescriptor, IndexDescriptor};
+use crate::collection::settings::CollectionSettings;
+use crate::collection::{CollectionDescriptor, IndexDescriptor};
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
+use crate::proof::answer::followed::{ENDED, GAPS_KEY};
+
+impl CollectionSettings {
+    /// Whether the collection holds the changes of a table, or is a copy of such a collection.
+    pub fn is_followed(&self) -> bool {
+        self.ended_field.as_deref() == Some(ENDED)
+    }
+
+    /// Refuses `next` settings by which the rows of a followed table would expire earlier.
+    pub fn check_followed_rows_kept(&self, next: &CollectionSettings) -> Result<()> {
+        if next.is_followed() && self.is_retention_shortened_by(next.retain_max_days) {
+            return Err(Error::new(
+                Code::PreconditionFailed,
+                "retain_max_days would erase rows that PostgreSQL still has, and stop the follower; erase old revisions instead",
+            ));
+        }
+        Ok(())
+    }
+}
 
 impl CollectionDescriptor {
     /// Whether it is the journal of a follower.
@@ -29,8 +47,23 @@ impl CollectionDescriptor {
         Err(Error::new(Code::PermissionDenied, detail))
     }
 
+    /// Refuses to erase the records that show what a history covers.
+    pub fn check_coverage_not_erased(&self, keys: &[&str]) -> Result<()> {
+        let name = &self.name;
+        let detail = if self.is_journal() {
+            format!(
+                "{name} is the journal of a follower: it shows what the history covers, and cannot be erased"
+            )
+        } else if self.settings.is_followed() && keys.contains(&GAPS_KEY) {
+            format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased")
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
     /// Refuses the `next` descriptor of an owned collection, if it would falsify the history or refuse rows.
-    pub fn check_change_allowed_for_captured_table(
+    pub fn check_change_of_owned_collection(
         &self,
         next: &CollectionDescriptor,
     ) -> Result<()> {
