@@ -74,8 +74,8 @@ impl SoftDeleteFilter {
     ) -> Result<Cow<'q, ShardQuery>> {
         // A followed collection can have a record that lists the gaps of its history.
         // Only that record has the field `GAPS`, so it can be hidden like a soft-deleted one.
-        let should_hide_gap_list = view.descriptor.settings.is_followed()
-            && matches_gap_list(view, &query.filter)?;
+        let should_hide_gap_list =
+            view.descriptor.settings.is_followed() && matches_gap_list(view, &query.filter)?;
         let soft_deletes = if should_hide_gap_list {
             SoftDeleteFilter(Some(FieldPath::parse(GAPS)?))
         } else {

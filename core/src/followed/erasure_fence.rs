@@ -23,8 +23,7 @@ pub(crate) fn check_erasure_fence(
     key: &str,
 ) -> Result<()> {
     let seen_leaf_count = key.strip_prefix(FENCE_KEY_PREFIX).and_then(|it| it.parse::<u64>().ok());
-    let Some(seen_leaf_count) =
-        seen_leaf_count.filter(|_| view.descriptor.settings.is_followed())
+    let Some(seen_leaf_count) = seen_leaf_count.filter(|_| view.descriptor.settings.is_followed())
     else {
         return Ok(());
     };

@@ -63,10 +63,7 @@ impl CollectionDescriptor {
     }
 
     /// Refuses the `next` descriptor of an owned collection, if it would falsify the history or refuse rows.
-    pub fn check_change_of_owned_collection(
-        &self,
-        next: &CollectionDescriptor,
-    ) -> Result<()> {
+    pub fn check_change_of_owned_collection(&self, next: &CollectionDescriptor) -> Result<()> {
         let is_new_unique_index =
             |it: &IndexDescriptor| it.unique && self.index(&it.name).is_none();
         let new_schema = next.schema.as_ref().filter(|_| next.schema != self.schema);

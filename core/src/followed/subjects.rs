@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::erasure::subjects::identifier::{SubjectId, SubjectMatch};
 use crate::disk::damage::none_if_corrupt;
 use crate::document::{Object, Value};
+use crate::erasure::subjects::identifier::{SubjectId, SubjectMatch};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::proof::answer::followed::{ENDED, revision_author};

@@ -4,12 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::verify::retention_audit::log_summary::LeafFields;
-use crate::verify::retention_audit::{LogSummary, RetentionEvent, RetentionEventKind};
 use crate::document::{Document, Timestamp};
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{ENDED, GAPS_KEY, Gap, committed};
 use crate::proof::{LeafKind, split_keyed};
+use crate::verify::retention_audit::log_summary::LeafFields;
+use crate::verify::retention_audit::{LogSummary, RetentionEvent, RetentionEventKind};
 
 /// The facts about a range of leaves. Its reader cannot know whether an earlier leaf has named a journal.
 #[derive(Default)]

@@ -27,6 +27,8 @@ thread_local! {
     static CALL: RefCell<Option<Arc<ResumableCall>>> = const { RefCell::new(None) };
     /// Whether the thread is inside an operation that can run again.
     static IS_SUSPENDABLE: Cell<bool> = const { Cell::new(false) };
+    /// Whether the current run has committed records of its caller. Only debug builds set it.
+    static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How long a call may block its thread until a server responds. After that, it waits without a thread.
@@ -105,6 +107,9 @@ impl ResumableCall {
     /// Marks the thread as running the call, until the returned value is dropped. For callers that cannot pass a
     /// function to [`ResumableCall::run`].
     pub fn enter(self: &Arc<Self>) -> CallGuard {
+        if cfg!(debug_assertions) {
+            HAS_WRITTEN.with(|flag| flag.set(false));
+        }
         CallGuard { call: self.clone(), _saved: SavedThreadState::replace(Some(self.clone())) }
     }
 
@@ -137,6 +142,10 @@ impl ResumableCall {
 
     /// Begins a wait of at most `timeout`. The operation returns this error immediately.
     pub(crate) fn suspend(&self, timeout: Option<Duration>) -> Error {
+        debug_assert!(
+            !HAS_WRITTEN.with(Cell::get),
+            "invariant 24: a call that has written is not suspended, because its next run would write again"
+        );
         let mut state = self.state.lock();
         state.is_suspended = true;
         state.timeout = timeout;
@@ -206,6 +215,14 @@ pub(crate) fn run_suspendable<T>(body: impl FnOnce() -> T) -> T {
 pub fn run_blocking<T>(body: impl FnOnce() -> T) -> T {
     let _saved = SavedThreadState::replace(None);
     body()
+}
+
+/// Notes that the call of this thread has committed records, so that it must not run again.
+#[inline]
+pub(crate) fn note_committed_write() {
+    if cfg!(debug_assertions) {
+        HAS_WRITTEN.with(|flag| flag.set(true));
+    }
 }
 
 /// The call of this thread, if it can wait without a thread here.

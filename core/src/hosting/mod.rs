@@ -63,12 +63,13 @@ pub mod backups {
 /// Names, settings and schemas of collections, and the parts of queries. None of them reads a database.
 pub mod collections {
     pub use crate::collection::descriptor::{ImportProfile, LEGAL_HOLDS_FIELD, LegalHold};
-    pub use crate::followed::ownership::accepts_all_documents;
     pub use crate::collection::name::{is_reserved_name, validate_collection_name};
     pub use crate::collection::settings::{
         CONFIRM_FLAG, CollectionSettings, parse_setting_assignment,
     };
     pub use crate::collection::{CollectionDescriptor, CollectionStatus, SYSTEM_COLLECTION_NAME};
+    pub use crate::followed::erasure_fence::erasure_fence_key;
+    pub use crate::followed::ownership::accepts_all_documents;
     pub use crate::query::cidr::IpNetwork;
     pub use crate::query::words::{Phrase, QUOTES, WORDS_OPERATOR};
     pub use crate::query::{
@@ -77,7 +78,6 @@ pub mod collections {
     };
     pub use crate::schema::similar_names::is_similar_name;
     pub use crate::schema::{DataSubjectMarks, Schema};
-    pub use crate::followed::erasure_fence::erasure_fence_key;
 }
 
 /// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.

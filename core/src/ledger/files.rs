@@ -191,6 +191,11 @@ impl LedgerFiles {
             view.end.segment_number,
             "a view ends in its last segment"
         );
+        debug_assert!(
+            self.view.load().end.end_seq != view.end.end_seq
+                || self.view.load().end.head_hash == view.end.head_hash,
+            "invariant 14: a rewritten file has the same leaves"
+        );
         self.view.store(Arc::new(view));
         if replacement_count != previous_count {
             self.row_cache_id.store(self.cache.new_file_id(CacheKind::Records), Ordering::Release);

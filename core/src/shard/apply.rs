@@ -57,7 +57,11 @@ impl Shard {
     ) -> Result<()> {
         let mut commit_state = self.committer.lock_state();
         assert!(commit_state.wal().is_none(), "the log is opened after its replay");
-        debug_assert_eq!(index, commit_state.state.applied_index + 1, "recovery refuses gaps");
+        debug_assert_eq!(
+            index,
+            commit_state.state.applied_index + 1,
+            "invariant 3: recovery refuses gaps"
+        );
         commit_state.track_segment(log_end.generation, index);
         let mut state = ShardState::clone(&commit_state.state);
         state.applied_index = index;
@@ -120,7 +124,10 @@ impl Shard {
             state.applied_index >= commit_state.state.applied_index,
             "no entry is taken back"
         );
-        debug_assert!(state.last_time_us >= commit_state.state.last_time_us);
+        debug_assert!(
+            state.last_time_us >= commit_state.state.last_time_us,
+            "invariant 6: commit times never decrease"
+        );
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
         self.env.state_published_signal.notify();

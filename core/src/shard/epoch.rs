@@ -23,6 +23,11 @@ impl EpochWritePermit {
     pub fn read_only() -> Self {
         EpochWritePermit(NO_EPOCH)
     }
+
+    /// Whether the permit was given in `epoch`.
+    pub(in crate::shard) fn is_of_epoch(self, epoch: WriteEpoch) -> bool {
+        self.0 == epoch.id
+    }
 }
 
 /// The newest epoch and its next batch number. All replicas have the same value.

@@ -141,7 +141,7 @@ impl PendingRecords {
         drop(parts);
         assert!(
             removed.back().is_none_or(|(_, last)| last.end_seq() <= end_seq),
-            "a block ends only between two entries"
+            "invariant 7: a block ends only between two entries"
         );
         removed.iter().map(|(_, part)| part.memory_bytes()).sum()
     }

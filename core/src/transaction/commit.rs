@@ -147,10 +147,11 @@ impl TransactionSession {
         let outcome =
             self.shard.commit(CommitWork::Write(proposal)).map_err(not_leader_to_conflict)?;
         drop(gates);
+        suspension::note_committed_write();
         assert_eq!(
             outcome.first_seqs.len(),
             collections.len(),
-            "one log entry has the records of all collections of a transaction"
+            "invariant 5: one log entry has the records of all collections of a transaction"
         );
         Ok(CommittedTransaction::new(inner, outcome))
     }

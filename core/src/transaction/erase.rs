@@ -139,6 +139,7 @@ pub fn erase(
     let committed = shard
         .commit(CommitWork::Write(batch.finish().with_idempotency_key(caller.idempotency_key)))?;
     drop((collection_guard, lock_owner));
+    suspension::note_committed_write();
     let seq = committed.first_seqs.first().copied();
     let erased_count = erasure.records;
     assert!(seq.is_some(), "a committed erasure has a leaf in the log of its collection");

@@ -3,7 +3,7 @@
 //! inserts of a server.
 
 use crate::error::{Code, Error, Result};
-use crate::host::archive_bypass;
+use crate::host::{archive_bypass, suspension};
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
 use crate::lsm::TableHit;
 use crate::proof::LeafKind;
@@ -80,6 +80,7 @@ pub fn write_one(
     before_commit()?;
     // `evaluated` keeps the locks until the record is applied.
     let outcome = shard.commit(evaluated.to_commit_work(accepted_item, &item, caller))?;
+    suspension::note_committed_write();
     Ok(WrittenRecord::new(item, revision, &evaluated.schema_snapshot, &outcome))
 }
 

@@ -8,6 +8,7 @@ mod declaration_rule;
 mod declarations;
 mod engine;
 mod feeds;
+mod insert_paths;
 mod memory;
 // The Rust names that programs for version 0.1 rely on.
 mod promised;

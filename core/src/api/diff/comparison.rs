@@ -48,15 +48,10 @@ pub(super) struct RevisionComparison {
 
 impl RevisionComparison {
     /// Begins with revision `from_revision`. Without its `record`, this revision is erased, or 0.
-    pub fn new(
-        from_revision: u64,
-        record: Option<Record>,
-        is_followed: bool,
-    ) -> Result<Self> {
+    pub fn new(from_revision: u64, record: Option<Record>, is_followed: bool) -> Result<Self> {
         let erased_revisions =
             Vec::from_iter((from_revision > 0 && record.is_none()).then_some(from_revision));
-        let first_document =
-            record.map(|it| fields_of(&it, is_followed)).transpose()?;
+        let first_document = record.map(|it| fields_of(&it, is_followed)).transpose()?;
         let first_document = first_document.unwrap_or_default();
         Ok(RevisionComparison {
             from_revision,

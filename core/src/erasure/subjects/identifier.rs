@@ -49,7 +49,7 @@ impl<'a> SubjectId<'a> {
 
     /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated
     /// identifiers such as `cus_Ab1` and `cus_aB1` belong to different people.
-    pub(super) fn compare(&self, value: &Value) -> SubjectMatch {
+    pub(crate) fn compare(&self, value: &Value) -> SubjectMatch {
         match value {
             Value::String(text) => match normalize_subject(text) {
                 text if text == self.normalized_text => SubjectMatch::Exact,

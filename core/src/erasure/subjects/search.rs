@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::followed::subjects::{ColumnAliases, is_author, is_row_deletion};
 use super::identifier::{SubjectId, SubjectMatch};
 use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionDescriptor, CollectionStatus};
@@ -13,6 +12,7 @@ use crate::disk::damage::none_if_corrupt;
 use crate::document::{Document, Object, Value};
 use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
+use crate::followed::subjects::{ColumnAliases, is_author, is_row_deletion};
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
 use crate::proof::answer::followed::{ENDED, with_all_columns};
@@ -320,4 +320,3 @@ fn add_other_revisions(
     matches.positions.add(&included_seqs.into_iter().collect());
     Ok(())
 }
-

@@ -99,7 +99,7 @@ impl Appender {
         block: &SealedBlock,
     ) -> Result<()> {
         let end = view.end;
-        assert_eq!(block.first_seq, end.end_seq, "sequence numbers have no gaps");
+        assert_eq!(block.first_seq, end.end_seq, "invariant 3: sequence numbers have no gaps");
         assert!(
             view.is_active_segment_indexed(),
             "each block is added to the index of its segment"

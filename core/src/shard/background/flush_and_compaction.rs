@@ -149,7 +149,7 @@ impl TableWorkers {
         // Write the tables without holding a lock.
         debug_assert!(
             frozen.end_seq <= collection.ledger.position().end_seq,
-            "tables refer only to leaves that are in the ledger"
+            "invariant 12: tables refer only to leaves that are in the ledger"
         );
         let options = table_options(&shard.env, view, false);
         let primary =

@@ -203,6 +203,11 @@ impl Sealer {
             let Some(view) = state.collections.get(id) else { continue };
             // After a failed fsync the state of the pages is unknown, so do not retry.
             let position = view.collection.ledger.sync().inspect_err(|error| env.poison(error))?;
+            debug_assert!(
+                !view.collection.pending.is_in_ledger(position.end_seq)
+                    || view.collection.is_dropped.load(Ordering::Acquire),
+                "invariant 10: each record that a replay would skip is synced"
+            );
             sync_checkpoint_files(env, &view.collection).inspect_err(|error| env.poison(error))?;
             new_restart_point.ledger_positions.insert(*id, position);
             new_restart_point
@@ -231,6 +236,11 @@ impl Sealer {
     }
 
     fn release_applied_log(&self, cx: ShardContext<'_>, applied_index: u64) -> Result<()> {
+        debug_assert!(
+            self.is_restart_point_durable.load(Ordering::Acquire)
+                || seeded_bug!("recycle_log_early"),
+            "invariant 11: the log is released only after a durable restart point"
+        );
         let mut commit_state = cx.committer.lock_state();
         if let Some(consensus) = commit_state.consensus() {
             drop(commit_state);

@@ -266,8 +266,10 @@ impl Sealer {
         collection.seal_queue.lock().pop_front();
         self.mark_ledgers_dirty([id]);
         self.mark_unsigned(cx.env, id);
-        // A record leaves the memory only after readers can find it in the ledger.
-        debug_assert!(collection.ledger.position().end_seq > job.first_seq + job.leaf_count);
+        debug_assert!(
+            collection.ledger.position().end_seq > job.first_seq + job.leaf_count,
+            "invariant 9: a record leaves the memory only after readers can find it in the ledger"
+        );
         let freed_bytes = collection.pending.remove_below(job.first_seq + job.leaf_count);
         cx.env.pending_record_memory.remove(freed_bytes);
         if collection.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {
@@ -305,7 +307,12 @@ impl Sealer {
         if cx.env.durability == Durability::Sync || end <= restart_point.log_synced_position {
             return Ok(());
         }
-        self.sync_log(cx, restart_point)
+        self.sync_log(cx, restart_point)?;
+        debug_assert!(
+            end <= restart_point.log_synced_position || cx.committer.lock_state().wal().is_none(),
+            "invariant 8: a seal is durable before its block is written"
+        );
+        Ok(())
     }
 
     /// Syncs everything written to the log. The commit state is not locked during the sync, so that writers can

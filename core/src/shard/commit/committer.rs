@@ -401,6 +401,7 @@ impl Shard {
     fn write_log(&self, commit_state: &mut CommitState, staged_group: &StagedGroup) -> Result<()> {
         let log = commit_state.log_mut().ok_or_else(|| not_writable_error(self.env.read_only))?;
         let bytes_before = log.total_bytes();
+        let had_failed = log.is_poisoned();
         let sync = |log: &mut WalWriter| {
             let started_us = self.env.host.clock.monotonic_us();
             let sync_result = log.sync();
@@ -420,10 +421,11 @@ impl Shard {
             }
             Durability::None => Ok(()),
         });
+        debug_assert!(!had_failed || result.is_err(), "invariant 2: a failed log takes no entry");
         if result.is_ok() && (self.env.durability == Durability::Sync || staged_group.has_erasure) {
             assert!(
                 log.synced_end() >= log.written_end() || seeded_bug!("ack_before_sync"),
-                "an erasure, and any entry in mode `sync`, is durable before it is applied"
+                "invariant 1: an entry in mode `sync`, and any erasure, is durable before it is applied"
             );
         }
         self.committer.set_log_bytes(log.total_bytes());

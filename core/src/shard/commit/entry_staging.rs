@@ -229,7 +229,7 @@ impl StagedGroup {
         debug_assert_eq!(
             self.next_index,
             commit_state.state.applied_index + 1 + self.entries.len() as u64,
-            "entries are logged with the indexes at which they are applied"
+            "invariant 3: entries are logged with the indexes at which they are applied"
         );
         let request_id = idempotency_key.as_ref().map(IdempotencyKey::encode);
         let meta = FrameMeta {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::error::Result;
 use crate::host::sync::{Condvar, Mutex};
+use crate::host::{archive_bypass, non_blocking};
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
 use crate::shard::epoch::EpochWritePermit;
 
@@ -52,6 +53,10 @@ pub(in crate::shard) struct WriteTicket {
 
 impl WriteTicket {
     pub fn new(work: CommitWork) -> Arc<WriteTicket> {
+        debug_assert!(
+            !non_blocking::is_attempt_active() && !archive_bypass::is_active(),
+            "invariant 24: an attempt that can be abandoned commits nothing"
+        );
         let permit = work.permit();
         let bytes = work.size_bytes();
         let signal = Condvar::new();

@@ -235,7 +235,10 @@ impl Purger {
         let collection = shard.collection(id)?;
         shard.make_restart_point()?;
         // This holds only from here on, because the restart point waits until a replica has applied the whole entry.
-        debug_assert!(collection.is_dropped.load(Ordering::Acquire), "a purge is logged first");
+        debug_assert!(
+            collection.is_dropped.load(Ordering::Acquire),
+            "invariant 17: a purge is logged first"
+        );
         let mut sealer_guard = shard.sealer.lock();
         let purge_result =
             collection.ledger.purge_with_progress(&|| shard.env.worker_health.record_progress());

@@ -280,7 +280,11 @@ impl Shard {
         work_items: Vec<CommitWork>,
     ) -> Result<Vec<Result<CommitOutcome>>> {
         let mut commit_state = self.committer.lock_state();
-        self.write_permit()?;
+        let permit = self.write_permit()?;
+        debug_assert!(
+            permit.is_of_epoch(commit_state.state.epoch),
+            "invariant 21: a batch carries the epoch in which its writes were evaluated"
+        );
         let (staged_group, outcomes) = self.stage_group(&mut commit_state, work_items)?;
         if staged_group.entries.is_empty() {
             self.rotate_memtables_if_at_block_end(&mut commit_state, &staged_group.rotations)?;
@@ -289,7 +293,7 @@ impl Shard {
         assert_eq!(
             staged_group.entries.len(),
             staged_group.replicated_entries.len(),
-            "the leader applies the same entries as its followers"
+            "invariant 22: the leader applies the same entries as its followers"
         );
         debug_assert!(
             commit_state.in_flight.is_none() || seeded_bug!("answer_before_commit"),

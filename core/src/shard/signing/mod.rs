@@ -372,6 +372,10 @@ impl ShardSigner {
             let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
             let next_head = self.next_tree_head(shard, view).inspect_err(requeue_all)?;
             if let Some(next_head) = next_head {
+                debug_assert!(
+                    view.last_signed_checkpoint.is_none_or(|last| last.may_precede(&next_head)),
+                    "invariant 16: a checkpoint extends the last one"
+                );
                 let is_new = view.last_signed_checkpoint != Some(next_head);
                 if !is_new && view.collection.signed_note.load().is_none() {
                     let stored = self
@@ -420,7 +424,7 @@ impl ShardSigner {
     ) -> Result<()> {
         debug_assert!(
             !lacks_signing_entry(shard, view, &tree_head) || seeded_bug!("answer_before_commit"),
-            "a checkpoint is signed only after its signing entry is applied"
+            "invariant 15: a checkpoint is signed only after its signing entry is applied"
         );
         let origin = signer.origin(&view.descriptor.log_name());
         let note = signer.sign(&Checkpoint::new(&origin, tree_head.size, tree_head.root)?)?;

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::followed::writer_audit::FollowedWriterState;
 use crate::backup::mirror::DeferredRemovals;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::{LEGAL_HOLDS_FIELD, LegalHold};
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
+use crate::followed::writer_audit::FollowedWriterState;
 use crate::proof::{Hash, LeafKind, Positions};
 
 /// The state of a monitor for all collections, by their ids.

@@ -62,7 +62,7 @@ pub struct ErasureEntry {
 }
 
 impl RetentionEvent {
-    pub(super) fn new(kind: RetentionEventKind, id: String, text: String) -> Self {
+    pub(crate) fn new(kind: RetentionEventKind, id: String, text: String) -> Self {
         RetentionEvent { kind, id, text }
     }
 

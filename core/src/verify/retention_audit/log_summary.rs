@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::followed::writer_audit::FollowedWriterCheck;
 use super::times::TimeCheck;
 use crate::collection::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
+use crate::followed::writer_audit::FollowedWriterCheck;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Hash, LeafKind, LeafRef, Positions, hash_leaf};

@@ -2,13 +2,13 @@
 //! unless it is proven, and `add_caveat` one that only informs. `CheckStatus::Open` means neither proven
 //! nor refuted.
 
-use crate::followed::writer_audit::FollowedWriterState;
 use super::{
     AuditInputs, CollectionAuditState, ErasureEntry, LeafBatchReader, LogSummary, RetentionAuditor,
     RetentionEvent, RetentionEventKind, format_time_and_actor,
 };
 use crate::collection::CollectionId;
 use crate::error::Result;
+use crate::followed::writer_audit::FollowedWriterState;
 use crate::proof::assessment::count_with_noun;
 use crate::proof::{Assessment, CheckStatus, Erasure, LeafKind, LogName, VerifierKeys};
 use crate::verify::VerifyReport;

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
 use self::accumulator::PeriodAccumulator;
+use super::followed::messages::{COMMITTED_IN_SOURCE, HAS_EVERY_CHANGE, STORED_LATER_WARNING};
 use super::followed::{self, Coverage, CoverageWarning, Gap};
 use super::page::SignedTree;
 use super::{
@@ -32,7 +33,6 @@ use crate::proof::{
     Assessment, CheckStatus, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals,
     Replacement, VerifiedCheckpoint, VerifierKeys, integrity_error,
 };
-use super::followed::messages::{COMMITTED_IN_SOURCE, HAS_EVERY_CHANGE, STORED_LATER_WARNING};
 
 const DAY_US: i64 = 86_400_000_000;
 
@@ -357,10 +357,7 @@ impl Period {
         let covered_times = coverage_start_us.max(*self.times().start())..=self.time_us;
         if !covered_times.is_empty() {
             let mut text = match source_coverage {
-                Some(_) => format!(
-                    "{HAS_EVERY_CHANGE}{}",
-                    describe_times(&covered_times)
-                ),
+                Some(_) => format!("{HAS_EVERY_CHANGE}{}", describe_times(&covered_times)),
                 None => {
                     format!(
                         "the file has every record and revision stored{}",
