@@ -3,9 +3,9 @@
 //! further erasures out, it reads a reserved key: the fence. This read fails if an erasure that the follower
 //! has not seen concerns one of the writes. A server of an earlier version finds no such record.
 
+use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::shard::state::CollectionView;
-use crate::transaction::write_set::CollectionWrites;
 
 /// The key of a row has `sha256:` only before a hash.
 const FENCE_KEY_PREFIX: &str = "sha256:erasures:";
@@ -15,11 +15,18 @@ pub fn erasure_fence_key(seen_leaf_count: u64) -> String {
     format!("{FENCE_KEY_PREFIX}{seen_leaf_count}")
 }
 
+/// The first write of a key in a transaction.
+pub(crate) struct FirstWrite<'a> {
+    /// The stored revision that it follows.
+    pub prev_seq: Option<u64>,
+    pub document: &'a Document,
+}
+
 /// Fails with `erased` if `key` is a fence, and a later erasure may have erased a record that the
 /// transaction revises in this collection.
-pub(crate) fn check_erasure_fence(
+pub(crate) fn check_erasure_fence<'a>(
     view: &CollectionView,
-    collection_writes: &CollectionWrites,
+    first_writes: impl Iterator<Item = FirstWrite<'a>>,
     key: &str,
 ) -> Result<()> {
     let seen_leaf_count = key.strip_prefix(FENCE_KEY_PREFIX).and_then(|it| it.parse::<u64>().ok());
@@ -31,13 +38,13 @@ pub(crate) fn check_erasure_fence(
     if erasures.leaves.last().is_none_or(|leaf| leaf.seq < seen_leaf_count) {
         return Ok(());
     }
-    for staged_write in collection_writes.writes.iter().filter(|it| it.prev_write_index.is_none()) {
-        let is_erased = match staged_write.prev_seq {
+    for write in first_writes {
+        let is_erased = match write.prev_seq {
             Some(seq) => erasures.contains(seq),
             // An erased personal key looks like a new one.
             None => {
                 view.collection.has_personal_keys
-                    && staged_write.item.document.get("_change.op")? != Some("insert".into())
+                    && write.document.get("_change.op")? != Some("insert".into())
             }
         };
         if is_erased {

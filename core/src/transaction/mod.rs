@@ -24,7 +24,7 @@ mod two_phase;
 pub mod write;
 mod write_admission;
 mod write_preparation;
-pub(crate) mod write_set;
+mod write_set;
 
 #[cfg(all(test, not(schedule_exploration)))]
 mod tests;

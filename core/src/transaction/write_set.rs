@@ -23,7 +23,7 @@ use crate::transaction::write_preparation::{PreparedRecord, SchemaSnapshot, Writ
 pub const FIRST_PROVISIONAL_SEQ: u64 = 1 << 62;
 
 /// An uncommitted record.
-pub(crate) struct StagedWrite {
+pub(super) struct StagedWrite {
     pub item: WriteItem,
     pub prepared: PreparedRecord,
     pub revision: u64,
@@ -106,7 +106,7 @@ impl WriteSet {
 }
 
 /// The uncommitted writes to one collection.
-pub(crate) struct CollectionWrites {
+pub(super) struct CollectionWrites {
     pub collection: Arc<OpenCollection>,
     /// The collection's name.
     pub name: String,

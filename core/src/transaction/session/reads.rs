@@ -15,7 +15,7 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::followed::erasure_fence;
+use crate::followed::erasure_fence::{FirstWrite, check_erasure_fence};
 use crate::host::bugs::seeded_bug;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::limits::TRANSACTION_PREDICATES_MAX;
@@ -44,7 +44,11 @@ impl TransactionSession {
         }
         self.run_call(|inner| {
             if let Some(collection_writes) = inner.write_set.get(view.collection.id) {
-                erasure_fence::check_erasure_fence(view, collection_writes, key)?;
+                let first_writes =
+                    collection_writes.writes.iter().filter(|it| it.prev_write_index.is_none()).map(
+                        |it| FirstWrite { prev_seq: it.prev_seq, document: &it.item.document },
+                    );
+                check_erasure_fence(view, first_writes, key)?;
                 if let Some((_, staged)) = collection_writes.newest_write(key) {
                     return Ok(Some(self.uncommitted_leaf(collection_writes, staged)));
                 }
