@@ -20,6 +20,7 @@ mod reader;
 mod refresh;
 mod replacements;
 mod rollback;
+mod row_evidence;
 mod selection;
 mod shadow_tables;
 mod standby;

@@ -5,6 +5,7 @@
 use blockdb::{Code, Error, Result};
 
 use super::column_notes::{lost_exclusion_note, omitted_column_notes, secret_columns_note};
+use super::row_evidence::SampleQuery;
 use super::selection::{SelectedTable, TableSelection, build_search};
 use super::{FollowerContext, permission_script, rollback, shadow_tables, upgrade};
 use crate::client::Connection;
@@ -32,6 +33,8 @@ pub(super) struct CatalogSnapshot {
     pub server: ServerInfo,
     search: TableSearch,
     tables: Vec<TableDescription>,
+    /// See [`TableSelection::empty_lookalikes`].
+    empty_lookalikes: Vec<SampleQuery>,
     publication: Option<Publication>,
     /// Whether a lock has prevented a change of the publication.
     pub is_publication_incomplete: bool,
@@ -52,6 +55,11 @@ impl CatalogSnapshot {
         publication_name: &str,
         compares_files: bool,
     ) -> Result<bool> {
+        for query in &self.empty_lookalikes {
+            if !query.run(conn)?.is_empty() {
+                return Ok(true);
+            }
+        }
         let found = self.search.run(conn, &self.server)?;
         Ok(found.len() != self.tables.len()
             || self.tables.iter().zip(&found).any(|(previous, current)| {
@@ -202,7 +210,9 @@ pub(super) fn prepare<'a>(
             // The operator confirms a lookalike by naming it. Its entry begins with the name of its original.
             let is_original = |other: &Table| {
                 let prefix = format!("{},", other.name);
-                journal.source.twins.iter().any(|it| it.0 == table.oid && it.1.starts_with(&prefix))
+                let is_twin = |it: &(u32, String)| it.0 == table.oid && it.1.starts_with(&prefix);
+                journal.source.twins.iter().any(is_twin)
+                    && !selection.unrelated_lookalikes.contains(&table.oid)
             };
             let notes = marks.apply_to_new_columns(db, &followed, table, &new_columns, is_original);
             changes.notes.extend(notes?);
@@ -306,7 +316,7 @@ fn inspect_source(
     let mut selection =
         TableSelection::from_catalog(settings, &listing, source, &server, &found, &protected);
     existing_journal.iter().try_for_each(|it| {
-        shadow_tables::protect_copied_rows(it, &server, &found, &mut selection)
+        shadow_tables::protect_copied_rows(conn, it, &server, &found, &mut selection)
     })?;
 
     problems.extend(permission_script::check_permissions(
@@ -340,6 +350,7 @@ fn inspect_source(
         server,
         search,
         tables: watched_tables,
+        empty_lookalikes: std::mem::take(&mut selection.empty_lookalikes),
         publication: None,
         is_publication_incomplete: false,
         files_compared_from_us: 0,

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use blockdb::hosting::collections::is_similar_name;
 
 use super::replacements::Replacements;
+use super::row_evidence::SampleQuery;
 use crate::exclusion_patterns::{Exclusion, matches_pattern};
 use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::journal::SourceState;
@@ -37,6 +38,10 @@ pub(super) struct TableSelection {
     pub unfollowed: BTreeMap<String, String>,
     /// The OIDs of the tables that look like copies of another table, each with a description of that table.
     pub lookalike_tables: BTreeSet<(u32, String)>,
+    /// The queries for the lookalikes whose first rows can show that they are unrelated.
+    pub empty_lookalikes: Vec<SampleQuery>,
+    /// The OIDs of the lookalikes whose rows have shown this.
+    pub unrelated_lookalikes: BTreeSet<u32>,
     /// The names and OIDs of the tables that are excluded as a whole.
     pub excluded_tables: BTreeSet<(TableName, u32)>,
     /// The problems that prevent the start.

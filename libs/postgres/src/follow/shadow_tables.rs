@@ -3,12 +3,17 @@
 //! table out, so a lookalike (twin) of such a table is skipped, and `compare` fails until the operator
 //! decides. The journal, the collection with the follower's state, remembers a twin, because later migrations
 //! can hide the likeness.
+//!
+//! A lookalike of a table with a marked key is skipped too, because an erasure by person would miss it. Its rows
+//! can release it. They never release a lookalike of erased or excluded data, because a mistake would store this data.
 
 use std::collections::BTreeSet;
 
 use blockdb::{LogBound, Result};
 
+use super::row_evidence::{RowEvidence, compare_rows};
 use super::selection::TableSelection;
+use crate::client::Connection;
 use crate::history::followed_table::FollowedTable;
 use crate::history::journal::Journal;
 use crate::history::personal_data_marks::SubjectMarks;
@@ -18,6 +23,7 @@ use crate::source::server::ServerInfo;
 use crate::source::table::Table;
 
 pub(super) fn protect_copied_rows(
+    conn: &mut Connection,
     journal: &Journal<'_>,
     server: &ServerInfo,
     source_tables: &[TableDescription],
@@ -35,11 +41,30 @@ pub(super) fn protect_copied_rows(
     }
     for new_table in std::mem::take(&mut selection.newly_appeared_tables) {
         let Table { name, oid, .. } = &new_table.table;
-        let original = match known_lookalikes.clone().find(|it| it.0 == *oid) {
-            Some((_, original)) => Some(original.clone()),
-            None => find_original_table(journal, &excluded, &new_table)?,
-        };
-        let Some(original) = original else {
+        let remembered = known_lookalikes.clone().filter(|it| it.0 == *oid);
+        let mut originals = Vec::from_iter(remembered.map(|it| it.1.clone()));
+        originals.extend(find_original_table(journal, &excluded, &new_table)?);
+        let is_readable = source_tables.iter().any(|it| it.table.oid == *oid && it.is_readable());
+        for (known, original) in originals_with_marked_key(journal, &new_table)? {
+            let evidence = if is_readable && !new_table.table.is_named_after(&known.table) {
+                compare_rows(journal.db, conn, &new_table.table, known)?
+            } else {
+                RowEvidence::PossibleCopy
+            };
+            match evidence {
+                RowEvidence::OtherRows => {
+                    originals.retain(|it| *it != original);
+                    selection.unrelated_lookalikes.insert(*oid);
+                }
+                RowEvidence::PossibleCopy => originals.push(original),
+                RowEvidence::NoRowsYet(query) => {
+                    originals.push(original);
+                    selection.empty_lookalikes.push(query);
+                }
+            }
+        }
+        // The reason that has made the table wait stays, unless its rows have refuted it.
+        let Some(original) = originals.into_iter().next() else {
             let selected = selection.tables.iter_mut().filter(|it| it.followed.table.oid == *oid);
             selected.for_each(|it| inherit_from_similar_tables(journal, &mut it.followed));
             continue;
@@ -65,15 +90,14 @@ fn inherit_from_similar_tables(journal: &Journal<'_>, new_entry: &mut FollowedTa
     new_entry.record_excluded_columns(&table);
 }
 
-/// Names a table whose erased, personal or excluded rows `new_entry` may have.
+/// Names a table whose erased or excluded rows `new_entry` may have.
 fn find_original_table(
     journal: &Journal<'_>,
     excluded: &[&Table],
     new_entry: &FollowedTable,
 ) -> Result<Option<String>> {
     let table = &new_entry.table;
-    let is_copy_of =
-        |original: &Table| table.may_be_copy_of(original) || original.has_similar_columns(table);
+    let is_copy_of = |original: &Table| table.may_be_copy_of(original) || table.resembles(original);
     for known in journal.source.tables.iter().filter(|it| it.collection != new_entry.collection) {
         let name = &known.table.name;
         let is_copy = is_copy_of(&known.table);
@@ -83,17 +107,30 @@ fn find_original_table(
         if let Some(column) = table.key.iter().find(|it| known.excludes_column_name(it)) {
             return Ok(Some(format!("{name}, whose column {column} is excluded")));
         }
-        if (is_copy || table.name.table.contains(&name.table)) && has_erased_rows(journal, known)? {
+        if (is_copy || table.is_named_after(&known.table)) && has_erased_rows(journal, known)? {
             return Ok(Some(format!("{name}, which has erased rows")));
-        }
-        if known.table.has_similar_columns(table)
-            && let Some(column) = SubjectMarks::read(journal.db, &[known])?.withheld_from(table)
-        {
-            return Ok(Some(format!("{name}, whose column {column} is marked as personal")));
         }
     }
     let original = excluded.iter().find(|it| is_copy_of(it));
     Ok(original.map(|it| format!("{}, which is excluded", it.name)))
+}
+
+/// The tables that `new_entry` resembles and whose key has a mark of personal data, each with its description.
+fn originals_with_marked_key<'j>(
+    journal: &'j Journal<'_>,
+    new_entry: &FollowedTable,
+) -> Result<Vec<(&'j FollowedTable, String)>> {
+    let table = &new_entry.table;
+    let mut originals = Vec::new();
+    for known in journal.source.tables.iter().filter(|it| it.collection != new_entry.collection) {
+        if table.resembles(&known.table)
+            && let Some(column) = SubjectMarks::read(journal.db, &[known])?.withheld_from(table)
+        {
+            let name = &known.table.name;
+            originals.push((known, format!("{name}, whose column {column} is marked as personal")));
+        }
+    }
+    Ok(originals)
 }
 
 /// The collections with erased rows, personal data or excluded columns, among those whose table shares a present or

@@ -75,6 +75,11 @@ impl TableDescription {
         self.problems.iter().cloned().chain(permission_problems).collect()
     }
 
+    /// Whether the role may read all rows and columns.
+    pub fn is_readable(&self) -> bool {
+        self.permission_problems.is_empty() && self.unreadable_columns.is_empty()
+    }
+
     /// Statements after which a read of the table fails instead of waiting for a lock, so that it cannot be a part of a
     /// deadlock.
     pub fn lock_sql(&self) -> String {

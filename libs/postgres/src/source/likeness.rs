@@ -69,6 +69,20 @@ impl Table {
         kept.is_nearly_all() && own.is_half_or_more()
     }
 
+    /// Whether this table must be taken for a copy of `original`, which has erased, personal or excluded data. Unrelated
+    /// tables share references such as `user_id`, so these count only if they leave little of the original missing.
+    pub fn resembles(&self, original: &Table) -> bool {
+        original.has_similar_columns(self)
+            && (self.is_named_after(original)
+                || Overlap::of(original, self, Column::is_distinctive).shared > 0
+                || Overlap::of(original, self, |_| true).is_half_or_more())
+    }
+
+    /// Tools name their copies like `orders_new`, `_orders_new` and `lhmn_orders`.
+    pub fn is_named_after(&self, original: &Table) -> bool {
+        self.name.table.contains(&original.name.table)
+    }
+
     /// Timestamps are not counted either.
     fn overlap_outside_key(&self, other: &Table) -> Overlap {
         Overlap::of(self, other, |it| !it.is_timestamp() && !self.key.contains(&it.name))
@@ -83,8 +97,7 @@ impl Table {
         let specific = Overlap::of(original, self, Column::is_specific);
         let distinctive = Overlap::of(original, self, Column::is_distinctive);
         let has_same_columns = self.has_same_columns_as(original);
-        // Tools name their copies like `orders_new`, `_orders_new` and `lhmn_orders`.
-        if self.name.table.contains(&original.name.table) {
+        if self.is_named_after(original) {
             return has_same_columns
                 || distinctive.is_most()
                 || specific.shared > 1 && specific.is_most();

@@ -238,7 +238,7 @@ impl Column {
     }
 
     /// Whether its type is `text` or `varchar`, which hold the same values.
-    fn is_text(&self) -> bool {
+    pub fn is_text(&self) -> bool {
         matches!(self.type_oid, 25 | 1043)
     }
 }

@@ -278,3 +278,53 @@ fn a_later_table_with_the_former_name_of_one_with_erased_rows_replaces_it_or_wai
     fixture.assert_no_differences();
     assert!(!fixture.any_revision_contains("SECRET"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_shared_reference_is_not_enough_for_a_copy_of_an_excluded_table() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE users (id int PRIMARY KEY, name text);
+        CREATE TABLE tokens (key text PRIMARY KEY, created timestamptz, user_id int); INSERT INTO tokens VALUES ('SECRET')",
+    );
+    let settings = Settings { exclude: vec!["tokens.*".into()], ..fixture.settings("public.*") };
+    let mut follower = fixture.follow_and_catch_up_with(settings);
+    fixture.run_sql(
+        "BEGIN; CREATE TABLE members (id int PRIMARY KEY, project_id int, user_id int); INSERT INTO members VALUES (1);
+        CREATE TABLE logins (code text PRIMARY KEY, created timestamptz, user_id int); INSERT INTO logins TABLE tokens;
+        CREATE TABLE tokens_new (code text PRIMARY KEY, user_id int); INSERT INTO tokens_new SELECT key FROM tokens; COMMIT",
+    );
+    follower.wait_until(|_| !fixture.newest_document_or_null("members", "1").is_null());
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert!(!fixture.any_revision_contains("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn other_rows_release_a_lookalike_of_a_marked_table_but_not_of_one_with_erased_rows() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE users (id int PRIMARY KEY, email text, name text); INSERT INTO users VALUES (7, 'ada@example.org', 'Ada');
+        CREATE TABLE notes (id int PRIMARY KEY, body text); INSERT INTO notes VALUES (1, 'SECRET'), (2, 'old')",
+    );
+    let mut follower = fixture.start_following("public.*");
+    let marks = doc! { "properties": { "id": { "x-subject": true } } };
+    for name in ["users", "notes"] {
+        fixture.db.collection(name).set_schema(&marks).unwrap();
+    }
+    fixture.db.collection("notes").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    fixture.run_sql(
+        "BEGIN; CREATE TABLE suppliers (LIKE users INCLUDING ALL, phone text); CREATE TABLE people (LIKE suppliers INCLUDING ALL);
+        CREATE TABLE memos (LIKE notes INCLUDING ALL); COMMIT",
+    );
+    follower.wait_until(|status| status.error.is_some());
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+
+    fixture.run_sql(
+        "BEGIN; INSERT INTO suppliers VALUES (7, 'shop@example.org', 'Shop'); INSERT INTO memos SELECT id, body || '!' FROM notes WHERE id = 2;
+        INSERT INTO people SELECT id, upper(email) FROM users; DELETE FROM users; COMMIT",
+    );
+    follower.wait_until(|_| !fixture.newest_document_or_null("suppliers", "7").is_null());
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    fixture.db.erase_subject("7", "request").unwrap();
+    assert_eq!(fixture.newest_row("suppliers", "7")["name"], "Shop");
+    assert!(!fixture.any_revision_contains("Ada"));
+}
