@@ -167,7 +167,7 @@ fn compare_with_snapshot(
                 }
                 let row = pair.row.as_ref().filter(|_| pair.record.is_none());
                 if let Some(row) = row
-                    && is_erased_under_former_key(&collection, followed, row)?
+                    && is_erased_under_former_key(&db, followed, row)?
                 {
                     totals.erased += 1;
                     return Ok(());

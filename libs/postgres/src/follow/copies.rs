@@ -271,7 +271,7 @@ impl FolderCopyKind {
             let was_erased = || has_erased(db, &followed.predecessors, key);
             let has_former_erased_key = || match followed.former_keys.is_empty() {
                 true => Ok(false),
-                false => is_erased_under_former_key(&collection, followed, &row.try_to_object()?),
+                false => is_erased_under_former_key(db, followed, &row.try_to_object()?),
             };
             // An update after the erasure stores the row again. The sweep after a new key only deletes.
             let is_stored_under_new_key = match record.as_ref().zip(followed.former_keys.last()) {

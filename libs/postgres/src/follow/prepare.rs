@@ -6,7 +6,7 @@ use blockdb::{Code, Error, Result};
 
 use super::column_notes::{lost_exclusion_note, omitted_column_notes, secret_columns_note};
 use super::row_evidence::SampleQuery;
-use super::selection::{SelectedTable, TableSelection, build_search};
+use super::selection::{SelectedTable, TableSelection, build_search, is_partition_related};
 use super::{FollowerContext, permission_script, rollback, shadow_tables, upgrade};
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState};
@@ -221,6 +221,14 @@ pub(super) fn prepare<'a>(
         let replaced = previous_entry.filter(|it| it.table.oid != table.oid);
         if let Some(replaced) = replaced {
             changes.notes.extend(former_keys::track_replacement(db, &mut followed, replaced)?);
+        }
+        let is_new_predecessor = |it: &&FollowedTable| {
+            (it.table.oid == table.oid || is_partition_related(it, table))
+                && followed.predecessors.contains(&it.collection)
+                && previous_entry.is_none_or(|own| !own.predecessors.contains(&it.collection))
+        };
+        for predecessor in Vec::from_iter(journal.source.tables.iter().filter(is_new_predecessor)) {
+            changes.notes.extend(former_keys::track_predecessor(db, &mut followed, predecessor)?);
         }
         // A swap shows that the table had the rows of the replaced one already in its own collection.
         if let Some(replaced) = replaced

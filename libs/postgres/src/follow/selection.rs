@@ -401,7 +401,7 @@ fn storage_problems(followed: &FollowedTable, table: &Table) -> Vec<String> {
 }
 
 /// Whether one of the two is or was a partition of the other.
-fn is_partition_related(entry: &FollowedTable, table: &Table) -> bool {
+pub(super) fn is_partition_related(entry: &FollowedTable, table: &Table) -> bool {
     entry.table.has_partition(table.oid) || table.has_partition(entry.table.oid)
 }
 

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::{LogBound, Result};
+use blockdb::Result;
 
 use super::row_evidence::{RowEvidence, compare_rows};
 use super::selection::TableSelection;
@@ -17,7 +17,7 @@ use crate::client::Connection;
 use crate::history::followed_table::FollowedTable;
 use crate::history::journal::Journal;
 use crate::history::personal_data_marks::SubjectMarks;
-use crate::history::target_collection::describe_collection;
+use crate::history::target_collection::has_erased_rows;
 use crate::source::catalog::TableDescription;
 use crate::source::server::ServerInfo;
 use crate::source::table::Table;
@@ -107,7 +107,7 @@ fn find_original_table(
         if let Some(column) = table.key.iter().find(|it| known.excludes_column_name(it)) {
             return Ok(Some(format!("{name}, whose column {column} is excluded")));
         }
-        if (is_copy || table.is_named_after(&known.table)) && has_erased_rows(journal, known)? {
+        if (is_copy || table.is_named_after(&known.table)) && has_erased_rows(journal.db, known)? {
             return Ok(Some(format!("{name}, which has erased rows")));
         }
     }
@@ -148,22 +148,10 @@ pub(super) fn protected_collections(
             && (entry.has_personal_keys
                 || entry.table.columns.iter().any(|it| entry.is_excluded(it))
                 || !SubjectMarks::read(journal.db, &[entry])?.is_empty()
-                || has_erased_rows(journal, entry)?)
+                || has_erased_rows(journal.db, entry)?)
         {
             collections.insert(entry.collection.clone());
         }
     }
     Ok(collections)
-}
-
-/// Also counts the erasures in `predecessors`, the other collections that have had this table.
-fn has_erased_rows(journal: &Journal<'_>, entry: &FollowedTable) -> Result<bool> {
-    for name in entry.predecessors.iter().chain([&entry.collection]) {
-        if describe_collection(journal.db, name)?.is_some()
-            && !journal.db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty()
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -2,8 +2,8 @@
 
 use blockdb::hosting::collections::accepts_all_documents;
 use blockdb::{
-    Aggregate, Code, Collection, CollectionInfo, CollectionOptions, Db, Document, Record, Result,
-    doc,
+    Aggregate, Code, Collection, CollectionInfo, CollectionOptions, Db, Document, LogBound, Record,
+    Result, doc,
 };
 
 use super::followed_table::FollowedTable;
@@ -41,6 +41,18 @@ pub(crate) fn has_erased<'n>(
             Err(error) if error.code() == Code::Erased => return Ok(true),
             Err(error) if error.code() == Code::CollectionNotFound => {}
             found => drop(found?),
+        }
+    }
+    Ok(false)
+}
+
+/// Also counts the erasures in `predecessors`, the other collections that have had this table.
+pub(crate) fn has_erased_rows(db: &Db, entry: &FollowedTable) -> Result<bool> {
+    for name in entry.predecessors.iter().chain([&entry.collection]) {
+        if describe_collection(db, name)?.is_some()
+            && !db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty()
+        {
+            return Ok(true);
         }
     }
     Ok(false)

@@ -5,6 +5,7 @@ use blockdb_postgres::Settings;
 use blockdb_test_support::wait;
 use serde_json::json;
 
+use super::reading::erase_all_revisions_options;
 use super::{FollowFixture, FollowerHandle};
 
 impl FollowFixture {
@@ -129,4 +130,37 @@ fn an_erased_person_does_not_return_through_another_table() {
     assert!(!fixture.any_revision_contains("ada@") && !fixture.any_revision_contains("Lovelace"));
     fixture.db.erase_subject("bob@example.org", "third").unwrap();
     assert!(!fixture.any_revision_contains("bob@"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_new_primary_key_brings_no_row_back_that_another_collection_has_erased() {
+    let new_key = |table: &str| {
+        format!("ALTER TABLE {table} DROP CONSTRAINT {table}_pkey, ADD PRIMARY KEY (code);")
+    };
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE p (id int PRIMARY KEY, code text, name text) PARTITION BY RANGE (id);
+        CREATE TABLE early PARTITION OF p FOR VALUES FROM (1) TO (3); CREATE TABLE late PARTITION OF p DEFAULT;
+        INSERT INTO p VALUES (1, 'a', 'SECRET'), (2, 'b', 'Bob'), (3, 'a', 'SECRET'), (4, 'b', 'Bob');
+        CREATE TABLE t (n int PRIMARY KEY, code text, v text); INSERT INTO t TABLE early",
+    );
+    let mut follower = fixture.start_following("public.*");
+    fixture.db.collection("p").erase(&["1", "3"], &erase_all_revisions_options()).unwrap();
+    fixture.db.collection("t").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    let has_row = |name: &str, key: &str| !fixture.newest_document_or_null(name, key).is_null();
+
+    // The keys change together with the move of the rows, after it, and before it.
+    fixture.run_sql(&format!(
+        "BEGIN; ALTER TABLE p DETACH PARTITION early; ALTER TABLE p DETACH PARTITION late; {} {} COMMIT",
+        new_key("early"),
+        new_key("t")
+    ));
+    follower.wait_until(|_| has_row("early", "b") && has_row("late", "4") && has_row("t", "b"));
+    fixture.run_sql(&format!(
+        "BEGIN; {} ALTER TABLE t RENAME TO t_old; CREATE TABLE t (LIKE t_old INCLUDING ALL); COMMIT",
+        new_key("late")
+    ));
+    follower.wait_until(|_| has_row("late", "b") && has_row("t_old", "b"));
+    fixture.assert_no_differences();
+    assert!(!fixture.any_revision_contains("SECRET"));
 }
