@@ -48,6 +48,8 @@ pub(super) struct FolderCopyKind {
     pub source_time: Option<Timestamp>,
     /// The rows that were skipped, because they were deleted and erased before.
     reappeared_row_count: u64,
+    /// Whether a row was skipped, because an erased row has had its key before a new primary key.
+    has_reassigned_key: bool,
 }
 
 /// The revisions that make the records equal to the rows of a range.
@@ -83,6 +85,7 @@ impl ActiveCopies {
                         is_truncated: false,
                         source_time: None,
                         reappeared_row_count: 0,
+                        has_reassigned_key: false,
                     }
                 }
             };
@@ -282,7 +285,14 @@ impl FolderCopyKind {
             };
             let document = match record {
                 _ if !is_stored_under_new_key && has_former_erased_key()? => None,
-                None => (!self.is_erased(db, followed, key)?).then(|| row.clone()),
+                None if self.is_erased(db, followed, key)? => {
+                    if let Some(former_key) = followed.former_keys.last() {
+                        self.has_reassigned_key |=
+                            former_key.was_erased(db, followed, key)? || was_erased()?;
+                    }
+                    None
+                }
+                None => Some(row.clone()),
                 Some(record) if record.seq >= copy.size && copy.repeats => None,
                 Some(record) if record.seq >= copy.size => {
                     let completed =
@@ -382,6 +392,12 @@ impl FolderCopyKind {
         let FollowedTable { table, collection, .. } = &journal.source.tables[table_index];
         if self.reappeared_row_count > 0 {
             follower.progress.warn(&format!("{} has {} rows again that were deleted and erased; they are left out until they change, so delete them in PostgreSQL", table.name, self.reappeared_row_count));
+        }
+        if self.has_reassigned_key {
+            follower.progress.warn(&format!(
+                "rows of {} are left out because their new primary key equals an erased key; update them to store them",
+                table.name
+            ));
         }
         follower.progress.info(&format!(
             "read {rows} rows of {}, and stored {revisions} in {collection}",

@@ -3,12 +3,14 @@
 
 use super::selection::{SelectedTable, TableSelection};
 use crate::history::gaps::ReplicationState;
+use crate::source::catalog::PermissionProblem;
 use crate::source::publication;
 use crate::source::server::ServerInfo;
 
 /// Statements in the order in which they must run.
 #[derive(Default)]
 struct Script {
+    role_problem: Option<PermissionProblem>,
     faults: Vec<String>,
     grants: Vec<String>,
     publication_statements: Vec<String>,
@@ -23,6 +25,10 @@ impl Script {
             self.faults = vec![format!("the role {role} may not read all rows of the tables")];
         }
         let mut statements = self.grants;
+        if let Some(PermissionProblem { fault, statement }) = self.role_problem {
+            self.faults.insert(0, fault);
+            statements.insert(0, statement);
+        }
         if self.needs_administrator_to_publish {
             self.faults.push(format!("the role {role} may not publish the tables"));
             statements.extend(self.publication_statements);
@@ -60,6 +66,7 @@ pub(super) fn check_permissions(
     let may_alter = publication.map_or(server.may_create, |it| it.is_owned);
     let create_statement = publication::create_statement(publication, name, server_version);
     let mut script = Script {
+        role_problem: server.role_problem(),
         needs_administrator_to_publish: create_statement.is_some() && !may_alter,
         publication_statements: Vec::from_iter(create_statement),
         ..Script::default()
@@ -70,6 +77,7 @@ pub(super) fn check_permissions(
         let add_statement =
             publication::add_table_statement(publication, name, &selected.description.table);
         let table_script = Script {
+            role_problem: None,
             faults: problems.iter().map(|it| it.fault.clone()).collect(),
             grants: problems.into_iter().map(|it| it.statement).collect(),
             needs_administrator_to_publish: add_statement.is_some()
@@ -81,6 +89,7 @@ pub(super) fn check_permissions(
 
     let is_blocked = |it: &Script| it.needs_administrator_to_publish || !it.grants.is_empty();
     let is_start_refused = is_start_refused
+        || script.role_problem.is_some()
         || is_blocked(&script)
         || !selection.fatal_problems.is_empty()
         || tables.iter().any(|(selected, it)| selected.is_newly_named && is_blocked(it))

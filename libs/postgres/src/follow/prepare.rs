@@ -22,6 +22,9 @@ use crate::source::server::ServerInfo;
 use crate::source::table::Table;
 use crate::source::{fail_on_problems, query_scalar, transient_error};
 
+const LOST_ERASURES_WARNING: &str = "The erasures of a dropped collection do not apply any more, so the copy stores erased rows \
+    that PostgreSQL still has. Delete them there first, or erase them again after the copy";
+
 pub(super) struct PreparedSession<'a> {
     pub journal: Journal<'a>,
     pub catalog: CatalogSnapshot,
@@ -114,13 +117,14 @@ pub(super) fn prepare<'a>(
         .filter(|_| !is_failover)
         .or(dropped_collections.first().map(dropped_reason));
     if let Some(reason) = unexplained_gap.filter(|_| !should_resync) {
-        let warning = match replication.is_slot_ahead_of(&journal) {
-            true => {
-                ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
-                 restore, because it takes the slot from the original"
-            }
-            false => "",
-        };
+        let mut warning = String::new();
+        if replication.is_slot_ahead_of(&journal) {
+            warning += ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
+                 restore, because it takes the slot from the original";
+        }
+        if !dropped_collections.is_empty() {
+            warning += &format!(". {LOST_ERASURES_WARNING}");
+        }
         return Err(Error::new(
             Code::PreconditionFailed,
             format!(
@@ -161,6 +165,12 @@ pub(super) fn prepare<'a>(
         followed.record_exclusion_lsns(table, wal_end);
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
+        if previous_entry.is_some_and(|it| it.collection_id != followed.collection_id) {
+            let collection = &followed.collection;
+            changes.notes.push(format!(
+                "the collection {collection} is created again. {LOST_ERASURES_WARNING}"
+            ));
+        }
         // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
         let table_gap_reason = |previous_entry: &FollowedTable| {
             match previous_entry.membership {
@@ -285,12 +295,13 @@ fn inspect_source(
     let server = ServerInfo::read(conn)?;
     let name = settings.slot_name();
     let listing = settings.parse_table_list()?;
-    if server.timeline == 0 {
+    // Only the first timeline can be read without the right to replicate.
+    if server.timeline == 0 || server.timeline > 1 && server.role_problem().is_some() {
         fail_on_problems(&server.replication_problems(0))?;
     }
     let replication = ReplicationState::read(conn, &settings.address, &server, name.clone())?;
     let ReplicationState { slot, publication, .. } = &replication;
-    let mut problems = server.replication_problems(u32::from(slot.is_none()));
+    let mut problems = server.setting_problems(u32::from(slot.is_none()));
     if slot.as_ref().is_some_and(|slot| existing_journal.is_none() || !slot.is_suitable) {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \

@@ -3,6 +3,7 @@
 use blockdb::Result;
 use serde::Deserialize;
 
+use super::catalog::PermissionProblem;
 use super::{NOW_US_SQL, query_rows, query_scalar, transient_error, unexpected_response_error};
 use crate::client::{Connection, TIMELINE_SQL, quote_literal};
 use crate::lsn::Lsn;
@@ -75,6 +76,20 @@ impl ServerInfo {
 
     /// What prevents logical replication with `new_slots` further slots, and the statements that help.
     pub fn replication_problems(&self, new_slots: u32) -> Vec<String> {
+        let role_problem = self.role_problem().map(|it| it.to_string());
+        self.setting_problems(new_slots).into_iter().chain(role_problem).collect()
+    }
+
+    pub fn role_problem(&self) -> Option<PermissionProblem> {
+        let role = &self.role;
+        (!self.may_replicate).then(|| PermissionProblem {
+            fault: format!("the role {role} may not use replication"),
+            statement: format!("ALTER ROLE {role} REPLICATION;"),
+        })
+    }
+
+    /// [`Self::replication_problems`] without that of the role.
+    pub fn setting_problems(&self, new_slots: u32) -> Vec<String> {
         let mut problems = Vec::new();
         let mut add_setting_problem = |fault: String, assignment: String| {
             problems.push(format!(
@@ -100,12 +115,6 @@ impl ServerInfo {
         if self.senders_max < 2 {
             let fault = format!("max_wal_senders is {}", self.senders_max);
             add_setting_problem(fault, "max_wal_senders = 10".to_owned());
-        }
-        if !self.may_replicate {
-            let role = &self.role;
-            problems.push(format!(
-                "the role {role} may not use replication; run `ALTER ROLE {role} REPLICATION;`"
-            ));
         }
         problems.extend(self.blocking_reason());
         problems

@@ -157,3 +157,23 @@ fn a_new_key_of_a_table_with_erased_rows_has_a_note() {
         follower.logged_notes().contains("repeat their erasures")
     });
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn notes_name_a_row_with_a_reassigned_key_and_the_erasures_of_a_dropped_collection() {
+    let fixture = FollowFixture::with_schema(&format!("{SCHEMA}; UPDATE t SET n = 6 - id"));
+    let mut follower = fixture.start_following("t");
+    fixture.db.collection("t").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    fixture.run_sql("ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (n)");
+    wait::until("the follower logs the note", || {
+        follower.logged_notes().contains("equals an erased key")
+    });
+    fixture.run_sql_and_catch_up(&mut follower, "UPDATE t SET id = id WHERE n = 1");
+    assert_eq!(fixture.newest_row("t", "1")["id"], 5);
+
+    drop(follower);
+    fixture.db.drop_collection("t", true).unwrap();
+    let warning = ["the copy stores erased rows"];
+    assert_contains_all(&fixture.follow_error_message(fixture.settings("t")), &warning);
+    assert_contains_all(&fixture.follow_with_resync("t").logged_notes(), &warning);
+}

@@ -107,7 +107,7 @@ fn a_new_primary_key_brings_no_erased_row_back() {
 #[ignore = "needs PostgreSQL"]
 fn one_script_gives_a_role_all_rights_and_secrets_get_a_note() {
     let fixture = FollowFixture::with_schema(
-        "CREATE ROLE audit LOGIN REPLICATION; CREATE TABLE users (id int PRIMARY KEY, encrypted_password text);
+        "CREATE ROLE audit LOGIN; CREATE TABLE users (id int PRIMARY KEY, encrypted_password text);
         CREATE TABLE django_session (session_key text PRIMARY KEY); ALTER TABLE users ENABLE ROW LEVEL SECURITY",
     );
     let url = fixture.postgres.url_for_user_and_database("audit", "postgres");
