@@ -19,6 +19,8 @@ public struct KeyChange: Decodable, Hashable, Sendable {
     public let fields: [FieldChange]
     /// The revisions that the erasure names, or that are missing in the comparison.
     public let erasedRevisions: [Int64]?
+    /// The columns of a followed table that cannot be compared, because a revision lacks the value.
+    public let unknownFields: [String]?
 }
 
 /// A field with two different values. Objects are compared field by field, and arrays as a whole.

@@ -11,6 +11,7 @@ import java.time.Instant
  * @property revision the later revision; `null` for an erasure
  * @property fields the fields that differ, sorted by name
  * @property erasedRevisions the revisions that the erasure names, or that are missing in the comparison
+ * @property unknownFields the columns of a followed table that cannot be compared, because a revision lacks the value
  */
 data class KeyChange(
     val collection: String,
@@ -24,6 +25,7 @@ data class KeyChange(
     val transaction: String?,
     val fields: List<FieldChange>,
     val erasedRevisions: List<Long>,
+    val unknownFields: List<String> = emptyList(),
 )
 
 /**
@@ -86,6 +88,7 @@ private fun changeOf(text: String): KeyChange {
         given["transaction"] as String?,
         (given["fields"] as List<*>).map { fieldChangeOf(it as Map<*, *>) },
         (given["erased_revisions"] as List<*>?)?.map { it as Long } ?: emptyList(),
+        (given["unknown_fields"] as List<*>?)?.map { it as String } ?: emptyList(),
     )
 }
 
