@@ -370,6 +370,11 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     ));
     let check_output = shell.run("blockdb check p.html --verifier-key key");
     assert!(format!("{check_output:?}").contains("the collection has a gap"), "{check_output:?}");
+    let export_output = shell.run("blockdb export --subject grace");
+    assert!(
+        export_output.stderr.contains("in t that name the person as their author: "),
+        "{export_output:?}"
+    );
     let erase_output = shell.run("blockdb erase t 1 --all-revisions --reason request --yes");
     assert!(
         erase_output.status == 0 && erase_output.stderr.contains("can bring the data back"),

@@ -4,7 +4,7 @@
 use blockdb::hosting::collections::DataSubjectMarks;
 use blockdb::{
     Code, CollectionInfo, Db, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
-    SubjectReport,
+    SubjectReport, doc,
 };
 #[cfg(feature = "server")]
 use blockdb_postgres::propagate_subject_marks as propagate_marks_if_built_in;
@@ -129,9 +129,8 @@ fn check_scope(
     names: &[&str],
     output: &Output,
 ) -> CommandResult {
-    let matches =
-        |on: &str, name: &str| on.strip_suffix('*').map_or(on == name, |on| name.starts_with(on));
-    let unmatched = patterns.iter().filter(|on| !names.iter().any(|name| matches(on, name)));
+    let unmatched =
+        patterns.iter().filter(|on| !names.iter().any(|name| matches_pattern(on, name)));
     let unmatched: Vec<&str> = unmatched.map(String::as_str).collect();
     if unmatched.is_empty() || options.on.is_empty() && options.tenant.is_none() {
         return Ok(());
@@ -143,6 +142,10 @@ fn check_scope(
     }
     print_note(output.format(), &message);
     Ok(())
+}
+
+fn matches_pattern(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }
 
 /// The error after a search that has skipped damaged leaves.
@@ -227,6 +230,13 @@ pub fn export(
             &format!("{} records with the identifier {location} were left out", page.mentions),
         );
     }
+    // A failure is only a note, because it must not prevent the export.
+    if let Err(error) = report_authored_revisions(&db, &page.on, subject, cli) {
+        print_note(
+            format,
+            &format!("cannot count the revisions that the person has made: {}", error.detail()),
+        );
+    }
     if !options.on.is_empty() || options.tenant.is_some() {
         let collections = db.collections("")?;
         let names: Vec<&str> = collections.iter().map(|info| info.name.as_str()).collect();
@@ -248,6 +258,33 @@ pub fn export(
         let next_page_options = SubjectOptions { cursor: Some(cursor), ..options.clone() };
         page = db.export_subject(subject, &next_page_options)?;
     }
+}
+
+/// Prints how many revisions the person has made in the followed tables that match `patterns`, or in all if there are none.
+fn report_authored_revisions(
+    db: &Db,
+    patterns: &[String],
+    subject: &str,
+    cli: &Cli,
+) -> blockdb::Result<()> {
+    let is_searched =
+        |name: &str| patterns.is_empty() || patterns.iter().any(|it| matches_pattern(it, name));
+    for info in
+        db.collections("")?.iter().filter(|it| it.settings.is_followed() && is_searched(&it.name))
+    {
+        let name = &info.name;
+        let filter = doc! { "_change.user": subject };
+        let count = db.collection(name).find(filter)?.all_revisions(true).count()?;
+        if count > 0 {
+            let message = format!(
+                "revisions in {name} that name the person as their author: {count}; {} find {name} --all-revisions with a \
+                 filter on _change.user lists them",
+                cli.program
+            );
+            print_note(cli.output, &message);
+        }
+    }
+    Ok(())
 }
 
 /// A record in the form of `export`.
