@@ -165,12 +165,6 @@ pub(super) fn prepare<'a>(
         followed.record_exclusion_lsns(table, wal_end);
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
-        if previous_entry.is_some_and(|it| it.collection_id != followed.collection_id) {
-            let collection = &followed.collection;
-            changes.notes.push(format!(
-                "the collection {collection} is created again. {LOST_ERASURES_WARNING}"
-            ));
-        }
         // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
         let table_gap_reason = |previous_entry: &FollowedTable| {
             match previous_entry.membership {
@@ -231,6 +225,14 @@ pub(super) fn prepare<'a>(
         let replaced = previous_entry.filter(|it| it.table.oid != table.oid);
         if let Some(replaced) = replaced {
             changes.notes.extend(former_keys::track_replacement(db, &mut followed, replaced)?);
+        }
+        if previous_entry.is_some_and(|it| it.collection_id != followed.collection_id) {
+            // The sizes are those of the dropped collection.
+            followed.former_keys.iter_mut().for_each(|it| it.size = 0);
+            let collection = &followed.collection;
+            changes.notes.push(format!(
+                "the collection {collection} is created again. {LOST_ERASURES_WARNING}"
+            ));
         }
         let is_new_predecessor = |it: &&FollowedTable| {
             (it.table.oid == table.oid || is_partition_related(it, table))

@@ -17,7 +17,7 @@ const RECOGNISED_TYPE_OIDS: [u32; 6] = [20, 21, 23, 25, 1043, 2950];
 pub(crate) struct FormerKey {
     /// The numbers of its columns.
     pub columns: Vec<i16>,
-    /// The size of the collection when the journal adopted the next key. It is 0 if only a predecessor has had the key.
+    /// The size of the collection when the journal adopted the next key. It is 0 if only an earlier collection has had the key.
     pub size: u64,
 }
 
