@@ -206,7 +206,8 @@ impl<'k> SubjectMarks<'k> {
         for mark in self.0.iter().filter(|it| new_columns.contains(&it.column.as_str())) {
             if mark.may_mean_other_in(table) && !is_original(mark.table) {
                 let is_unmarked = !fields.get(&mark.column).is_some_and(is_marked);
-                notes.extend((is_unmarked && table.may_be_copy_of(mark.table)).then(|| {
+                let is_lookalike = table.may_be_copy_of(mark.table) || table.resembles(mark.table);
+                notes.extend((is_unmarked && is_lookalike).then(|| {
                     format!(
                         "{0} looks like a copy of {1}, whose column {2} is marked as personal. If it has the rows of {1}, mark \
                          {2} with `blockdb schema set {3} FILE`",

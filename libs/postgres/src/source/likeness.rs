@@ -70,10 +70,11 @@ impl Table {
     }
 
     /// Whether this table must be taken for a copy of `original`, which has erased, personal or excluded data. Unrelated
-    /// tables share references such as `user_id`, so these count only if they leave little of the original missing.
+    /// tables share references such as `user_id`, so these alone do not count if the key and most other columns are missing.
     pub fn resembles(&self, original: &Table) -> bool {
         original.has_similar_columns(self)
             && (self.is_named_after(original)
+                || Overlap::of(original, self, |it| original.key.contains(&it.name)).is_all()
                 || Overlap::of(original, self, Column::is_distinctive).shared > 0
                 || Overlap::of(original, self, |_| true).is_half_or_more())
     }

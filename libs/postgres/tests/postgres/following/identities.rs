@@ -284,17 +284,20 @@ fn a_later_table_with_the_former_name_of_one_with_erased_rows_replaces_it_or_wai
 fn a_shared_reference_is_not_enough_for_a_copy_of_an_excluded_table() {
     let fixture = FollowFixture::with_schema(
         "CREATE TABLE users (id int PRIMARY KEY, name text);
+        CREATE TABLE visits (id int PRIMARY KEY, patient_id text, a timestamptz, b timestamptz, c timestamptz);
         CREATE TABLE tokens (key text PRIMARY KEY, created timestamptz, user_id int); INSERT INTO tokens VALUES ('SECRET')",
     );
-    let settings = Settings { exclude: vec!["tokens.*".into()], ..fixture.settings("public.*") };
-    let mut follower = fixture.follow_and_catch_up_with(settings);
+    let exclude = vec!["tokens.*".into(), "visits.*".into()];
+    let mut follower =
+        fixture.follow_and_catch_up_with(Settings { exclude, ..fixture.settings("public.*") });
     fixture.run_sql(
         "BEGIN; CREATE TABLE members (id int PRIMARY KEY, project_id int, user_id int); INSERT INTO members VALUES (1);
+        CREATE TABLE calls (id int PRIMARY KEY, patient_id text); INSERT INTO calls VALUES (1, 'SECRET');
         CREATE TABLE logins (code text PRIMARY KEY, created timestamptz, user_id int); INSERT INTO logins TABLE tokens;
         CREATE TABLE tokens_new (code text PRIMARY KEY, user_id int); INSERT INTO tokens_new SELECT key FROM tokens; COMMIT",
     );
     follower.wait_until(|_| !fixture.newest_document_or_null("members", "1").is_null());
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
     assert!(!fixture.any_revision_contains("SECRET"));
 }
 
@@ -324,6 +327,7 @@ fn other_rows_release_a_lookalike_of_a_marked_table_but_not_of_one_with_erased_r
     );
     follower.wait_until(|_| !fixture.newest_document_or_null("suppliers", "7").is_null());
     assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert_contains_all(&follower.logged_notes(), &["suppliers looks like a copy of users"]);
     fixture.db.erase_subject("7", "request").unwrap();
     assert_eq!(fixture.newest_row("suppliers", "7")["name"], "Shop");
     assert!(!fixture.any_revision_contains("Ada"));
