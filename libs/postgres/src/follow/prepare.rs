@@ -5,7 +5,8 @@
 use blockdb::{Code, Error, Result};
 
 use super::column_notes::{lost_exclusion_note, omitted_column_notes, secret_columns_note};
-use super::selection::{SelectedTable, TableSelection, build_search};
+use super::row_evidence::SampleQuery;
+use super::selection::{SelectedTable, TableSelection, build_search, is_partition_related};
 use super::{FollowerContext, permission_script, rollback, shadow_tables, upgrade};
 use crate::client::Connection;
 use crate::history::followed_table::{FollowedTable, RowSyncState};
@@ -21,6 +22,9 @@ use crate::source::server::ServerInfo;
 use crate::source::table::Table;
 use crate::source::{fail_on_problems, query_scalar, transient_error};
 
+const LOST_ERASURES_WARNING: &str = "The erasures of a dropped collection do not apply any more, so the copy stores erased rows \
+    that PostgreSQL still has. Delete them there first, or erase them again after the copy";
+
 pub(super) struct PreparedSession<'a> {
     pub journal: Journal<'a>,
     pub catalog: CatalogSnapshot,
@@ -32,6 +36,8 @@ pub(super) struct CatalogSnapshot {
     pub server: ServerInfo,
     search: TableSearch,
     tables: Vec<TableDescription>,
+    /// See [`TableSelection::empty_lookalikes`].
+    empty_lookalikes: Vec<SampleQuery>,
     publication: Option<Publication>,
     /// Whether a lock has prevented a change of the publication.
     pub is_publication_incomplete: bool,
@@ -52,6 +58,11 @@ impl CatalogSnapshot {
         publication_name: &str,
         compares_files: bool,
     ) -> Result<bool> {
+        for query in &self.empty_lookalikes {
+            if !query.run(conn)?.is_empty() {
+                return Ok(true);
+            }
+        }
         let found = self.search.run(conn, &self.server)?;
         Ok(found.len() != self.tables.len()
             || self.tables.iter().zip(&found).any(|(previous, current)| {
@@ -106,13 +117,14 @@ pub(super) fn prepare<'a>(
         .filter(|_| !is_failover)
         .or(dropped_collections.first().map(dropped_reason));
     if let Some(reason) = unexplained_gap.filter(|_| !should_resync) {
-        let warning = match replication.is_slot_ahead_of(&journal) {
-            true => {
-                ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
-                 restore, because it takes the slot from the original"
-            }
-            false => "",
-        };
+        let mut warning = String::new();
+        if replication.is_slot_ahead_of(&journal) {
+            warning += ". After a restore, repeat each --exclude and each erasure since the backup. Do not do this in a trial \
+                 restore, because it takes the slot from the original";
+        }
+        if !dropped_collections.is_empty() {
+            warning += &format!(". {LOST_ERASURES_WARNING}");
+        }
         return Err(Error::new(
             Code::PreconditionFailed,
             format!(
@@ -202,7 +214,9 @@ pub(super) fn prepare<'a>(
             // The operator confirms a lookalike by naming it. Its entry begins with the name of its original.
             let is_original = |other: &Table| {
                 let prefix = format!("{},", other.name);
-                journal.source.twins.iter().any(|it| it.0 == table.oid && it.1.starts_with(&prefix))
+                let is_twin = |it: &(u32, String)| it.0 == table.oid && it.1.starts_with(&prefix);
+                journal.source.twins.iter().any(is_twin)
+                    && !selection.unrelated_lookalikes.contains(&table.oid)
             };
             let notes = marks.apply_to_new_columns(db, &followed, table, &new_columns, is_original);
             changes.notes.extend(notes?);
@@ -211,6 +225,22 @@ pub(super) fn prepare<'a>(
         let replaced = previous_entry.filter(|it| it.table.oid != table.oid);
         if let Some(replaced) = replaced {
             changes.notes.extend(former_keys::track_replacement(db, &mut followed, replaced)?);
+        }
+        if previous_entry.is_some_and(|it| it.collection_id != followed.collection_id) {
+            // The sizes are those of the dropped collection.
+            followed.former_keys.iter_mut().for_each(|it| it.size = 0);
+            let collection = &followed.collection;
+            changes.notes.push(format!(
+                "the collection {collection} is created again. {LOST_ERASURES_WARNING}"
+            ));
+        }
+        let is_new_predecessor = |it: &&FollowedTable| {
+            (it.table.oid == table.oid || is_partition_related(it, table))
+                && followed.predecessors.contains(&it.collection)
+                && previous_entry.is_none_or(|own| !own.predecessors.contains(&it.collection))
+        };
+        for predecessor in Vec::from_iter(journal.source.tables.iter().filter(is_new_predecessor)) {
+            changes.notes.extend(former_keys::track_predecessor(db, &mut followed, predecessor)?);
         }
         // A swap shows that the table had the rows of the replaced one already in its own collection.
         if let Some(replaced) = replaced
@@ -267,12 +297,13 @@ fn inspect_source(
     let server = ServerInfo::read(conn)?;
     let name = settings.slot_name();
     let listing = settings.parse_table_list()?;
-    if server.timeline == 0 {
+    // Only the first timeline can be read without the right to replicate.
+    if server.timeline == 0 || server.timeline > 1 && server.role_problem().is_some() {
         fail_on_problems(&server.replication_problems(0))?;
     }
     let replication = ReplicationState::read(conn, &settings.address, &server, name.clone())?;
     let ReplicationState { slot, publication, .. } = &replication;
-    let mut problems = server.replication_problems(u32::from(slot.is_none()));
+    let mut problems = server.setting_problems(u32::from(slot.is_none()));
     if slot.as_ref().is_some_and(|slot| existing_journal.is_none() || !slot.is_suitable) {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \
@@ -306,7 +337,7 @@ fn inspect_source(
     let mut selection =
         TableSelection::from_catalog(settings, &listing, source, &server, &found, &protected);
     existing_journal.iter().try_for_each(|it| {
-        shadow_tables::protect_copied_rows(it, &server, &found, &mut selection)
+        shadow_tables::protect_copied_rows(conn, it, &server, &found, &mut selection)
     })?;
 
     problems.extend(permission_script::check_permissions(
@@ -340,6 +371,7 @@ fn inspect_source(
         server,
         search,
         tables: watched_tables,
+        empty_lookalikes: std::mem::take(&mut selection.empty_lookalikes),
         publication: None,
         is_publication_incomplete: false,
         files_compared_from_us: 0,
