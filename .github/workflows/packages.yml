@@ -140,3 +140,33 @@ jobs:
           gh release view "$TAG" > /dev/null || gh release create "$TAG" --verify-tag --draft --title "$TAG" --notes ""
           gh release upload "$TAG" packages/* --clobber
           gh release edit "$TAG" --notes-file packages/RELEASE-NOTES.md --draft=false
+
+  manual:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sh .github/manual/build.sh
+        env:
+          SOURCES_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}
+      - uses: actions/upload-pages-artifact@v4
+        with: { path: target/manual }
+
+  # The site shows the manual of the last published release.
+  publish-manual:
+    needs: [manual, publish]
+    if: ${{ !cancelled() && needs.manual.result == 'success' && needs.publish.result == 'success' }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.pages.outputs.page_url }}
+    steps:
+      - id: pages
+        uses: actions/deploy-pages@v4

@@ -532,6 +532,11 @@ fn rules_and_dashboard_use_existing_metrics_and_few_collections_have_their_own()
             && record_count_of("(others)").is_some()
             && record_count_of("small").is_none()
     );
+    let page = include_str!("../../../docs/reference/metrics.md");
+    for description in metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
+        let (name, _) = description.split_once(' ').unwrap();
+        assert!(page.contains(&format!("| `{name}` |")), "the page of metrics lacks {name}");
+    }
     let exported_names = metric_names(&metrics);
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate");
     for file in ["alerts.yml", "dashboard.json"] {

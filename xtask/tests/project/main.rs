@@ -9,6 +9,7 @@ mod guarantees;
 mod message_independence;
 mod pages;
 mod promised_names;
+mod reference;
 mod sleeps;
 mod source_tree;
 mod wording;

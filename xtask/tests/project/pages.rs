@@ -7,8 +7,8 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use crate::source_tree::{SourceTree, has_extension};
 
-/// The page that lists all pages of its folder.
-const INDEX_PAGE: &str = "docs/README.md";
+/// The table of contents. The site of the manual has only the pages that it lists.
+const INDEX_PAGE: &str = "docs/SUMMARY.md";
 
 /// A name with one of these endings means a file of the project, even without its folder.
 const SOURCE_EXTENSIONS: &[&str] =
@@ -76,7 +76,7 @@ impl Page {
 }
 
 /// The anchor that GitHub gives to a heading.
-fn anchor(heading: &str) -> String {
+pub fn anchor(heading: &str) -> String {
     let mut anchor = heading.to_lowercase().replace(' ', "-");
     anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
     anchor
@@ -305,5 +305,5 @@ fn unlisted_pages_are_found() {
         ("docs/b.md", ""),
         ("docs/guides/rust.md", ""),
     ]);
-    assert_eq!(unlisted_pages(&tree), ["docs/b.md: add it to docs/README.md"]);
+    assert_eq!(unlisted_pages(&tree), ["docs/b.md: add it to docs/SUMMARY.md"]);
 }

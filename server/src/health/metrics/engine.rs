@@ -121,21 +121,31 @@ impl EngineCollector {
         }
         type Getter = fn(&TenantUsage, &TenantMetrics) -> u64;
         let metrics: [(&str, &str, MetricType, Getter); 5] = [
-            ("records", "Stored records of a tenant", MetricType::Gauge, |usage, _| usage.records),
-            ("document_bytes", "Bytes of its stored documents", MetricType::Gauge, |usage, _| {
-                usage.bytes
+            ("tenant_records", "Stored records of a tenant", MetricType::Gauge, |usage, _| {
+                usage.records
             }),
-            ("feeds", "Its open feeds", MetricType::Gauge, |_, counts| counts.open_feeds.into()),
-            ("requests", "Its requests", MetricType::Counter, |_, counts| counts.requests),
-            ("refused", "Requests refused by its limits", MetricType::Counter, |_, counts| {
-                counts.refused_requests
+            (
+                "tenant_document_bytes",
+                "Bytes of its stored documents",
+                MetricType::Gauge,
+                |usage, _| usage.bytes,
+            ),
+            ("tenant_feeds", "Its open feeds", MetricType::Gauge, |_, counts| {
+                counts.open_feeds.into()
             }),
+            ("tenant_requests", "Its requests", MetricType::Counter, |_, counts| counts.requests),
+            (
+                "tenant_refused",
+                "Requests refused by its limits",
+                MetricType::Counter,
+                |_, counts| counts.refused_requests,
+            ),
         ];
         for (name, help, kind, read) in metrics {
             let values = tenants.iter().map(|(tenant, usage, counts)| {
                 ([("tenant", tenant.name.as_str())], read(usage, counts) as f64)
             });
-            writer.write_family(&format!("tenant_{name}"), help, kind, values)?;
+            writer.write_family(name, help, kind, values)?;
         }
         let refused_writes = tenants.iter().map(|(tenant, ..)| {
             (
@@ -172,35 +182,66 @@ fn write_group_counters(
         labelled_stats().map(|(labels, stats)| (labels, stats.applied)),
     )?;
     type Getter = fn(&DatabaseStats) -> &EffortStats;
-    let activities: [([&str; 2], &str, Getter); 5] = [
-        (["log_syncs", "log_sync"], "synced the log", |stats| &stats.log_syncs),
-        (["flushes", "flush"], "flushed memtables", |stats| &stats.flushes),
-        (["compactions", "compaction"], "compacted tables", |stats| &stats.compactions),
-        (["stalls", "stall"], "stopped writers", |stats| &stats.stalls),
-        (["slowdowns", "slowdown"], "slowed writers because compaction was late", |stats| {
-            &stats.slowdowns
-        }),
+    // Each activity has the names and descriptions of its count, its time and its bytes.
+    let activities: [([(&str, &str); 3], Getter); 5] = [
+        (
+            [
+                ("log_syncs", "How often the engine synced the log"),
+                ("log_sync_seconds", "Time in which the engine synced the log"),
+                ("log_sync_bytes", "Bytes written when the engine synced the log"),
+            ],
+            |stats| &stats.log_syncs,
+        ),
+        (
+            [
+                ("flushes", "How often the engine flushed memtables"),
+                ("flush_seconds", "Time in which the engine flushed memtables"),
+                ("flush_bytes", "Bytes written when the engine flushed memtables"),
+            ],
+            |stats| &stats.flushes,
+        ),
+        (
+            [
+                ("compactions", "How often the engine compacted tables"),
+                ("compaction_seconds", "Time in which the engine compacted tables"),
+                ("compaction_bytes", "Bytes written when the engine compacted tables"),
+            ],
+            |stats| &stats.compactions,
+        ),
+        (
+            [
+                ("stalls", "How often the engine stopped writers"),
+                ("stall_seconds", "Time in which the engine stopped writers"),
+                ("stall_bytes", "Bytes written when the engine stopped writers"),
+            ],
+            |stats| &stats.stalls,
+        ),
+        (
+            [
+                ("slowdowns", "How often the engine slowed writers because compaction was late"),
+                (
+                    "slowdown_seconds",
+                    "Time in which the engine slowed writers because compaction was late",
+                ),
+                (
+                    "slowdown_bytes",
+                    "Bytes written when the engine slowed writers because compaction was late",
+                ),
+            ],
+            |stats| &stats.slowdowns,
+        ),
     ];
-    for ([plural_name, name], verb_phrase, read) in activities {
-        let help = format!("How often the engine {verb_phrase}");
-        writer.write_counter_family(
-            plural_name,
-            &help,
-            labelled_stats().map(|(labels, stats)| (labels, read(stats).count)),
-        )?;
+    for ([count, time, size], read) in activities {
+        let (name, help) = count;
+        let counts = labelled_stats().map(|(labels, stats)| (labels, read(stats).count));
+        writer.write_counter_family(name, help, counts)?;
+        let (name, help) = time;
         let seconds =
             labelled_stats().map(|(labels, stats)| (labels, read(stats).total_us as f64 / 1e6));
-        writer.write_counter_family(
-            &format!("{name}_seconds"),
-            &format!("Time in which the engine {verb_phrase}"),
-            seconds,
-        )?;
+        writer.write_counter_family(name, help, seconds)?;
+        let (name, help) = size;
         let bytes = labelled_stats().map(|(labels, stats)| (labels, read(stats).bytes));
-        writer.write_counter_family(
-            &format!("{name}_bytes"),
-            &format!("Bytes written when the engine {verb_phrase}"),
-            bytes,
-        )?;
+        writer.write_counter_family(name, help, bytes)?;
     }
     let by_outcome = labelled_stats().flat_map(|(labels, DatabaseStats { transactions, .. })| {
         let outcomes = [
@@ -222,38 +263,48 @@ fn write_collections(
 ) -> fmt::Result {
     type Getter = fn(&CollectionStats) -> u64;
     let metrics: [(&str, &str, MetricType, Getter); 12] = [
-        ("documents", "Keys of a collection", MetricType::Gauge, |collection| collection.keys),
-        ("records", "Records, all revisions", MetricType::Gauge, |collection| collection.records),
-        ("document_bytes", "Bytes of all documents", MetricType::Gauge, |collection| {
+        ("collection_documents", "Keys of a collection", MetricType::Gauge, |collection| {
+            collection.keys
+        }),
+        ("collection_records", "Records, all revisions", MetricType::Gauge, |collection| {
+            collection.records
+        }),
+        ("collection_document_bytes", "Bytes of all documents", MetricType::Gauge, |collection| {
             collection.document_bytes
         }),
-        ("ledger_bytes", "Bytes of the ledger", MetricType::Gauge, |collection| {
+        ("collection_ledger_bytes", "Bytes of the ledger", MetricType::Gauge, |collection| {
             collection.ledger_bytes
         }),
-        ("table_bytes", "Bytes of the tables", MetricType::Gauge, |collection| {
+        ("collection_table_bytes", "Bytes of the tables", MetricType::Gauge, |collection| {
             collection.table_bytes
         }),
-        ("tables", "Table files", MetricType::Gauge, |collection| collection.tables),
-        ("leaves_last_hour", "Leaves of the last hour", MetricType::Gauge, |collection| {
-            collection.growth.leaves_last_hour
-        }),
-        ("leaves_last_day", "Leaves of the last day", MetricType::Gauge, |collection| {
+        ("collection_tables", "Table files", MetricType::Gauge, |collection| collection.tables),
+        (
+            "collection_leaves_last_hour",
+            "Leaves of the last hour",
+            MetricType::Gauge,
+            |collection| collection.growth.leaves_last_hour,
+        ),
+        ("collection_leaves_last_day", "Leaves of the last day", MetricType::Gauge, |collection| {
             collection.growth.leaves_last_day
         }),
-        ("leaves_last_month", "Leaves of the last month", MetricType::Gauge, |collection| {
-            collection.growth.leaves_last_month
-        }),
-        ("memtable_bytes", "Bytes in its memtables", MetricType::Gauge, |collection| {
+        (
+            "collection_leaves_last_month",
+            "Leaves of the last month",
+            MetricType::Gauge,
+            |collection| collection.growth.leaves_last_month,
+        ),
+        ("collection_memtable_bytes", "Bytes in its memtables", MetricType::Gauge, |collection| {
             collection.memtable_bytes
         }),
         (
-            "validation_accepted",
+            "collection_validation_accepted",
             "Documents that match the schema",
             MetricType::Counter,
             |collection| collection.validation_accepted,
         ),
         (
-            "validation_rejected",
+            "collection_validation_rejected",
             "Documents that violate the schema",
             MetricType::Counter,
             |collection| collection.validation_rejected,
@@ -263,7 +314,7 @@ fn write_collections(
         let values = collections
             .iter()
             .map(|collection| ([("collection", &*collection.collection)], read(collection) as f64));
-        writer.write_family(&format!("collection_{name}"), help, kind, values)?;
+        writer.write_family(name, help, kind, values)?;
     }
     let operations = || {
         collections.iter().flat_map(|collection| {

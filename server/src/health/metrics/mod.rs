@@ -1,5 +1,6 @@
 //! Metrics for `/metrics`, in the OpenMetrics text format. This module counts the server's own metrics. `engine.rs`,
-//! `jobs.rs` and `cluster.rs` read the others at each scrape.
+//! `jobs.rs` and `cluster.rs` read the others at each scrape. `docs/reference/metrics.md` is generated from the
+//! text of these files, so write the whole name of a metric as a literal, followed by its description or by `help`.
 
 mod cluster;
 mod engine;

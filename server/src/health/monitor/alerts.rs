@@ -42,66 +42,136 @@ impl Severity {
     }
 }
 
-/// The kinds of alerts.
+/// The kinds of alerts. `docs/reference/alerts.md` is generated from their two paragraphs: the meaning, and what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Alert {
-    /// The database cannot read or write.
+    /// The health check `read` or `write` fails.
+    ///
+    /// Check the disk, and restart the server.
     NodeFailure,
-    /// Verification of the log found faults, or failed.
+    /// Stored data is damaged, or its verification has failed.
+    ///
+    /// Run `blockdb verify`. See `docs/operate/troubleshooting.md#damaged-files`.
     IntegrityFailure,
-    /// Damaged files were repaired.
+    /// The server has repaired a damaged file since its start.
+    ///
+    /// Check the disk and the memory of the machine.
     RepairedDamage,
-    /// A collection was not verified completely for long.
+    /// A collection has not been verified completely for more than `health.verified_days_max` days, by default 30.
+    ///
+    /// Raise `health.sample_records`, the size of a batch. Only the background verification counts, so running `blockdb
+    /// verify` does not end this alert.
     VerificationDelay,
-    /// The disk is nearly full.
+    /// The disk is nearly full. Before it is full, new records are refused, and reads continue.
+    ///
+    /// Free some space. See `docs/operate/troubleshooting.md#a-full-disk`.
     DiskSpace,
-    /// Requests fail.
+    /// Too many requests fail through a fault of the server, by default more than 5 %. In a cluster, the failures must
+    /// last longer than a failover.
+    ///
+    /// Read the log, which has a line for each failed request.
     ErrorRate,
-    /// Requests take long.
+    /// More than one request in a hundred takes longer than `alerts.latency_ms_max`, by default one second.
+    ///
+    /// Look in the metrics for slow syncs of the disk, back-pressure, or one slow kind of request.
     Latency,
-    /// The memory for writes is nearly full.
+    /// The memory for new records is nearly full.
+    ///
+    /// Raise `server.memory_mb` and restart, or write more slowly.
     MemoryPressure,
-    /// Compaction is late, so tables accumulate.
+    /// The disk or the processor is too busy to merge index files.
+    ///
+    /// See `docs/operate/troubleshooting.md#back-pressure`.
     CompactionDelay,
-    /// Connections are refused, or closed after timeouts.
+    /// Many connections were refused, or have timed out.
+    ///
+    /// Find the reason in the metric `blockdb_connections_lost_total`.
     Network,
-    /// Commit times and the machine's clock differ, or expiry waits because the clock is doubted.
+    /// Commit times differ from the machine's clock by more than a minute. Or the clock has jumped so far ahead that
+    /// the database does not trust it yet, and postpones erasing expired records.
+    ///
+    /// See `docs/operate/troubleshooting.md#a-wrong-clock`.
     Clock,
     /// The server runs with `--insecure`, so every client that reaches it can read and write.
+    ///
+    /// See `docs/operate/security.md`.
     Insecure,
-    /// A protection that the database requires does not work, on this node or another one.
+    /// A required protection, such as backups, does not work on some node, or the signing key is missing.
+    ///
+    /// See `docs/operate/protections.md`.
     Protection,
-    /// The configuration file is invalid, so the next start would fail.
+    /// The configuration file is invalid, so the server keeps its earlier settings.
+    ///
+    /// Correct the file, because the next start would fail.
     Settings,
-    /// A certificate expires soon, or a new one cannot be used.
+    /// A certificate expires soon, or you have replaced a certificate's file and the server cannot use the new one.
+    ///
+    /// Renew it. See `docs/operate/certificates.md`.
     Certificate,
     /// A witness or the time-stamping authority refuses a log, or does not respond.
+    ///
+    /// If a witness does not know your database, send its owner the output of `blockdb verifier-key`. If the service
+    /// does not respond, the server tries again by itself.
     Witness,
-    /// A witness has cosigned another history of a log.
+    /// This server's log differs from the one that a witness has signed earlier. `blockdb verify` may still pass,
+    /// because an older copy of the database is undamaged and correctly signed.
+    ///
+    /// If the server was started on an outdated copy of its folder, restart it on the current one. The difference is
+    /// expected if a restore has lost records, or if a new collection has the name of a dropped one. Then the witness's
+    /// owner decides. See `docs/operate/after-a-restore.md#accept-the-new-log`.
     OtherHistory,
-    /// Copies of checkpoints cannot be stored.
+    /// Checkpoints could not be published.
+    ///
+    /// Check the destination. If the checkpoints there contradict the database, run `blockdb verify --against
+    /// DESTINATION` for details. After a contradiction, the alert lasts until you restart the server.
     Publish,
-    /// The next backup is late, or cannot be made.
+    /// The scheduled backup is late, refused or partial, or the master keys of the nodes differ. Or the stored backup
+    /// is missing, unreadable or damaged, or the server has repaired it in the last 24 hours.
+    ///
+    /// Remove the cause, and run `blockdb backup --now`.
     Backup,
-    /// The archive does not respond, segments cannot move to it or back, or it keeps the documents of a purged
-    /// collection.
+    /// For 10 seconds, the server could not use the archive, or could not move records to it or back. Or the archive
+    /// keeps the documents of a purged collection.
+    ///
+    /// Check the archive's folder or bucket, the credentials, and that this database owns the archive. See
+    /// `docs/operate/archive.md#the-owner`.
     Archive,
-    /// The follower of a PostgreSQL database has stopped, is late, or retains much WAL.
+    /// The change data capture from PostgreSQL has stopped, is not capturing one of its tables, lags behind, or makes
+    /// PostgreSQL keep too much of its write-ahead log (WAL).
+    ///
+    /// See its state in `GET /health/sources`.
     Source,
-    /// A tenant is full or nearly full, or tokens of a removed tenant serve a later one.
+    /// A tenant has used 90 % of its limit of records or bytes, or tokens of a removed tenant are valid for a later
+    /// one.
+    ///
+    /// Raise the limit, or erase records. Revoke the tokens that the alert names.
     Tenant,
-    /// Records wait too long to be forwarded, or were not delivered.
+    /// Events have waited for more than a minute to be forwarded, or some were refused or dropped within the last hour.
+    ///
+    /// Remove the cause that the alert names. The log lists the events that were not delivered.
     Forward,
-    /// The cluster cannot write.
+    /// The cluster has no leader, so it cannot write.
+    ///
+    /// Start nodes until more than half of the voters run. If too many are lost for good, see
+    /// `docs/operate/cluster-recovery.md#when-the-majority-is-lost`.
     NoLeader,
-    /// A node with a vote has not answered the leader for a long time.
+    /// A voter of the cluster has not responded for 10 minutes (`alerts.outage_seconds_max`). Until then, the warning
+    /// `cluster` is raised.
+    ///
+    /// Start the node, or see `docs/operate/cluster-recovery.md#replace-a-lost-node`.
     NodeLost,
-    /// A node of the cluster is missing, late, or has different data.
+    /// A node is missing, is behind, differs from the others, or has a full disk or a wrong clock.
+    ///
+    /// Follow the advice of `blockdb cluster status`.
     Cluster,
-    /// The cluster often changes its leader.
+    /// The cluster has too many unplanned changes of its leader.
+    ///
+    /// Look for overloaded nodes or links. On a slow network, raise `cluster.election_ms`.
     Elections,
     /// A collection or a token is far more or far less active than is usual at this time.
+    ///
+    /// See `docs/operate/unusual.md`.
     Unusual,
 }
 
