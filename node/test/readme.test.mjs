@@ -36,8 +36,9 @@ test('the test in the guide passes', async t => {
   assert.match(printed, /pass 1\n/)
 })
 
-test('the model with a date in the guide runs as printed', async t => {
-  const printed = await run(t, 'docs/guides/node.md', /^```js\n(\/\/ visits\.mjs\n.*?)^```/ms)
+test('the model with a date in the rules runs as printed', async t => {
+  const page = 'docs/reference/package-rules.md'
+  const printed = await run(t, page, /^```js\n(\/\/ visits\.mjs\n.*?)^```/ms)
   assert.match(printed, /^\d{4}-.*Z\n$/)
 })
 

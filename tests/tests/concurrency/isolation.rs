@@ -1,5 +1,5 @@
 //! The anomalies of Adya's thesis (1999), as scripts of two or three transactions. The calls follow the order of the
-//! Hermitage test suite. `docs/internals/isolation.md` lists the result at each isolation level. If a call blocks, the script
+//! Hermitage test suite. `docs/reference/transaction-rules.md` lists the results. If a call blocks, the script
 //! continues without its result.
 
 use std::sync::Arc;
