@@ -34,9 +34,9 @@ pub const REQUEST_NAME_RETENTION_SECONDS: u32 = 24 * 3600;
 /// The items of a message from server to client, unless a single one is larger. gRPC clients accept
 /// messages of 4 MiB by default; the rest is for other fields.
 pub const RESPONSE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
-/// A page of results.
+/// Records in a page of results.
 pub const PAGE_RECORDS_MAX: usize = 1000;
-/// A page ends after the document with which it reaches this size. A thousand documents of the
+/// The size after which a page takes no further record. A thousand documents of the
 /// maximum size would need 16 GiB of memory.
 pub const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Revisions that a diff reads with one query. Their sort fits into `SORT_BYTES_MAX`, even with the longest keys.
@@ -121,7 +121,7 @@ pub const FILTER_VALUES_MAX: usize = 10_000;
 pub const FILTER_WORDS_MAX: usize = 256;
 /// Networks in all operands of `$cidr` of one filter. Each is compared with every record.
 pub const FILTER_NETWORKS_MAX: usize = 1000;
-/// The compiled programs of all operands of `$regex` of one filter, which is enough for 64 typical patterns. The time
+/// The compiled programs of all operands of `$regex` of one filter. This is enough for 64 typical patterns. The time
 /// to match a text grows with the size of the program.
 pub const FILTER_PATTERN_PROGRAM_BYTES_MAX: usize = 4 << 20;
 /// One operand of `$words`. It is folded before its words are counted.
@@ -200,7 +200,7 @@ pub const SCHEMA_COMPARE_STEPS_MAX: usize = 1 << 20;
 pub const SCHEMA_CHECK_STEPS_MAX: usize = 1 << 26;
 /// Depth of nested unions, in a schema and in a document together. Bounds recursion.
 pub const SCHEMA_UNION_DEPTH_MAX: usize = 300;
-/// The text of a pattern. Two bytes such as `\w` expand to kilobytes before any other limit
+/// The text of a regular expression. Two bytes such as `\w` expand to kilobytes before any other limit
 /// applies.
 pub const SCHEMA_PATTERN_BYTES_MAX: usize = 1024;
 /// The compiled programs of all patterns of a schema. Bounds the expansion of nested repetitions,

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: the alerts of the server (docs/operate/monitoring.md) with their default thresholds, and one for
+# Alert rules for Prometheus: the alerts of the server (docs/reference/alerts.md) with their default thresholds, and one for
 # a server that does not respond. The rate functions need a scrape interval below 1 minute.
 groups:
   - name: blockdb

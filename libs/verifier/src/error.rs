@@ -1,5 +1,5 @@
 //! The public error type: a stable code and reason for programs, a sentence for people, and, for storage faults, the
-//! file and the byte offset. This file has the only tables of codes and reasons. HTTP, gRPC and all languages use them.
+//! file and the byte offset. This file has the only tables of codes and reasons. All interfaces and the manual use them.
 //!
 //! No code decides by the sentence. To pass an error on in other words, use [`Error::with_detail`], [`Error::within`] or
 //! [`Error::with_code`], which keep everything else.
@@ -57,12 +57,12 @@ macro_rules! define_codes {
 
 define_codes! {
     InvalidArgument "invalid_argument" 400 2 false "An argument is malformed; the detail names it.";
-    Unauthenticated "unauthenticated" 401 1 false "The call has no valid credentials.";
-    PermissionDenied "permission_denied" 403 1 false "The caller does not have the permission.";
+    Unauthenticated "unauthenticated" 401 1 false "The token is missing or invalid.";
+    PermissionDenied "permission_denied" 403 1 false "The token lacks a permission, or a bucket refuses the credentials or a request.";
     ReadOnly "read_only" 403 1 false "The database was opened read-only.";
     NotFound "not_found" 404 4 false "There is no such record, block, index or database.";
     CollectionNotFound "collection_not_found" 404 4 false "There is no such collection.";
-    DuplicateKey "duplicate_key" 409 1 false "The key exists; records are never overwritten.";
+    DuplicateKey "duplicate_key" 409 1 false "The key exists, or a value of a unique index. Records are never overwritten.";
     CollectionExists "collection_exists" 409 1 false "A collection with this name exists.";
     Retained "retained" 409 1 false "A retention rule or a legal hold forbids the operation.";
     Conflict "conflict" 409 1 true "A concurrent transaction changed data that this one has read.";
@@ -70,7 +70,7 @@ define_codes! {
     LockTimeout "lock_timeout" 409 1 true "The call waited too long for a lock.";
     TransactionExpired "transaction_expired" 409 1 true "The transaction exceeded its timeout.";
     Erased "erased" 410 4 false "The record was erased; its position in the log and all proofs remain.";
-    PreconditionFailed "precondition_failed" 412 1 false "The newest revision is not the expected one.";
+    PreconditionFailed "precondition_failed" 412 1 false "The state does not allow the call: for example, the newest revision is not the expected one, or a change needs a confirmation.";
     TooLarge "too_large" 413 1 false "A limit is exceeded; the detail names it.";
     SchemaViolation "schema_violation" 422 1 false "The document violates the collection's schema.";
     RateLimited "rate_limited" 429 1 true "The caller sends too many requests, or reads too slowly; try again later.";
@@ -82,10 +82,10 @@ define_codes! {
     NotLeader "not_leader" 503 1 true "Another node of the cluster leads.";
     Unavailable "unavailable" 503 1 true "The operation is not possible at the moment.";
     Timeout "timeout" 504 1 true "No response in time; the operation may have been carried out.";
-    StorageFull "storage_full" 507 1 true "The disk is full; reads continue, and writes resume when there is space.";
-    Locked "locked" 0 1 true "Another process has the database open.";
+    StorageFull "storage_full" 507 1 true "The disk or a tenant is full. Reads continue, and writes resume when there is space.";
+    Locked "locked" 0 1 true "Another process has the database open without `shared`; the detail names it.";
     Closed "closed" 0 1 false "The handle was closed.";
-    Unverified "unverified" 0 1 false "No verifier key is configured, so the result cannot be verified.";
+    Unverified "unverified" 0 1 false "The result cannot be verified, for example because no verifier key was given.";
 }
 
 impl Code {
@@ -166,7 +166,7 @@ define_reasons! {
     ArchiveUnavailable "archive_unavailable" Unavailable "The archive does not respond; other nodes would fail too.";
     MapsBuilding "maps_building" Unavailable "The maps for a completeness proof are being built; the next call continues.";
     TenantFull "tenant_full" StorageFull "The collection belongs to a tenant that has reached its limit of records or bytes. The disk is not full.";
-    FolderShared "folder_shared" Locked "The process that has the folder open shares it, or is not known yet.";
+    FolderShared "folder_shared" Locked "The process that has the folder open shares it, or is still starting.";
     FolderNotShared "folder_not_shared" Locked "The process that has the folder open does not share it.";
     NotCompared "not_compared" Unverified "`verify` could not compare the log with the caller's checkpoint, receipt or completeness proof.";
 }

@@ -266,7 +266,7 @@ settings! {
         /// they have copies, but a backup with references keeps these unless the copies are known to fit.
         start backups: String = String::new();
     }
-    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/published.md`.
+    /// An authority that confirms when checkpoints existed (RFC 3161). See `docs/audit/time-stamps.md`.
     timestamp: TimestampSettings {
         /// URL of the authority, as `https://tsa.example.com/tsr`. Without it, no time stamps are requested.
         live url: String = String::new();
