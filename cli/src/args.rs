@@ -225,7 +225,6 @@ pub struct AsOfArgs {
 impl AsOfArgs {
     /// Parses the time.
     pub fn to_bound(&self) -> blockdb::Result<LogBound> {
-        // `moment` takes the time or the sequence number. Without both, the bound is the present.
         LogBound::moment(self.as_of.as_deref(), self.as_of_seq)
     }
 }

@@ -80,7 +80,6 @@ impl Cli {
         }
         #[cfg(feature = "server")]
         if self.stored_signing_keys_dir().is_some() {
-            // `join` connects to the process that shares the folder. It returns `None` if there is none.
             match self.with_sharing(self.with_command_options(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
                 Ok(None) => {}
@@ -155,7 +154,6 @@ impl Cli {
         if self.folder().is_err() {
             return self.open(options);
         }
-        // `shared` lets this process serve the folder to local clients.
         let options = blockdb_server::shared(options)?;
         let options = options.process_kind(ProcessKind::Server { has_tokens });
         let db = self.open(options.clone())?;
@@ -519,7 +517,6 @@ fn is_write_denied(error: &Error) -> bool {
 /// Reports recovery after an unclean shutdown, and warnings.
 fn report_recovery(db: &Db, format: OutputFormat) {
     let Some(report) = db.recovery() else { return };
-    // `clean` means that the last process had closed the database.
     if !report.created && !report.clean {
         print_note(
             format,

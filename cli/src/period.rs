@@ -77,7 +77,6 @@ impl EventPeriodArgs {
     pub fn print_time_source(&self, is_empty: bool, format: OutputFormat) {
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_unbounded()) {
             // For a followed table, the time of PostgreSQL's commit is what users expect.
-            // `followed::TIME` is the field with that time in a collection that captures a PostgreSQL table.
             Some(Some(field)) if field != followed::TIME => print_note(
                 format,
                 &format!(

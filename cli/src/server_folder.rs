@@ -64,7 +64,6 @@ impl Cli {
         let needs_url = match &self.command {
             // It finds the address itself, because some of its actions need the files.
             Command::Cluster(_) => false,
-            // `now` is the option `--now`, which asks the server for its scheduled backup.
             Command::Backup(backup) if backup.now => true,
             Command::Key(key) if key.can_run_on_server() && folder.is_in_use() => true,
             Command::Encrypt(encrypt) if !encrypt.status && folder.is_in_use() => true,

@@ -388,7 +388,6 @@ impl App {
             return Ok(self.last_commit_time());
         };
         let prefix = prefix.to_owned();
-        // `call` runs the function on a blocking thread.
         self.call(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier()).await
     }
 
@@ -449,7 +448,6 @@ impl App {
         arguments: &Document,
         control: &OperationControl<'_>,
     ) -> Result<String> {
-        // `facts` is the specification of the operation, and `needs` the permission that it requires.
         if operation.facts.needs == AccessRequirement::Single(Permission::Grant) {
             self.require_authentication_enabled()?;
         }

@@ -127,7 +127,6 @@ impl From<blockdb::Error> for SqlError {
             Code::Internal => sqlstate::INTERNAL,
             _ => sqlstate::SYSTEM,
         };
-        // `detail_with_place` adds the file and the offset of a storage fault to the text.
         SqlError { code: error.code(), ..SqlError::new(sqlstate_code, error.detail_with_place()) }
     }
 }

@@ -168,7 +168,6 @@ fn to_printable_array(array: &ArrayRef, layout: Layout) -> SqlResult<ArrayRef> {
     match ValueType::from_arrow(array.data_type()) {
         Some(sql_type)
             if sql_type == ValueType::Interval
-                // `needs_sort_key` is true for `numeric`, `interval`, `jsonb` and arrays.
                 || (sql_type.needs_sort_key() && layout != Layout::Json) =>
         {
             let zone = SqlTimeZone::from_arrow_type(array.data_type())?;

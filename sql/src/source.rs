@@ -107,7 +107,6 @@ impl DatabaseFolder {
     /// Connects to the process that shares the folder, because only it has all acknowledged writes. Without one, this reads
     /// the files, and shows their state at this moment.
     fn open(&self, previous_db: Option<&Db>) -> SqlResult<Db> {
-        // `join` connects to the owner of the folder as a local client. It returns `None` if there is no owner.
         let local_client_options =
             Options::new().process_kind(ProcessKind::Command).wait_ms(OWNER_WAIT_MS);
         let join_error = match local_client_options.join(&self.path) {
@@ -123,7 +122,6 @@ impl DatabaseFolder {
             Some(db) => db.refreshed()?,
             None => self.open_files()?,
         };
-        // `is_beside_writer` means that the files were opened read-only while another process was writing to them.
         if db.is_beside_writer() && !self.has_printed_note.swap(true, Ordering::Relaxed) {
             let default_reason = "another process has the folder open, and does not share it";
             let reason = join_error.as_ref().map_or(default_reason, |error| error.detail());

@@ -139,7 +139,6 @@ fn verify_receipt_case(case: &TestVector<'_>) -> Option<Value> {
         origin: case.text("origin"),
         key: case.text("key"),
         witnesses_min: case.number("witnesses_min")?,
-        // The vector's field `since` is an earlier checkpoint that the reader already trusts.
         trusted_checkpoint: case.text("since"),
     };
     let verified = verify_receipt(&bytes, &expected)?;

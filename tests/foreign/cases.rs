@@ -57,7 +57,6 @@ impl Corpus {
     pub fn from_in_memory_logs() -> Self {
         let mut rng = SplitMix64::new(0xf0_4e16);
         let signers = VectorSigners::new(&mut rng);
-        // `VectorLog` and `VectorSigners` are the in-memory log and the keys of the test vectors.
         let log = VectorLog::new(LEAF_COUNT, &mut rng);
         let mut folders: Vec<TileFolder> = LOG_SIZES
             .iter()

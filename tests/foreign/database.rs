@@ -76,7 +76,6 @@ impl Corpus {
 
         let database_keys = VerifierKeys::parse(&db.verifier_key()?)?;
         let origin = parse_checkpoint(&notes[0]).origin;
-        // `logs` and `cose` return the keys that may sign checkpoints and COSE receipts of an origin.
         let log = &database_keys.logs(&origin)[0];
         let cose = &database_keys.cose(&origin)[0];
         let keys = keys_json(&origin, log, cose, &witness.verifier());

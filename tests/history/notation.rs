@@ -61,7 +61,6 @@ impl TxnHistory {
                 let matching_transactions =
                     self.transactions.iter().filter(|transaction| transaction.id == *id);
                 for transaction in matching_transactions {
-                    // `process` is the client that ran the transaction.
                     text += &format!("\n    {transaction}    process {}", transaction.process);
                     if let Some((began, ended)) = transaction.time_span {
                         text += &format!(", {began} to {ended}");

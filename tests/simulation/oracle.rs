@@ -355,7 +355,6 @@ impl CollectionCheck<'_> {
             }
             last = Some(block);
         }
-        // `head` is the hash of the newest block header.
         if last.map(|last| last.hash) != self.info.head {
             return Err(format!("the head is not the hash of block {}", self.info.blocks));
         }

@@ -151,7 +151,6 @@ fn random_erase_step(
 ) -> ScriptStep {
     let keys = (0..=rng.next_below(4)).map(|_| known_key(rng, collection)).collect();
     let revisions = match rng.next_below(4) {
-        // `Only` erases the single revision of a key, and is refused if the key has several.
         0 => ErasedRevisions::Only,
         1 => ErasedRevisions::One(1 + rng.next_below(3)),
         _ => ErasedRevisions::All,

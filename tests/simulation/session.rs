@@ -153,7 +153,6 @@ impl SimSession {
             ScriptStep::RunBackground => to_outcome(db.run_background()),
             ScriptStep::MakeRestartPoint | ScriptStep::WaitForBackgroundWork => {
                 let result = match step {
-                    // `settle` waits until all background work is done, and makes a restart point.
                     ScriptStep::WaitForBackgroundWork => db.settle(),
                     _ => db.make_restart_point(),
                 };

@@ -127,7 +127,6 @@ fn key_verdict(case: &VectorCase<'_>) -> Option<Value> {
 }
 
 fn receipt_verdict(case: &VectorCase<'_>) -> Option<Value> {
-    // `known` could name a checkpoint whose signatures were verified before.
     let options = CheckOptions {
         since: case.text("since"),
         origin: case.text("origin"),
@@ -140,7 +139,6 @@ fn receipt_verdict(case: &VectorCase<'_>) -> Option<Value> {
         None => case.bytes("receipt")?,
     };
     let verdict = check(&bytes, &case.keys()?, options).ok()?;
-    // `PathHolds`: the proof is valid, but no key was given to verify its signature.
     let cose = match verdict.cose {
         CoseStatus::Absent => "absent",
         CoseStatus::PathHolds => "path_holds",

@@ -43,7 +43,6 @@ impl NativeDatabase {
     ) -> Result<Vec<u8>> {
         let NativeQuestion { filter: filter_json, history, totals, sum, as_of_seq } = question;
         let as_of_seq = non_negative_seq(as_of_seq)?;
-        // `since` is a checkpoint that the caller has stored. With `last`, an existing map commitment is used.
         let options = ProveFindOptions { history, totals, sum, as_of_seq, since, last };
         Ok(self
             .0
@@ -166,7 +165,6 @@ pub fn check_answer_offline(
 ) -> Result<NativeCheckedAnswer> {
     let filter = question.filter.as_deref().map(Document::from_json).transpose()?;
     let answer_options = AnswerOptions {
-        // `log` has the requirements for the checkpoint. `expect` would be a receipt that the answer must include.
         log: options.to_check_options()?,
         filter: filter.as_ref(),
         form: None,
@@ -179,7 +177,6 @@ pub fn check_answer_offline(
     let until = complete_until.as_deref().map(blockdb::Timestamp::parse).transpose()?;
     let keys = options.trusted_keys()?;
     let collection = options.collection.as_deref();
-    // `check_answer_of` also requires this collection, and completeness up to the time `until`.
     NativeCheckedAnswer::from_checked(blockdb::check_answer_of(
         &answer,
         &keys,

@@ -127,9 +127,7 @@ impl NativeDatabase {
     ) -> Result<Option<NativeRecord>> {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
         let as_of = parse_log_bound(as_of.as_deref())?;
-        // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
         crate::warning::report_warnings(self.0.collection(collection).warnings_at(as_of)?);
-        // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let record = self.0.collection(collection).get_given(key, revision, as_of)?;
         Ok(record.map(NativeRecord::from))
     }
@@ -163,7 +161,6 @@ impl NativeDatabase {
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         let warnings = QueryWarningGuard::new(collection);
-        // `find_as` takes a complete query. `tallying` counts the values that it cannot compare or sort.
         let find =
             self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.sink);
         NativePage::from_records(warnings.attach_to(find.iter()?))
@@ -264,7 +261,6 @@ impl NativeDatabase {
         cose: bool,
     ) -> Result<Vec<u8>> {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
-        // `block` adds the header of the record's block, and `cose` a COSE receipt (RFC 9942).
         let options = ProveOptions { revision, since, block, cose };
         Ok(self.0.collection(collection).prove_with(key, &options)?)
     }

@@ -39,7 +39,7 @@ pub struct NativeOptions {
 
 impl NativeOptions {
     fn to_options(&self) -> Result<Options> {
-        // With `for_app`, a full disk opens read-only, and commit times ignore date changes between two openings.
+        // A full disk opens read-only, and commit times ignore date changes between two openings.
         let mut options = with_master_key(default_options(), self.master_key.as_deref())
             .for_app()
             .create(self.create)
@@ -101,7 +101,6 @@ fn verify_published_checkpoints(
     endpoint: Option<String>,
     evidence: Option<String>,
 ) -> Result<String> {
-    // `evidence` is the path prefix of the files that are written if a log contradicts a checkpoint.
     let evidence = evidence.map(Into::into);
     let options =
         blockdb_storage::PublishedOptions { collection, verifier_key, endpoint, evidence };
@@ -207,7 +206,6 @@ pub fn restore_database(
             blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
         blockdb_storage::restore(&options, backup, path, &restore_options)?
     };
-    // `restore_to_blocks_or_time` restores the state at `time` if there is one, and otherwise up to `blocks`.
     #[cfg(not(feature = "published"))]
     let report = options.restore_to_blocks_or_time(backup, path, &blocks, time)?;
     if let Some(keys) = &signing_keys {
@@ -325,7 +323,6 @@ impl NativeDatabase {
         from_block: Option<i64>,
         stop: &StopSign,
     ) -> Result<String> {
-        // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
         let options = VerifyOptions {
             collection,
             threads: 0,

@@ -62,7 +62,6 @@ impl From<Error> for NativeFailure {
 impl NativeFailure {
     /// Converts an error. `cursor` is the position of the feed that has failed.
     pub(crate) fn with_cursor(error: &Error, cursor: Option<&str>) -> Self {
-        // `errors` lists the violated rules of a schema or a filter.
         let errors = error.errors().iter().map(|violation| BrokenRule {
             path: violation.path.clone(),
             rule: violation.rule.clone(),
@@ -70,7 +69,6 @@ impl NativeFailure {
         });
         NativeFailure::Failed {
             code: error.code().as_str().to_owned(),
-            // `detail_with_place` appends the file and the offset of a storage fault.
             detail: error.detail_with_place(),
             retryable: error.retryable(),
             errors: errors.collect(),

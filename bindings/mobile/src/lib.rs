@@ -32,17 +32,14 @@ mod resumable_call;
 mod transaction;
 mod warning;
 
-// A question is the query of a completeness proof, and an answer is the proof.
 pub use answer::{NativeCheckedAnswer, NativeQuestion};
 pub use collection::NativeErasure;
 // A `StopSign` cancels a long call from another thread.
 pub use database::{NativeDatabase, NativeOptions, StopSign};
 pub use error::{BrokenRule, ItemRange, NativeFailure};
 pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, QueryPage};
-// `NativeChecked` is the verified content of a receipt.
 pub use receipt::{NativeChecked, ReceiptOptions};
 pub use record::{NativeItem, NativeRecord};
-// A `NativeTurn` is a resumable call.
 pub use resumable_call::NativeTurn;
 pub use transaction::NativeTransaction;
 

@@ -45,7 +45,6 @@ impl ReceiptOptions {
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: non_negative("witnesses", self.witnesses)? as usize,
-            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         })
     }

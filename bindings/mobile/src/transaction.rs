@@ -55,7 +55,6 @@ impl NativeTransaction {
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         NativePage::from_records(
-            // `find_as` takes a complete query, and not only a filter.
             self.0.collection(collection).find_as(query.to_find_query()?).iter()?,
         )
     }
@@ -75,7 +74,6 @@ impl NativeTransaction {
 
     /// Commits all writes atomically.
     pub fn commit(&self) -> Result<String> {
-        // `commit_now` is the commit for callers that only borrow the transaction.
         to_json(&self.0.commit_now()?)
     }
 

@@ -162,7 +162,6 @@ impl Inside {
     #[napi]
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
-            // `inside` returns the enclosing transactions of this thread together with `tx`.
             NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().run_within(|| tx.inside()))),
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }

@@ -131,7 +131,6 @@ impl<'a> RequestDecoder<'a> {
 
     /// Reads a position in a log, given as text.
     pub fn read_log_bound(&mut self) -> Result<LogBound> {
-        // `parse_given` returns the open bound if the position was omitted.
         LogBound::parse_given(self.read_optional(Self::read_text)?)
     }
 
@@ -176,7 +175,6 @@ impl<'a> RequestDecoder<'a> {
             origin: self.read_optional(Self::read_text)?,
             key: self.read_optional(Self::read_text)?,
             witnesses_min: self.read_optional(Self::read_number)?.unwrap_or_default() as usize,
-            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         })
     }

@@ -186,7 +186,7 @@ impl FromIterator<Option<Record>> for NativeResponse {
 
 impl From<Error> for NativeResponse {
     fn from(error: Error) -> Self {
-        // `bulk_stop` tells how far a bulk insert had come when this error ended it.
+        // The client learns how far a bulk insert had come when this error ended it.
         let stop = error
             .bulk_stop()
             .map(|stop| serde_json::json!({ "item": stop.item, "remark": stop.to_string() }));

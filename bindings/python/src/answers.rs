@@ -41,7 +41,6 @@ pub fn check_answer<'py>(
 ) -> PyResult<Bound<'py, PyDict>> {
     let filter = filter.map(self::parse_filter).transpose()?;
     let options = AnswerOptions {
-        // `log` has the requirements for the checkpoint. `known` would be one that is already verified.
         log: CheckOptions {
             since: since.0,
             origin: origin.0,
@@ -50,12 +49,10 @@ pub fn check_answer<'py>(
             known: None,
         },
         filter: filter.as_ref(),
-        // `form` is the kind of query. `with_form` sets it below.
         form: None,
         as_of_seq: as_of_seq.0,
         sum: sum.0,
         auditor: Auditor::of(auditor.0, audits.0).or_raise(py)?,
-        // `expect` would be a receipt whose record the answer must include.
         expect: None,
     };
     let checked = run_without_gil(py, || {
@@ -81,7 +78,6 @@ fn checked_answer_to_dict(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bo
     fields.set_item("count", checked.count)?;
     fields.set_item("sum", checked.sum)?;
     fields.set_item("sum_field", checked.sum_field)?;
-    // `covered` is the number of leaves of the log that the proof covers.
     fields.set_item("covered", checked.covered)?;
     fields.set_item("time", value::to_datetime(py, checked.time)?)?;
     fields.set_item("size", checked.size)?;

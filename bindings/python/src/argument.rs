@@ -212,7 +212,6 @@ pub fn parse_time(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<O
 
 /// Converts a position in a log: a number, a time or a text.
 pub fn parse_log_bound(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<LogBound> {
-    // `LogBound::Open` means no bound. `LogBound::Place` is a sequence number or a time.
     let Some(argument) = argument else { return Ok(LogBound::Open) };
     if let Ok(time) = argument.cast::<PyDateTime>() {
         let to_exception = |detail| {

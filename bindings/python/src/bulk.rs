@@ -119,7 +119,6 @@ impl BulkInsertCall {
         let items = items.into_bound(py);
         let rejected = RejectedItems::default();
         let partial_batch = PartialBatch::default();
-        // `Keyed` is a document with an optional key.
         let (batch_sender, batches) = sync_channel::<Vec<Keyed>>(QUEUED_BATCHES_MAX);
         let mut consumer = BatchConsumer {
             batches,
@@ -143,7 +142,7 @@ impl BulkInsertCall {
         spawn_thread(move || {
             let options = InsertMany { batch: batch_size, on_error };
             let items = std::iter::from_fn(|| consumer.next()).flatten();
-            // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
+            // A pause commits the items so far, even if their batch is not full.
             let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
             let _ = result_sender.send(open_transactions_of_caller.run_within(insert));
@@ -172,7 +171,6 @@ impl BulkInsertCall {
                 py.import("blockdb.errors")?.call_method1("end_bulk_insert", arguments)?;
                 // Before Python 3.11, exceptions have no notes.
                 if error.value(py).hasattr("add_note")? {
-                    // `BulkStop` tells how far the insert had come: the failed item, and the number of inserted ones.
                     let note = BulkStop { item: None, inserted: result.inserted }.to_string();
                     error.value(py).call_method1("add_note", (note,))?;
                 }

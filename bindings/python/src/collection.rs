@@ -21,7 +21,6 @@ use crate::feed::Feed;
 use crate::fork::ProcessLocal;
 use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
-// `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
 use crate::scan::{Answer, min_limit};
 use crate::timeout::{CallTimeout, Effect};
 use crate::value;
@@ -190,12 +189,9 @@ impl Collection {
         timeout_ms: Arg<Option<u64>>,
     ) -> CallResult {
         let as_of = parse_log_bound("as_of", as_of)?;
-        // `LogBound::Open` means that no moment is given, so the present is read.
         if as_of != blockdb::LogBound::Open {
             return self.call(py, timeout_ms.0, move |collection| {
-                // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
                 let warnings = collection.warnings_at(as_of)?;
-                // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
                 let found = collection.get_given(&key.0, revision.0, as_of)?;
                 Ok(WithWarnings(
                     found.map(|record| collection.model.wrap_record(record)),
@@ -292,7 +288,6 @@ impl Collection {
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?;
         let warning_sink = QueryWarnings::default();
-        // `tallying` counts the values that the query cannot compare or sort.
         let query = build_query(filter, &sort.0, &fields.0, None)
             .or_raise(py)?
             .skip(skip.0)
@@ -515,7 +510,6 @@ impl Collection {
             sum: sum.0,
             as_of_seq: as_of_seq.0,
             since: since.0,
-            // With `last`, an existing map commitment is used, and nothing is written.
             last: last.0,
         };
         self.call(py, timeout_ms.0, move |collection| {

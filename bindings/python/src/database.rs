@@ -80,7 +80,6 @@ impl DatabaseHandle {
         operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         if self.is_remote {
-            // `call_lightweight` is for calls that do little work, but can wait for a lock or a server.
             self.call_mode.call_lightweight(py, timeout, operation)
         } else {
             self.call_mode.call_non_blocking(py, operation)
@@ -150,7 +149,7 @@ pub fn open(
     };
     let initial_options = build_options().or_raise(py)?;
     let dir = absolute_path(path.0.clone());
-    // `join_later` does not wait: the first call connects to the owner of the shared folder, or takes over.
+    // The first call connects to the owner of the shared folder, or takes over.
     let reopener = match (shared.0, read_only.0) {
         (true, _) => Reopener::new(move || build_options()?.join_later(&dir)),
         (false, true) => Reopener::new(move || build_options()?.open(&dir)),
@@ -212,8 +211,8 @@ pub fn connect(
         let db = initial_options.connect(&urls.0)?;
         let build_options = build_options.clone();
         let urls = urls.0.clone();
-        // `security` loads the token and the certificates now, because a forked process may lack the rights.
-        // `connect_later` does not wait: the first call connects.
+        // Load the token and the certificates now, because a forked process may lack the rights. The first call
+        // connects.
         let security = initial_options.security()?;
         let reopener = Reopener::new(move || build_options().connect_later(&urls, &security));
         Ok(DatabaseHandle::new(db, mode, true, reopener).into_database())
@@ -474,7 +473,6 @@ impl Database {
     ) -> PyResult<Answer> {
         let database = self.0.get().or_raise(py)?.clone();
         let mode = database.call_mode;
-        // `Answer` is the result set of a read, which Python iterates. It is unrelated to completeness proofs.
         Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
@@ -509,7 +507,6 @@ impl Database {
                 .map(crate::proof::load_verifier_keys)
                 .transpose()
                 .or_raise(py)?,
-            // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
             against: against.0,
             expect: expect.0,
             from_block: from_block.0,

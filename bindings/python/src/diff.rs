@@ -22,7 +22,6 @@ pub fn diff(
 ) -> CallResult {
     let after = parse_log_bound("after", after)?;
     let until = parse_log_bound("until", until)?;
-    // `of` is the collection on which Python has called the method.
     of.call(py, None, move |collection| {
         run_blocking(|| {
             // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.

@@ -130,7 +130,6 @@ impl Deliver {
         for FinishedCall { future, convert } in self.0.drain() {
             // It is done if the caller has cancelled it, or if its time is over.
             if future.call_method0(py, "done")?.is_truthy(py)? {
-                // `end` tells the future that its native call has finished too.
                 future.call_method0(py, "end")?;
                 continue;
             }

@@ -59,7 +59,7 @@ mod native {
 
     #[pymodule_export]
     use crate::answers::check_answer;
-    // These check and convert arguments for the Python layer. `whole` checks an unsigned integer.
+    // These check and convert arguments for the Python layer.
     #[pymodule_export]
     use crate::argument::{flag, mapping, operands, split_fields, text, texts, whole};
     #[pymodule_export]
@@ -88,7 +88,6 @@ mod native {
     use crate::scan::{Answer, Pages};
     #[pymodule_export]
     use crate::shutdown::await_threads;
-    // `use_contexts` lets calls ask `blockdb._green` for the transactions of their context.
     #[pymodule_export]
     use crate::transaction::{Transaction, use_contexts};
     #[pymodule_export]
@@ -128,7 +127,6 @@ mod native {
     /// Returns all operations with the object they belong to.
     #[pyfunction]
     fn operations() -> Vec<(&'static str, &'static str)> {
-        // `on` is the kind of object on which the operation is called, such as a database or a collection.
         OPERATIONS.iter().map(|operation| (operation.on.as_str(), operation.name)).collect()
     }
 }

@@ -138,7 +138,6 @@ impl Outbox {
     }
 
     fn flush(&self, py: Python<'_>) -> PyResult<bool> {
-        // `LogCall` waits only while the database makes progress.
         self.wait_for_flush(py, FlushTimeout::LogCall)
     }
 

@@ -47,7 +47,6 @@ pub fn check_period(
         collection: collection.0,
         export: export.0.map(PathBuf::from),
     };
-    // `awaited` is set for calls of `blockdb.aio`, which return a future instead of blocking.
     CallMode::from_awaited(awaited.0)
         .call(py, None, move || to_json(&blockdb_evidence::check_period(&path.0, &options)?))
 }

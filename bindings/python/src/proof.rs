@@ -41,7 +41,6 @@ pub fn check<'py>(
         origin: origin.0,
         key: key.0,
         witnesses_min: witnesses.0,
-        // `known` would be a checkpoint whose signatures were already verified.
         known: None,
     };
     let (checked, existed_before) = run_without_gil(py, || {

@@ -509,7 +509,6 @@ pub fn unpickled(
         actor: state.actor,
         document: document.or_raise(py)?,
     };
-    // `is_part` means that a query has chosen the fields. `shared` is the document that the program received.
     let model = DocumentModel {
         is_projection: is_part,
         ..DocumentModel::new(state.model.map(Bound::unbind))

@@ -26,7 +26,6 @@ type RecordIter = Box<dyn Iterator<Item = Result<Record>> + Send>;
 type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
-// The result set of a read. It is unrelated to completeness proofs.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Answer {
     begin: ProcessLocal<StartScanFn>,

@@ -88,7 +88,6 @@ pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions>
             let transaction = transaction?.cast_into::<Transaction>()?;
             // A transaction of a parent process holds no locks in this process.
             if let Ok(handle) = transaction.get().0.get() {
-                // `inside` returns the enclosing transactions of this thread together with this one.
                 enclosing = enclosing.run_within(|| handle.transaction.inside());
             }
         }
@@ -263,7 +262,6 @@ impl Transaction {
     ) -> PyResult<Answer> {
         let txn = self.0.get().or_raise(py)?.clone();
         let range = KeyRange::between(prefix.0.unwrap_or_default(), start.0, end.0, reverse.0);
-        // An `Answer` is the result of a query, whose records are read when Python asks for them.
         Ok(Answer::from_records(
             txn.database.call_mode,
             &DocumentModel::new(model),
@@ -290,7 +288,6 @@ impl Transaction {
         let txn = self.0.get().or_raise(py)?.clone();
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         Ok(Answer::from_records(txn.database.call_mode, &model, move |read_limit| {
-            // `find_as` takes a complete query, and not only a filter.
             let find = txn.transaction.collection(&collection.0).find_as(query.clone());
             min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))
@@ -327,7 +324,6 @@ impl Transaction {
     }
 
     fn commit(&self, py: Python<'_>) -> CallResult {
-        // `commit_now` is the commit for callers that only borrow the transaction.
         self.call_commit(py, |txn| to_json(&txn.commit_now()?))
     }
 

@@ -29,7 +29,6 @@ pub fn check_and_encode(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     let until = options.complete_until.as_deref().map(Timestamp::parse).transpose()?;
     let collection = options.collection.as_deref();
     let complete_until_us = until.map(|it| it.micros());
-    // A `Reader` is the party that checks a proof: its trusted keys, its clock and its requirements.
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(&keys) };
     let (verdict, assessment) = reader.answer(answer, expected)?;
     assessment.to_result()?;
@@ -45,7 +44,6 @@ fn encode_verdict(
 ) -> EncodeResult {
     let claim = &verdict.claim;
     let records = &verdict.records;
-    // `content` is the document, or else the position and the reason of its erasure.
     let unerased_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;
     let sum = verdict.totals.zip(claim.definition.sum());
     out.array(20)?.str(&serde_json::json!(assessment).to_string())?;

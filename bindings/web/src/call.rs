@@ -110,7 +110,6 @@ impl VerifierOptions {
             witnesses_min: self
                 .witnesses
                 .map_or(0, |witnesses| witnesses.try_into().unwrap_or(usize::MAX)),
-            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         }
     }
@@ -149,7 +148,6 @@ pub fn take_document(verdict: &mut Verdict) -> Result<Option<Document>> {
 fn check_and_encode_receipt(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
     let options = VerifierOptions::parse(options)?;
     let keys = options.trusted_keys()?;
-    // A `Reader` is the party that checks a proof: its trusted keys, its clock and its requirements.
     let reader = Reader { collection: options.collection.as_deref(), ..Reader::new(&keys) };
     let (mut verdict, assessment) = reader.receipt(receipt, options.check_options())?;
     let document = take_document(&mut verdict)?;

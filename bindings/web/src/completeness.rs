@@ -33,7 +33,6 @@ impl CompletenessReport {
         CompletenessReport {
             is_period: true,
             filter: period.question.filter.to_json(),
-            // `replaced` counts the revisions that are left out because a later one replaces them.
             form: if period.replaced == 0 { "history" } else { "records" },
             time: Timestamp::from_micros(period.time_us).to_string(),
             earlier_position: period.question.as_of_seq.map(|seq| seq.to_string()),
@@ -55,7 +54,6 @@ impl CompletenessReport {
             filter: claim.question.filter.to_json(),
             form: claim.question.form.as_str(),
             time: Timestamp::from_micros(claim.time_us).to_string(),
-            // `earlier_position` is set if the answer is as of a position before the end of its map commitment.
             earlier_position: claim.earlier_position().map(|seq| seq.to_string()),
             count: verdict.totals.map(|totals| totals.count.to_string()),
             sum: sum.map(|(field, totals)| (field.to_owned(), totals.sum.to_string())),

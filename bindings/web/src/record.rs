@@ -101,7 +101,6 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
         });
         record.change = Some(Change {
             committed: revised.commit_time.to_string(),
-            // `author` is the user whom the application has named for the change in PostgreSQL.
             author: revision_author(&after),
             columns,
             unknown,
@@ -131,7 +130,6 @@ enum PathSegment {
 pub fn record_from_receipt(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<ReportRecord> {
     let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
-    // An `EarlierStamp` is the time stamp of another checkpoint of the same history.
     let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
     Ok(ReportRecord {
         has_stamp: note.signatures().iter().any(is_stamp),
@@ -174,7 +172,6 @@ impl ReportRecord {
                 Some(CapturedRevision {
                     seq: leaf.seq,
                     prev_seq: leaf.prev_seq,
-                    // `committed` returns the time of PostgreSQL's commit, if a follower has written the document.
                     commit_time: committed(row).ok()??,
                     row: row.clone(),
                 })

@@ -135,7 +135,6 @@ pub fn build_report(
         };
         let keys_with_checkpoints = user_key.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
-            // `from_other_query_error` recognises the error for a file with another query, collection or key.
             _ if Assessment::from_other_query_error(&error).is_some() => Verdict::OtherQuery,
             Code::Unverified => Verdict::Open,
             Code::IntegrityViolation
@@ -231,7 +230,6 @@ impl Report {
                 known_hashes.any(|hash| hash == file.page_hash.as_bytes()),
             );
         }
-        // `anchor` is the signed checkpoint that contains all records.
         let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
         let records = records
             .into_iter()
@@ -241,7 +239,6 @@ impl Report {
         self.set_findings(ReceiptFindings { records, anchor, fingerprints, completeness });
         match user_key {
             UserKey::Absent => {
-                // `deciding` returns the first requirement that determines the verdict.
                 let unknown_page_finding = assessment.deciding().filter(|it| it.topic == "page");
                 self.detail = unknown_page_finding.map(|it| it.text.clone());
             }
@@ -262,7 +259,6 @@ impl Report {
         let (verdict, mut assessment) =
             requirements.reader(keys).receipt(bytes, CheckOptions::default())?;
         if requirements.expected_query().is_some() {
-            // `require` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor refuted.
             assessment.require(
                 "completeness",
                 CheckStatus::Open,
@@ -325,7 +321,7 @@ impl Report {
         let ReceiptFindings { mut records, anchor, fingerprints, completeness } = findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
-            // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
+            // A period is proven by the log itself, and any other answer by the operator's map commitment.
             Completeness::Stated(answer) => {
                 replaces = answer.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_answer(&answer));
@@ -333,7 +329,6 @@ impl Report {
             Completeness::Period(verdict) => {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_period(&verdict));
-                // A period "of source" is in PostgreSQL's commit times. `earlier` has the revisions that it replaces.
                 if verdict.period.uses_source_times() {
                     add_changes(&mut records, &verdict.period.earlier);
                 }
@@ -353,7 +348,6 @@ impl Report {
 
     fn set_verdict(&mut self, assessment: &Assessment) {
         (self.verdict, self.detail) = match assessment.to_result() {
-            // `is_green` means proven and without a warning.
             Ok(()) if assessment.is_green() => (Verdict::Proven, None),
             Ok(()) => (Verdict::Warned, assessment.warnings().next().map(|it| it.text.clone())),
             Err(error) if error.code() == Code::Unverified => {

@@ -79,7 +79,6 @@ fn run_scenario(scenario: &Scenario, delay: Duration) -> usize {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(folder.path(), |_| {});
     let state_file = folder.path().join("state");
-    // `state` is the file in which the client stores the checkpoints that it has verified.
     let mut options = ConnectOptions::new().verifier_key(&cluster.verifier_key).state(state_file);
     if scenario.name.len().is_multiple_of(2) {
         options = options.reads(Reads::Linearizable);

@@ -61,7 +61,6 @@ fn the_leader_keeps_a_document_for_a_lost_node_and_says_so() {
     let shell = Shell::new();
     let DegradedCluster { cluster, users, leader, .. } = DegradedCluster::start(&shell, 3600);
     let url = cluster.url(leader);
-    // `is_removed` means that the files of all nodes are rid of the document.
     assert!(!users.erase(&["ada"], &erase_options()).unwrap().is_removed);
     let erase_output = shell.run(&format!("blockdb --db {url} erase users bob --reason r --yes"));
     assert!(erase_output.stderr.contains("cluster status"), "{erase_output:?}");

@@ -162,7 +162,6 @@ impl ClusterNodes {
                 let is_caught_up =
                     |behind: Option<u64>| behind.is_none_or(|behind| behind < LAG_ENTRIES_MAX);
                 let was_heard_recently = |ms: Option<u64>| ms.is_none_or(|ms| ms < 1000);
-                // `behind` counts the log entries that a node has not applied, and `silent_ms` is the time since its last response.
                 let is_healthy_voter = |node: &blockdb_proto::cluster::NodeStatus| {
                     node.role != "learner"
                         && is_caught_up(node.behind)

@@ -277,7 +277,6 @@ fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
     let mut numbers_by_writer = BTreeMap::<u64, Vec<u64>>::new();
     let mut seqs = Vec::new();
     let mut expected_counter = 0;
-    // `LogBound::Open` sets no bound, so this reads the log from its beginning.
     for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
         let record = record.unwrap();
         let n = u64_field(&record, "n");

@@ -3,7 +3,6 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test with real files")]
 
 mod monitor_backups;
-// `removals` tests how a monitor reports erased, expired and purged documents.
 mod removals;
 mod withheld;
 
@@ -74,7 +73,6 @@ fn killed_nodes_report_no_fault_but_a_checkpoint_that_their_log_lacks_is_one() {
             std::fs::write(folder(node).join(relative_path), &later_checkpoint).unwrap()
         });
         let report = verify(&db);
-        // `what` is the description of a fault.
         let is_reported = report.faults.iter().any(|fault| fault.what.contains("rolled back"));
         is_reported.then_some(()).ok_or(format!("{report:?}"))
     });

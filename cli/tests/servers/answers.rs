@@ -274,7 +274,6 @@ pub fn commit_map_omitting(shell: &Shell, key: &str) {
         files.push(run.path.clone());
         maps.push(committed_map_from_runs(&definition, &[run]));
     }
-    // `end` is the number of leaves that the maps cover, and `erased` the number of erased records.
     let body = MapCommitment { end: end_seq, erased: 0, maps }.to_document().unwrap();
     AdminOp::begin(shard)
         .unwrap()

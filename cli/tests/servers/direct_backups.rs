@@ -190,7 +190,6 @@ impl Drop for BackupCluster<'_> {
 }
 
 fn is_complete_and_without_moves(status: &GroupsResponse) -> bool {
-    // `places` lists the collections that are moving between groups.
     status.groups.iter().all(|group| group.is_complete) && status.places.is_empty()
 }
 
@@ -371,7 +370,6 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     for name in ["a", "c"] {
         let receipt = db.collection(name).prove("eve").unwrap();
-        // `replaces` says how the log began, if it is not the first one of its name.
         let replaced = format!("{:?}", blockdb::check(&receipt, &keys).unwrap().replaces);
         assert!(replaced.contains("Restored"), "{replaced}");
     }

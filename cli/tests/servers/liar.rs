@@ -35,7 +35,6 @@ fn an_auditor_with_one_file_believes_no_lie_and_the_honest_server() {
         let cases: Vec<_> =
             (0..).zip(LIES).map(|(step, lie)| (step, lie, rng.next_u64())).collect();
         campaign.for_each_parallel(&cases, |&(step, lie, case_seed)| {
-            // `campaign.selected_step` is set when a single case is repeated.
             if campaign.selected_step.is_none_or(|only| only == step) {
                 let case_id =
                     CaseId { seed, workload: "lie".to_owned(), step: Some(step), crash: None };

@@ -297,7 +297,6 @@ fn a_server_can_demand_certificates_of_its_clients() {
     let server = ServerProcess::start_with(&shell.path(""), &arguments);
     let path_text = |name: &str| shell.path(name).to_str().unwrap().to_owned();
     let options = || {
-        // `impatient` reports a refused handshake at once, and does not repeat it until the timeout.
         let options = ConnectOptions::new().impatient().ca(&path_text("certs/ca.crt"));
         options.token(&path_text("data/global_metadata/admin.token"))
     };

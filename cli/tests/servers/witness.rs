@@ -88,7 +88,6 @@ fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
     let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();
     let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
     let [cosignature, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
-    // `put` adds the signature line to the note.
     note.put(cosignature).unwrap();
     blockdb::api::witness::store_cosignatures(&events, &note.to_string(), &key.verifiers()[..1], 1)
         .unwrap();

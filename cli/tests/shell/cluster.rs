@@ -283,7 +283,7 @@ impl Cluster {
 
     /// Waits until all nodes have the whole log of a leader.
     pub fn await_followers_caught_up(&self) {
-        // `behind` counts the log entries that a member has not applied. Only the leader knows it, for the other nodes.
+        // Only the leader knows how far the other nodes lag.
         wait::until_ok("all nodes follow the leader", || {
             match send_node_request_with_options(
                 &self.url(self.leader()),

@@ -312,7 +312,6 @@ fn an_import_that_is_killed_again_and_again_stores_every_document_once() {
     };
 
     // The first kill hits the sixth batch, which waits for the lock of a unique value.
-    // `shared` lets the import process use the folder while this process has it open.
     let db = blockdb_server::shared(Options::new()).unwrap().open(shell.path("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let unique = IndexOptions { unique: true, ..Default::default() };

@@ -150,7 +150,6 @@ impl ColumnBuilder {
                     items.append(decoder).map_err(ColumnMismatch::into_parent_mismatch)?;
                 }
                 // The limit of bytes per batch keeps the number of items far below this one.
-                // `IrregularNesting` reports a nested value that is not like those of other records.
                 let end = i32::try_from(items.len).map_err(|_| ColumnMismatch::IrregularNesting)?;
                 offsets.push(end);
                 validity.append_non_null();

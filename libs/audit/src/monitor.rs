@@ -226,7 +226,6 @@ impl Monitor {
         let keys = options.keys.to_string();
         let checkpoints = options.folder.join(CHECKPOINTS_FILE);
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
-        // `open` has the options for a database in a folder, and `connect` those for a server.
         options.open = options.open.verifier_key(&keys).state(&checkpoints);
         self.options = options;
         Ok(())
@@ -267,7 +266,7 @@ impl Monitor {
     ) -> Result<()> {
         self.command = command;
         self.last_verdict = Assessment::default();
-        // A required finding must be proven for success. `CheckStatus::Open` means neither proven nor refuted.
+        // A required finding must be proven for success.
         self.last_verdict.add_required(
             "history",
             CheckStatus::Open,
@@ -340,7 +339,6 @@ impl Monitor {
         }
         let verified_log_count = round.verified_count();
         let now_us = self.state_store.now_us();
-        // `patience` is the time after which a missing server or log is an alarm.
         let absence_timeout_us = duration_to_us(self.options.missing_timeout);
         let state = &mut self.state_store.state;
         let new_alarms = state.finish_round(

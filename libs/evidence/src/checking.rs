@@ -50,7 +50,6 @@ pub fn check(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<CheckedEvidence> {
-    // A `Reader` is the party that checks the file: its trusted keys, its clock and its demands.
     let reader = Reader { now_us: Some(Host::real().clock.wall_us()), ..Reader::new(keys) };
     let mut checked = assess_data(html, &reader, options, None)?;
     checked.assessment.to_result()?;
@@ -79,7 +78,6 @@ fn assess_data(
 ) -> Result<CheckedEvidence> {
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, required_query)?;
-    // `anchor` is the signed checkpoint that contains all records. `fingerprints` identify the keys that signed it.
     let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
     let signed_checkpoints =
         assessing::signed_checkpoints(&file, &completeness)?.into_iter().collect();

@@ -60,7 +60,6 @@ impl CompletenessProof {
     pub fn is_stale(&self, now_us: i64) -> bool {
         match &self.period {
             Some(period) if period.is_closed => false,
-            // `question` is the query that the proof is for.
             Some(period) if *period.times().end() < now_us => period.question.as_of_seq.is_none(),
             _ => self.head.is_stale(now_us),
         }
@@ -180,7 +179,6 @@ fn completeness_from_answer(
     Ok(CompletenessProof {
         head: decoder.read_header()?,
         pages: Some(decoder.0.to_vec()),
-        // `covered` is the number of leaves for which the result is complete.
         last_seq: expected.as_of_seq.unwrap_or(checked.covered - 1),
         records: checked.records,
         period: None,
@@ -206,7 +204,6 @@ fn completeness_from_period(
     let mut total_bytes = 0;
     for record in selection_by_seq.find(collection)?.iter()? {
         let record = record?;
-        // `proven.records` has the sequence numbers of the records in the period.
         if proven.records.contains(&record.seq) {
             total_bytes += record.document.len_bytes();
             check_size_limit(total_bytes)?;

@@ -17,7 +17,6 @@ pub fn add_consistency_proof(
 ) -> Result<String> {
     let Some(keys) = recipient.keys else { return Ok(html) };
     let file = EvidenceFile::read(html.as_bytes())?;
-    // A `Reader` is the person or program that checks the file, with the keys that they trust.
     let (findings, _) = assess(&file, &Reader::new(keys), CheckOptions::default(), None)?;
     Ok(
         match recipient

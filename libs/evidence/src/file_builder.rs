@@ -325,7 +325,6 @@ pub(crate) fn prove_all(
     let anchor = TlogProof::parse(&anchor_receipt.proof)?;
     let anchor_size = tree_size(&anchor)?;
     // The path between two sizes is the same in both directions.
-    // `since` is a consistency proof, and `held_size` the size of the checkpoint from which it starts.
     let consistency_proof =
         anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
     let consistency_proof =
@@ -364,7 +363,6 @@ fn prove(
         }
         receipt => Receipt::decode(&receipt?),
     }?;
-    // `opening` is the salt and the body of the record.
     if receipt.opening.is_some() { Ok(receipt) } else { Err(record_removed_error(record)) }
 }
 

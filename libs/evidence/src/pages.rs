@@ -68,7 +68,6 @@ pub fn with_consistency_proof(html: &str, proof: &ConsistencyProof) -> String {
         Some((before, lines, rest.split_once('\n')?.1))
     });
     let (before, lines, after) = parts.expect("the file has a data block");
-    // `held_size` is the size of the checkpoint that the reader has.
     let encoded_proof =
         STANDARD.encode([&proof.held_size.to_be_bytes(), proof.path.as_flattened()].concat());
     let block = format!("{CONSISTENCY_PROOF_VERSION_LINE}\nsince {encoded_proof}\n{lines}\n");

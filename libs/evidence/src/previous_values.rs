@@ -49,7 +49,6 @@ impl CheckedEvidence {
         if !verdict.period.uses_source_times() {
             return Ok(None);
         }
-        // `earlier` has the documents that the first changes in the period replace, by position.
         let mut documents = verdict.period.earlier.clone();
         documents.extend(
             self.findings.records.iter().map(|it| (it.record.seq, it.record.document.clone())),

@@ -87,7 +87,6 @@ pub fn store_batch(
             .iter()
             .map(|(position, document)| (key_prefix.key_at(*position), document.clone()));
         let result = collection.insert_many_with(items, INSERT_OPTIONS, &mut |_, _| {})?;
-        // `IDENTICAL` is the cause for a record whose key already has the same document.
         let causes = result.causes.iter().filter(|it| it.cause != BulkCause::IDENTICAL);
         let causes: Vec<String> = causes.map(|it| it.cause.clone()).collect();
         let refused_indexes = match causes.is_empty() {

@@ -49,7 +49,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(3.0), |word| word.parse())?)?;
     let (stores, folder) = (MemoryStores::default(), tempfile::tempdir_in(".")?);
     let options = Options::new().archive_stores(Arc::new(stores.clone()));
-    // `after` is the age at which a closed segment moves to the archive.
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
     let db = options.clone().archive(settings).open(folder.path())?;

@@ -52,7 +52,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
     let duration =
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(4.0), |word| word.parse())?)?;
-    // `after` is the age at which a closed segment moves to the archive.
     let settings = ArchiveSettings { place, after: "0s".into(), ..Default::default() };
     blockdb_storage::probe_archive(&settings)?;
     let variants = [Options::new(), blockdb_storage::options().archive(settings)];

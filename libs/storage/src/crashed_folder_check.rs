@@ -9,7 +9,6 @@ use blockdb::{Code, Db, Error, NotCompared, Reason, Result, VerifyOptions};
 ///
 /// Errors: `unverified` if the folder is that of a node, which must run to know all its records.
 pub fn contains_checkpoint(db: &Db, name: &str, note: &str, keys: &VerifierKeys) -> Result<bool> {
-    // `is_beside_writer` means that `db` was opened read-only while another process was writing.
     if db.recovery().is_none() || db.is_beside_writer() {
         return Ok(false);
     }
@@ -29,7 +28,6 @@ pub fn contains_checkpoint(db: &Db, name: &str, note: &str, keys: &VerifierKeys)
     if !report.faults.is_empty() {
         return Ok(false);
     }
-    // `not_compared` says why the log could not be compared with the checkpoint in `against`.
     match report.not_compared {
         None => Ok(true),
         Some(NotCompared { what, .. }) => Err(Error::because(

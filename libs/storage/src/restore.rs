@@ -58,7 +58,6 @@ pub fn restore(
     }
     let LocatedBackup { address, note } = locate_backup(backup, options.at, &options.place)?;
     let mut report = restore_from(db_options, &address, dir.as_ref(), options)?;
-    // `since` has the sentences about what happened after the restored state.
     report.since.splice(..0, note);
     report.source = Some(address);
     Ok(report)
@@ -129,7 +128,6 @@ pub(crate) fn replace_temp_path_in_error(
 ) -> Error {
     let folder = download_path.display().to_string();
     let address = address.trim_end_matches('/');
-    // `place` is the file and the byte offset of a storage fault.
     let location = error.place().filter(|(path, _)| path.starts_with(download_path));
     match (error.code(), location) {
         (Code::Corrupt, Some((path, offset))) => {

@@ -198,7 +198,6 @@ fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not
             mock_s3(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
         let bucket = ObjectStorage::open("s3://backups/shop", &storage_options).unwrap();
         let options =
-            // `place` has the options of the object store.
             RestoreOptions { place: storage_options.clone(), ..RestoreOptions::default() };
         for result in [
             restore(&Options::new(), "s3://backups/shop", dir.path().join("new"), &options)

@@ -259,7 +259,6 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
     // The parent folder is missing, and the caller's thread belongs to a runtime.
     let parent = dir.path().join("restored");
     let restore_at = |address: &str, name: &str, at: Option<Timestamp>| {
-        // `place` has the options of the object store.
         let options = RestoreOptions { at, place: moto.options.clone(), ..Default::default() };
         restore(&Options::new(), address, parent.join(name), &options)
     };

@@ -101,7 +101,6 @@ impl fmt::Display for AmbiguityChoice {
             ImportSetting::TimeFormat(format) => option_names::TIME_FORMAT.with_value(format),
             ImportSetting::Type(column, kind) => format_type_option(column, *kind),
         });
-        // `Caller` is the interface whose option names the messages use. `Command` is the command line.
         let separator = if Caller::current() == Caller::Command { " " } else { ", " };
         f.write_str(&option_texts.collect::<Vec<_>>().join(separator))
     }

@@ -94,9 +94,6 @@ impl TransferCall {
             missing_max: reader.take_u64(option_names::MISSING_MAX)?,
             state: reader.take_string(option_names::STATE)?.map(PathBuf::from),
             batch: batch.unwrap_or(defaults.batch),
-            // `records_at` is the field with the list of documents, and `records` reads an export of BlockDB.
-            // `as_is` stores known export formats unchanged, and `keep_all` stores values that would be rejected in
-            // another form. `unpack` names a field whose text is JSON, and `acks` reports each committed batch.
             records_at: reader.take_string(option_names::RECORDS_AT_OPTION)?,
             records: reader.take_bool(option_names::RECORDS_OPTION)?,
             as_is: reader.take_bool(option_names::AS_IS_OPTION)?,

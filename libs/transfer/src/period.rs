@@ -65,7 +65,6 @@ impl PeriodBound {
             "now" => Some(TimeSpec::MicrosAgo(0)),
             "today" => Some(TimeSpec::DaysAgo(0)),
             "yesterday" => Some(TimeSpec::DaysAgo(1)),
-            // `LogBound::Place` is a plain sequence number or time, which is valid in any log.
             _ => match LogBound::parse(text) {
                 Ok(LogBound::Place(LogPosition::Time(time))) => Some(TimeSpec::Time(time)),
                 Ok(record) => Some(TimeSpec::Record(record)),
@@ -134,7 +133,6 @@ impl Period {
         let parse_bound = |text: Option<&str>| text.map(PeriodBound::parse).transpose();
         let period =
             Period::new(parse_bound(since)?, parse_bound(until)?, time_zone.map(str::to_owned));
-        // `Caller::Rust` makes errors name options as Rust programs write them.
         Caller::Rust.run_as_caller(|| period.bounds())?;
         Ok(period)
     }
@@ -194,7 +192,6 @@ impl Period {
     /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `after`. Here
     /// `until` may also be a sequence number.
     pub fn log_range(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
-        // `LogBound::Open` means no bound.
         let (first, until) = match self.until {
             Some(PeriodBound(TimeSpec::Record(record))) => (self.start_time()?, record),
             _ => {
@@ -279,7 +276,6 @@ impl Period {
                 )));
             }
         };
-        // `has_text` is true within the years that RFC 3339 can express.
         micros.map(Timestamp::from_micros).filter(|time| time.has_text()).ok_or_else(|| {
             Error::invalid(format!("{option} is too far from the present; leave the option out"))
         })

@@ -52,7 +52,6 @@ impl RecordPresentation {
     pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
-        // `is_original` means that the collection had no records before it got its import profile.
         let Profile { is_original, order, mut decimals, .. } = match StoredProfile::read(collection)
         {
             Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {

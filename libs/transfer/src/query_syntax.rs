@@ -321,7 +321,6 @@ impl<'t> Parser<'t> {
             operator.filter(|_| is_possible_field_name(field))
         {
             let value = &after.trim_start()[operator_symbol.len()..];
-            // A `Target` is what a condition tests: a field of the document, or a value of the record such as `$key`.
             let is_record_attribute = Target::parse(field).is_ok_and(|it| it.field().is_none());
             if is_record_attribute || self.context.has_field(field)? {
                 self.rest = value.trim_start();

@@ -63,7 +63,6 @@ impl Observer for Recorder {
         self.rejected.lock().unwrap().push(line.clone());
     }
 
-    // An import calls `reading` after each read of its input, and `committed` when a batch is durable.
     fn reading(&self, progress: Progress) {
         *self.progress.lock().unwrap() = progress;
     }
@@ -104,9 +103,7 @@ fn an_export_is_imported_with_its_revisions_and_its_settings() {
     assert_eq!(documents("copy"), documents("people"));
 
     people.put("bob", doc! { "height": 2 }, None).unwrap();
-    // `next` is the position at which a later export continues.
     let after = Some(LogBound::parse(&first.next.unwrap()).unwrap());
-    // `documents` writes only the documents, without key, revision and time.
     let options = ExportOptions { after, documents: true, ..Default::default() };
     let mut out = Vec::new();
     assert_eq!(export_to(&people, &mut out, &options).unwrap().exported, 1);
@@ -192,7 +189,6 @@ fn data_that_looks_like_a_flag_is_unchanged_in_messages() {
         preview.notes,
         ["the input is a table with the columns id (text), --as-is (number)"]
     );
-    // `documents` is their number, and `first` has the first few of them.
     assert_eq!((preview.documents, preview.first[0].key.as_deref()), (2, Some("a")));
     assert!(fixture.db.collections("").unwrap().is_empty());
 }
@@ -222,7 +218,6 @@ fn a_cancelled_export_fails() {
         &Default::default(),
     )
     .unwrap();
-    // `newest` exports only the newest revision of each key.
     for newest in [false, true] {
         let observer = Arc::new(Recorder { should_cancel: true, ..Default::default() });
         let options = ExportOptions { newest, observer: Some(observer), ..Default::default() };

@@ -42,7 +42,6 @@ fn each_group_has_its_own_episodes_within_the_period_of_the_query() {
     let strong_episodes = |since, until| {
         let episodes = find_anomalies(&events, &anomaly_query(since, until)).unwrap().episodes;
         let strong_episodes = episodes.into_iter().filter(|it| it.is_strong);
-        // `observed` is the number of records in the hours of an episode, and `baseline` the usual number.
         Vec::from_iter(strong_episodes.map(|it| (it.from, it.to, it.observed, it.baseline)))
     };
     let burst = (hour_start(230), hour_start(231), 200, 1);

@@ -16,7 +16,6 @@ macro_rules! impl_store_options {
                     endpoint: non_empty(&self.endpoint),
                     region: non_empty(&self.region),
                     credentials_file: non_empty(&self.credentials),
-                    // `authority` is a PEM file with the certificate authority of the storage service.
                     authority_file: non_empty(&self.authority),
                     ..ObjectStoreOptions::default()
                 }
@@ -36,7 +35,6 @@ impl BackupSettings {
     /// another machine, where the variables of AWS replace the files that it lacks.
     pub fn store_options_for(&self, address: &Path) -> ObjectStoreOptions {
         let bucket = |path: &Path| path.iter().take(2).collect::<PathBuf>();
-        // `place` is the address of the backup: a folder or a bucket.
         if bucket(address) != bucket(Path::new(&self.place)) {
             return ObjectStoreOptions::default();
         }

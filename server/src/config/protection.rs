@@ -147,7 +147,6 @@ impl ProtectionSection {
 
 /// Refuses settings that give up a protection and also ask for it.
 pub(super) fn check_no_conflicting_give_up(config: &Config) -> Result<()> {
-    // `give_up` lists the protections that the operator turns off on purpose.
     for protection in &config.server.give_up {
         let setting = match protection.section() {
             Some(section) if section.values_if_enabled(config).is_some() => {

@@ -46,7 +46,6 @@ pub async fn list_collections(
             names.push(info.name);
             Ok(description)
         });
-        // With `in_parts`, the client accepts a list that is divided into pages.
         let (descriptions, has_more) = take_fitting_items(descriptions, request.in_parts)?;
         let last_index = descriptions.len().checked_sub(1).filter(|_| has_more);
         Ok(v1::Descriptions {

@@ -27,7 +27,6 @@ pub async fn verify(
         let lines = request.verifier_keys.join("\n");
         let keys = Some(lines).filter(|lines| !lines.is_empty());
         let stop = Arc::new(AtomicBool::new(false));
-        // `against` is an earlier checkpoint that the log must continue, and `expect` a receipt that must be valid.
         let options = VerifyOptions {
             collection: request.collection,
             threads: 1,
@@ -39,11 +38,10 @@ pub async fn verify(
         };
         let message = |done, total| v1::VerifyResponse { done, total, report: None };
         let reporter = ProgressReporter::new(sender, message, stop);
-        // `verify_as_given` trusts only the keys in `options`, and not those of the server's own handle.
+        // Trust only the keys of the request, and not those of the server's own handle.
         let report = app.db.verify_as_given(&options, &|done, total| reporter.send(done, total))?;
         // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
         let report = wire::encode_json(&report.into_claim()).json;
-        // `in_parts` means that the client accepts a long result in several messages.
         let parts = if request.in_parts { split_text(&report) } else { vec![report] };
         parts.into_iter().try_for_each(|part| {
             sender.blocking_send(v1::VerifyResponse { done: 0, total: 0, report: Some(part) })
@@ -68,7 +66,6 @@ pub async fn manage_access(
 ) -> GrpcResult<v1::Description> {
     let GrpcRequest { app, request, .. } = grpc_request;
     run_admin_call(&app, move |app| {
-        // `act` is the request about tokens, roles or tenants, as JSON.
         let access_request: AccessRequest = serde_json::from_str(&request.act)
             .map_err(|error| Error::invalid(format!("act: {error}")))?;
         let last_name = request.cursor.as_deref().map(cursors::decode).transpose()?;

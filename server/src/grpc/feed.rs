@@ -38,7 +38,6 @@ pub async fn stream_feed(
     let encoder = EventEncoder { encoding, includes_receipts: request.receipts };
     let to_status = |error: Error| status_from_error(&error);
     let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
-    // `LogBound::Open` means that no position was given. `parse_given` returns it for `None`.
     let mut start = match after {
         LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
         after => after,

@@ -30,7 +30,6 @@ pub async fn insert_many(
         let options = first_message.options.ok_or_else(|| {
             Error::invalid("the first message must name the collection in the field \"options\"")
         })?;
-        // `skip` asks to continue after rejected items.
         let on_error = if options.skip { OnError::Skip } else { OnError::Stop };
         let import = ImportRequest {
             collection: options.collection.clone(),

@@ -67,7 +67,6 @@ pub async fn perform(
             let arguments = nest_body_argument(&registration.facts, arguments)?;
             let parts =
                 split_text(&app.execute_operation(registration, &arguments, control)?).into_iter();
-            // Each `answer` is a piece of the JSON text of the result.
             Ok(parts.map(|answer| v1::PerformResponse { answer, ..Default::default() }).collect())
         };
     if registration.facts.reports_progress {
@@ -93,7 +92,6 @@ pub async fn perform(
 /// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves
 /// them into that argument.
 fn nest_body_argument(spec: &OperationSpec, arguments: Document) -> Result<Document> {
-    // `route.body` names the argument that is the whole body, and `http` is the method and the path.
     let Some((name, route)) = spec.route.body.zip(spec.http) else { return Ok(arguments) };
     let mut top_level = Object::new();
     let mut body = Object::new();
@@ -116,7 +114,6 @@ pub async fn perform_on_node(
     let name = &grpc_request.request.operation;
     let registration =
         operation::find_operation(name).map_err(|error| status_from_error(&error))?;
-    // `is_of_node` is true for an operation that the receiving node executes itself, and not the leader.
     if !registration.facts.is_of_node {
         // This node may have old data.
         let detail = format!("{name:?} does not belong to one node; execute it with Perform");

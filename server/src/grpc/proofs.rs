@@ -34,7 +34,6 @@ pub async fn checkpoint(
     let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
         let collection = app.db.collection(&request.collection);
-        // `last` asks for the newest existing checkpoint, so that nothing is sealed or signed.
         let note = match request.last {
             true => collection.last_checkpoint()?,
             false => Some(collection.checkpoint()?),
@@ -67,7 +66,6 @@ pub async fn prove(grpc_request: GrpcRequest<v1::ProveRequest>) -> GrpcResult<v1
 
 /// The optional parts of the receipt that a request asks for.
 pub fn prove_options(request: &v1::ProveRequest) -> ProveOptions {
-    // `block` adds the header of the record's block, `cose` a COSE receipt, and `since` a consistency proof.
     let v1::ProveRequest { revision, block, cose, .. } = *request;
     ProveOptions { revision, since: request.since.clone(), block, cose }
 }
@@ -91,7 +89,6 @@ pub async fn prove_range(
         for run in runs {
             let run = run?;
             let leaves = run.leaves.into_iter().map(|proven| {
-                // The `opening` is the salt and the body to which the leaf commits.
                 let (salt, body) = proven.opening.unzip();
                 let salt = salt.map(|salt| salt.to_vec().into());
                 v1::ProvenLeaf { leaf: proven.leaf.into(), salt, body }

@@ -57,7 +57,6 @@ pub async fn put(grpc_request: GrpcRequest<v1::PutRequest>) -> GrpcResult<v1::Re
     run_call(&app, move |app| {
         let document = wire::decode_document(request.document)?;
         let key = &request.key;
-        // `expect` is the revision that must be the newest one.
         let expect = request.expect;
         if let Some(id) = request.transaction {
             let open_transaction = app.transactions.acquire(&id)?;
@@ -120,11 +119,9 @@ pub fn read_record(
 ) -> Result<v1::GetResponse> {
     let collection = app.db.collection(&request.collection);
     let as_of = wire::decode_log_bound(request.as_of.clone())?;
-    // `warnings_at` reports if the captured history of a PostgreSQL table does not cover this moment.
     let warnings = collection.warnings_at(as_of)?;
     let encoded_warnings =
         if warnings.is_empty() { Vec::new() } else { wire::encode_warnings(&warnings.into()) };
-    // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
     let found = collection.get_given(&request.key, request.revision, as_of)?;
     if let Some(record) = found.as_ref().filter(|_| encoding == DocumentEncoding::Json) {
         // The conversion to JSON cannot be interrupted, so the supervisor of the call learns its size first.
@@ -219,12 +216,10 @@ fn find_non_blocking(
     let warnings = QueryWarnings::default();
     let found = app.try_read_inline(&request.collection, |app| {
         let (name, query) = decode_query(request.clone(), &warnings)?;
-        // `find_as` takes a complete query instead of a filter.
         app.db.collection(&name).find_as(query).all()
     });
     let records = found?.ok()?.into_iter().map(|record| encoding.encode_record(record)).collect();
     let left_out = wire::encode_warnings(&warnings);
-    // `has_skipped` refers to the offset of the query. `left_out` has the values that it could not compare.
     let message =
         v1::Records { records, left_out, has_skipped: request.skip > 0, ..Default::default() };
     let is_empty = message.records.is_empty() && message.left_out.is_empty();
@@ -307,7 +302,6 @@ pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1
     run_call(&app, move |app| {
         let name = &request.collection;
         let as_of = wire::decode_log_bound(request.as_of)?;
-        // `LogBound::Open` means that no position was given, so the present is read.
         let is_unfiltered =
             request.filter.is_none() && as_of == LogBound::Open && !request.all_revisions;
         let query = FindQuery::new(wire::decode_filter(request.filter)?)?.as_of(as_of);

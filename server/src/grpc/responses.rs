@@ -260,7 +260,6 @@ impl RecordListing {
             records = batcher.next_batch(MESSAGE_RECORDS_MAX, MESSAGE_BYTES_TARGET)?;
         }
 
-        // `left_out` has the warnings about skipped values.
         let warnings_message =
             v1::Records { left_out: wire::encode_warnings(&warnings), ..Default::default() };
         if warnings_message.left_out.is_empty() {

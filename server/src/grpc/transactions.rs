@@ -46,17 +46,15 @@ fn run_operations(
     encoding: DocumentEncoding,
     request: v1::TransactRequest,
 ) -> Result<(v1::TransactResponse, impl Iterator<Item = Result<v1::OperationResult>> + use<>)> {
-    // `holding_at_most` drops documents beyond this size from the results. `reload_document` reads them again.
+    // Documents beyond this size are dropped from the results, and read again for the response.
     let list = OperationList::from_json(&request.operations)?.holding_at_most(RESPONSE_BYTES_MAX);
     let options = wire::decode_transaction_options(request.options);
-    // `request.request` is the optional id by which a repeated request is recognised and not executed again.
     let outcome = match register_request_id(app, request.request)? {
         Some(id) => app.db.run_once(&list, options, &id),
         None => app.db.run(&list, options),
     }?;
     let app = app.clone();
     let results = outcome.results.into_iter().map(move |result| -> Result<v1::OperationResult> {
-        // `Told` is the protobuf `oneof` with the result of one operation.
         use v1::operation_result::Result as Told;
         let encoded = match app.reload_document(result)? {
             OperationResult::Written(written) => {
@@ -96,7 +94,6 @@ fn collect_for_single_message<T: Message>(
 pub async fn begin(grpc_request: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::BeginResponse> {
     let GrpcRequest { app, request, .. } = grpc_request;
     run_call(&app, move |app| {
-        // `again` is the id of an earlier transaction that the client retries.
         let new_transaction = match request.again {
             Some(id) => app.transactions.restart(&id)?,
             None => app.db.begin(wire::decode_transaction_options(request.options))?,

@@ -93,7 +93,6 @@ fn refuse_if(is_refused: bool, detail: &str) -> Result<()> {
 
 /// Refuses a position whose two forms differ, because only `record` is read.
 fn check_position(position: Option<&v1::Place>) -> Result<()> {
-    // A `v1::Place` is a position in a log: as a number or a time in `place`, and as a text in `record`.
     let Some(v1::Place { place: Some(plain_position), record: Some(record) }) = position else {
         return Ok(());
     };

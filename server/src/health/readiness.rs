@@ -16,7 +16,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns `unavailable` if the server at `url` does not respond, or if one of its health checks fails.
 pub fn check_ready(url: &str, options: &ConnectOptions) -> Result<()> {
     let (url, database_id) = split_database_id(url)?;
-    // `security` loads the token and the certificates that the options name.
     let endpoint = options.security()?.endpoint(url)?;
     let endpoint = endpoint.connect_timeout(PROBE_TIMEOUT).timeout(PROBE_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -56,7 +56,6 @@ async fn serve_readiness(
     if parameters.any(|parameter| parameter == "exclude=disk_space") {
         report.checks.remove("disk_space");
     }
-    // `at` is when the last round of checks ended.
     let age = report.at.elapsed();
     if age > duration_from_ms(server.config.load().health.interval_ms) + ROUND_DURATION_MAX {
         report.add("monitor", failed_check(format!("the checks are {} s old", age.as_secs())));

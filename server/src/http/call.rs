@@ -190,21 +190,18 @@ impl HttpCall {
 
     /// A query parameter that is a position in a log.
     pub fn position_param(&self, name: &str) -> Result<LogBound> {
-        // `parse_given` returns no bound if the parameter is missing.
         LogBound::parse_given(self.query_param(name).as_deref())
     }
 
     /// The position whose state the client wants to read. Without the parameters `as_of` and `as_of_seq` it is
     /// `LogBound::Open`, which means the present.
     pub fn as_of(&self) -> Result<LogBound> {
-        // `moment` parses whichever of the two is given, and refuses both at once.
         LogBound::moment(self.query_param("as_of").as_deref(), self.number_param("as_of_seq")?)
     }
 
     /// A query parameter that is a filter.
     pub fn filter_param(&self, name: &str) -> Result<Option<Object>> {
         let read = |text: String| Document::from_json(&text)?.try_to_object();
-        // `within` puts the name in front of the message of the error.
         self.query_param(name).map(read).transpose().map_err(|error| error.within(name))
     }
 
@@ -266,7 +263,6 @@ impl HttpCall {
                 format!("an Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters");
             return Err(Error::invalid(detail));
         }
-        // `named` derives the request slot from the caller and the key.
         let id = RequestId::named(self.app.caller_name(), name);
         Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
@@ -289,7 +285,6 @@ impl HttpCall {
     pub async fn body_text(&mut self) -> Result<String, HttpProblem> {
         // The other checks of these limits see the compressed size.
         let limits = request_limits::current();
-        // `bodies_bytes_max` limits all request bodies in memory together.
         let total_bytes_max = u64::from(limits.bodies_bytes_max);
         let bytes_max = total_bytes_max.min(limits.effective_body_bytes_max());
         let declared_bytes = self.header(CONTENT_LENGTH)?.and_then(|length| length.parse().ok());

@@ -111,7 +111,6 @@ async fn serve_node(
 ) -> Result<()> {
     let NodeFolder { dir, options, seeds, .. } = folder;
     // A new node joins its cluster first.
-    // `cluster_bootstrap` creates the first nodes of a cluster, and reads the membership stored in a closed folder.
     if !cluster_bootstrap::is_cluster_folder(options, dir)? {
         let new_node = folder.clone();
         let certificate = TlsConfigs::new(&config.tls)?.node_certificate.load_full();
@@ -141,7 +140,7 @@ async fn serve_node(
     loop {
         // Open the database, and serve it until the shutdown, or until this node needs the data of
         // another one.
-        // The groups of the node share their workers and memory. `as_member` opens the folder as a cluster node.
+        // The groups of the node share their workers and memory.
         let process_kind = ProcessKind::Server { has_tokens: config.auth.required };
         let member_options =
             options.clone().process_kind(process_kind).share_resources().as_member();
@@ -214,7 +213,6 @@ fn address_warnings(member: &MemberAddresses, request: &JoinRequest) -> Vec<Stri
 async fn copy_from_peer(
     folder: ReceivingFolder,
     addresses: Vec<String>,
-    // `Target` is the message with the identity of a node in its cluster.
     node_identity: Target,
     config: &Config,
     signals: &mut Signals,

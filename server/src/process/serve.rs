@@ -203,7 +203,6 @@ impl Server {
             self.context.database().set_cache_bytes(cache_bytes);
         }
         let changed = previous_config.changed_settings(&config);
-        // `reload_mode` says when a change of the setting takes effect. "live" means without a restart.
         let settings_needing_restart =
             changed.into_iter().filter(|setting| setting.reload_mode != "live");
         let settings_needing_restart =

@@ -59,7 +59,6 @@ impl ImportRequest {
         };
         let batch_size = self.batch_size.unwrap_or(InsertMany::default().batch);
         let options = BulkInsertOptions { batch: batch_size, skip_policy: self.skip_policy };
-        // `insert_by_rules` is a bulk insert whose options say which refused items are skipped.
         match app.db.collection(&self.collection).insert_by_rules(&mut items, options, on_commit) {
             Ok(result) => items.substitute_errors_in_result(result),
             Err(error) => Err(items.substitute_decode_error(error)),
@@ -110,7 +109,6 @@ impl<D: ImportDecoder> ImportItems<D> {
             Code::InvalidArgument => {}
             Code::TooLarge => self.too_large_count += 1,
             // The item may be valid, so the import must not skip it. For example, the server is stopping.
-            // `Error::again` clones an error.
             _ => self.fatal_error = Some(error.again()),
         }
         if self.decode_errors.len() < DECODE_ERRORS_MAX {
@@ -128,7 +126,6 @@ impl<D: ImportDecoder> ImportItems<D> {
 
     fn substitute_errors_in_result(self, mut result: BulkResult) -> Result<BulkResult> {
         if let Some(failure) = self.fatal_error {
-            // `ending_bulk` adds to the error how far the import has come.
             return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
         }
         for rejected in &mut result.errors {

@@ -235,7 +235,6 @@ impl App {
             return check_result;
         }
         let name = collection.to_owned();
-        // `call` runs the function on a thread that may block.
         self.call(move |app| check(app, &name)).await
     }
 

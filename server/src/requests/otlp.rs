@@ -132,7 +132,6 @@ fn adapt_exporter_error(error: Error) -> Error {
             error.with_code(Code::Unavailable)
         }
         // The response of another node has the advice already.
-        // `shows` tells whether the detail of the error contains this text.
         Code::Unauthenticated if !error.shows(TOKEN_ADVICE) => error.note(TOKEN_ADVICE),
         _ => error,
     }

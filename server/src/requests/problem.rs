@@ -62,7 +62,6 @@ impl HttpProblem {
     /// Adds how many records an import had inserted when this problem ended it.
     pub fn with_bulk_stop(self, stop: Option<BulkStop>) -> Self {
         let Some(stop) = stop else { return self };
-        // `ending_bulk` adds the progress to the error, and to its text.
         HttpProblem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
     }
 
@@ -92,7 +91,6 @@ impl HttpProblem {
                 document["item"] = json!(item);
             }
         }
-        // `errors` are the violated rules, such as those of a schema.
         if !self.error.errors().is_empty() {
             document["errors"] = json!(self.error.errors());
         }
@@ -139,7 +137,6 @@ impl IntoResponse for HttpProblem {
         let body = self.to_json().to_string();
         let mut response = (self.status, [(CONTENT_TYPE, content_type)], body).into_response();
         if self.error.code() == Code::NotLeader {
-            // `Error::again` clones an error.
             response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
         }
         mark_full_tenant(&self.error, response.headers_mut());

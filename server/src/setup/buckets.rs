@@ -17,7 +17,6 @@ pub(super) fn configure_and_probe(config: &mut Config) -> Result<()> {
         ca_path = path.to_string_lossy().into_owned();
     }
     let Config { backup, publish, .. } = config;
-    // `place` is the destination, and `authority` the file with the CA certificate of its service.
     if backup.place.starts_with("s3://") {
         backup.endpoint = environment.endpoint.clone().unwrap_or_default();
         backup.region = environment.region.clone().unwrap_or_default();

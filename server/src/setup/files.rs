@@ -11,7 +11,6 @@ use crate::config::read_file;
 /// The text in the file at `path`. `purpose` names it in errors.
 pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
     let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
-    // `within` puts the purpose before the text of the error.
     Ok(blockdb::hosting::text::decode_text(&bytes).map_err(|error| error.within(purpose))?.into())
 }
 

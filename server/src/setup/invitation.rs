@@ -86,7 +86,6 @@ impl Invitation {
         let mut node_config =
             sections.fold(config.clone(), |config, section| section.reset_to_defaults(&config));
         node_config.server.listen.clone_from(&addresses.client);
-        // `give_up` lists the protections that the operator waives.
         node_config.server.give_up.clear();
         node_config.cluster.prefers_lead = false;
         node_config.cluster.region.clear();

@@ -83,7 +83,6 @@ pub fn invite(
     options: &Options,
 ) -> Result<InviteReport> {
     folder.check_database_exists()?;
-    // `recovery` is the folder with the certificate authority and the spare keys, which `blockdb init` makes.
     recovery.check_authority(config)?;
     let machines: Vec<Machine> =
         hosts.iter().map(|host| Machine::parse(host)).collect::<Result<_>>()?;

@@ -70,7 +70,6 @@ impl RecoveryFolder {
 
     /// Refuses this folder if the server with the settings `config` trusts another authority.
     pub(super) fn check_authority(&self, config: &Config) -> Result<()> {
-        // `tls.authority` is the path of the file with the trusted CA certificates.
         let trusted_ca_path = &config.tls.authority;
         if self.is_trusted_by(trusted_ca_path, &files::read("tls.authority", trusted_ca_path)?)? {
             return Ok(());

@@ -127,7 +127,6 @@ impl ServerReplacement {
             };
             let is_configured =
                 self.has_settings && section.values_if_enabled(&self.config).is_some();
-            // `give_up` lists the protections that the operator waives.
             if is_configured
                 || requirement.settings.is_empty()
                 || self.config.server.give_up.contains(&protection)
@@ -161,7 +160,6 @@ impl ServerReplacement {
                 files::write(&logs, &format!("{}\n", db.verifier_key()?.trim_end()))?;
             }
         }
-        // `site` describes the deployment that has recorded the requirement.
         if required.protections.values().any(|requirement| requirement.site.is_cluster) {
             let step = "This is a single server. Stop the other nodes of the original, and move their folders away. Then add them again with `blockdb cluster invite`.";
             self.manual_steps.push(step.to_owned());

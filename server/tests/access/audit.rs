@@ -92,7 +92,7 @@ fn a_shared_call_returns_no_receipt_that_is_forbidden_or_has_to_be_recorded() {
         request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
         let response =
             server.block_on(server.grpc_client().prove_each(request)).unwrap().into_inner();
-        // `found` is the receipt. Without it, the caller has to request the proof alone.
+        // Without a receipt, the caller has to request the proof alone.
         response.results.iter().map(|result| result.found.is_some()).collect()
     };
     assert_eq!(receipts_returned(server.issue_role_token("all", "auditor", "*")), [true, false]);

@@ -56,7 +56,6 @@ impl TestServer {
         let patterns = vec![CollectionPattern::parse(collection_pattern).unwrap()];
         let name = name.to_owned();
         let roles = vec![role.to_owned()];
-        // `on` lists the collections in which the roles apply.
         self.issue_token(NewToken { name, roles, on: patterns, ..NewToken::default() })
     }
 

@@ -86,7 +86,6 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
 fn background_jobs_appear_in_the_trust_report() {
     let dir = tempfile::tempdir().unwrap();
     let server = TestServer::with_auth(|config| {
-        // `place` is the destination: a folder or a bucket.
         config.publish.place = dir.path().join("audit").to_str().unwrap().to_owned();
         config.publish.interval_ms = 50;
         config.backup.place = dir.path().join("backup").to_str().unwrap().to_owned();

@@ -12,7 +12,6 @@ fn keys_and_filters_of_holds_are_shown_only_to_users_who_may_read() {
     let operator =
         server.connect_with_token(&server.issue_role_token("ops", "operator", "*")).unwrap();
     let roles = vec!["operator".to_owned(), "reader".to_owned()];
-    // `on` lists the collections in which the roles apply.
     let on = vec![CollectionPattern::parse("*").unwrap()];
     let officer = NewToken { name: "officer".to_owned(), roles, on, ..NewToken::default() };
     let officer = server.connect_with_token(&server.issue_token(officer)).unwrap();
@@ -21,7 +20,7 @@ fn keys_and_filters_of_holds_are_shown_only_to_users_who_may_read() {
     let first_hold = |events: &Collection| events.holds().unwrap().remove(0);
 
     let HoldInfo { name, keys, filter, is_hidden, .. } = first_hold(&events);
-    // `is_hidden` means that the keys and the filter are left out, because the caller may not read records.
+    // The keys and the filter are left out, because the caller may not read records.
     assert_eq!((&*name, keys.len(), filter.is_some(), is_hidden), ("case-7", 0, false, true));
     let HoldInfo { name, keys, filter, is_hidden, .. } = first_hold(&officer.collection("events"));
     assert_eq!((&*name, keys.len(), filter.is_some(), is_hidden), ("case-7", 1, true, false));

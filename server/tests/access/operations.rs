@@ -152,7 +152,6 @@ fn call_over_grpc(server: &TestServer, db: &Db, operation: &Operation) -> Result
         "database.begin" => db.begin(Default::default()).map(drop),
         "database.changes" => db.changes("", None)?.try_for_each(|event| event.map(drop)),
         "database.watch" => db.watch("", None).map(drop),
-        // `verify_as_given` verifies without the verifier keys of this client.
         "database.verify" => db.verify_as_given(&Default::default(), &|_, _| {}).map(drop),
         "database.stats" => db.stats().map(drop),
         "database.backup" => db.backup(server.dir().join(unique_name("backup"))).map(drop),
@@ -236,7 +235,6 @@ fn call_over_grpc(server: &TestServer, db: &Db, operation: &Operation) -> Result
             events.release(&hold)
         }
         "collection.holds" => events.holds().map(drop),
-        // `due` reports the records that expire within this number of days.
         "collection.due" => events.due(0).map(drop),
         "collection.export_tlog" => {
             events.export_tlog(server.dir().join(unique_name("tlog")), &|_, _| {}).map(drop)

@@ -69,7 +69,6 @@ fn a_tenant_exports_and_erases_only_its_own_records() {
 
     let report = eraser.erase_subject(ADA, "request 1").unwrap();
     assert_eq!((report.outcome, report.records()), (SubjectOutcome::Erased, 2));
-    // `on` lists the patterns of the collections that were searched.
     assert_eq!(report.on, ["acme.*"]);
     assert!(!report.to_string().contains("globex"), "{report}");
     let users = &report.collections[1];

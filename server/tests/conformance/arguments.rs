@@ -76,7 +76,6 @@ impl Arguments {
     pub fn take_subject_options(&mut self) -> blockdb::SubjectOptions {
         blockdb::SubjectOptions {
             tenant: self.take_string("tenant"),
-            // `on` has the collections to search.
             on: self.take_strings("on"),
             all_revisions: self.take_bool("all_revisions").unwrap_or_default(),
             dry_run: self.take_bool("dry_run").unwrap_or_default(),
@@ -93,7 +92,6 @@ impl Arguments {
     /// A sequence number, a time, or a log position as text.
     pub fn take_log_bound(&mut self, name: &str) -> LogBound {
         let bound = self.take(name, |value| match value {
-            // `LogBound::Place` is a position that is valid in any log.
             Value::Timestamp(time) => Some(LogBound::Place(LogPosition::Time(*time))),
             Value::String(word) => Some(LogBound::parse(word).expect("a place")),
             value => value.as_i64().map(|seq| LogBound::Place(LogPosition::Seq(seq as u64))),
@@ -104,7 +102,6 @@ impl Arguments {
     /// The moment in `as_of` or `as_of_seq`.
     pub fn take_as_of(&mut self) -> LogBound {
         let time = self.take_string("as_of");
-        // `moment` takes a time or a sequence number. Without both it means the present.
         LogBound::moment(time.as_deref(), self.take_u64("as_of_seq")).expect("a moment")
     }
 

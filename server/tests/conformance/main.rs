@@ -4,7 +4,6 @@
 //! describes the format.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "a test")]
 
-// `answer` formats the results of commands in the notation of scenarios, and `play` executes the commands.
 mod answer;
 mod arguments;
 mod play;
@@ -70,7 +69,6 @@ fn with_runner<T>(mode: AccessMode, run: impl FnOnce(ScenarioRunner<'_>) -> T) -
             run(ScenarioRunner::new(&options.connect(&server.url).unwrap(), folder.path()))
         }
         AccessMode::LocalClient => {
-            // The owner shares its folder, and `join` connects to it as a local client.
             let owner = blockdb_server::shared(Options::new()).unwrap().open(&data).unwrap();
             let local_client =
                 Options::new().verifier_key(&key).state(checkpoint_state_file).join(&data).unwrap();

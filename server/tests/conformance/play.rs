@@ -93,7 +93,6 @@ impl<'a> ScenarioRunner<'a> {
                     Ok(event.map_or(Value::Null, answer::event_to_value).into())
                 }
                 (Some(Variable::Transaction(transaction)), _) => match operation {
-                    // `commit_now` commits without consuming the handle.
                     "commit" => CommandOutput::from_serializable(&transaction.commit_now()?),
                     "rollback" => {
                         transaction.rollback();
@@ -151,7 +150,6 @@ impl<'a> ScenarioRunner<'a> {
                 let time = args.take_string("at").as_deref().map(Timestamp::parse).transpose()?;
                 let options =
                     Options::new().apply_erasures(args.take_string("erasures").as_deref());
-                // `restore_to_blocks_or_time` restores to `time` if there is one, and otherwise the whole backup.
                 let report = options.restore_to_blocks_or_time(from, to, &[], time)?;
                 Ok(CommandOutput::One((report.collections.len() as i64).into()))
             }
@@ -310,7 +308,6 @@ impl<'a> ScenarioRunner<'a> {
             "get" => {
                 let key = args.take_required_string("key");
                 let revision = args.take_u64("revision");
-                // `get_given` reads the revision or the moment that is given, or else the newest revision.
                 record_or_null(collection.get_given(&key, revision, args.take_as_of())?).into()
             }
             "get_many" => {
@@ -352,7 +349,6 @@ impl<'a> ScenarioRunner<'a> {
                 args.take_as_of(),
                 args.take_bool("all_revisions"),
             ) {
-                // `LogBound::Open` means that no moment is given.
                 (None, LogBound::Open, None) => {
                     CommandOutput::One((collection.count()? as i64).into())
                 }
@@ -504,7 +500,6 @@ impl<'a> ScenarioRunner<'a> {
                 .map(|()| CommandOutput::Nothing)?,
             "holds" => CommandOutput::from_list(collection.holds()?)?,
             "due" => CommandOutput::from_serializable(
-                // `due` reports the records that expire within this number of days.
                 &collection.due(args.take_u64("days").unwrap_or_default())?,
             )?,
             "export_tlog" => CommandOutput::from_serializable(
@@ -558,7 +553,6 @@ fn check_answer(keys: &VerifierKeys, args: &mut Arguments) -> Result<CommandOutp
     let key = args.take_string("key");
     let since = args.take_string("since");
     let sum = args.take_string("sum");
-    // An answer is a completeness proof of a query. `with_form` sets whether it has histories or totals.
     let options = AnswerOptions {
         log: CheckOptions { key: key.as_deref(), since: since.as_deref(), ..Default::default() },
         filter: filter.as_ref(),

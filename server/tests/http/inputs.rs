@@ -15,7 +15,6 @@ fn a_route_refuses_the_conditions_and_parameters_that_it_does_not_declare() {
         for (method, operation) in methods.as_object().unwrap() {
             let method = method.to_uppercase();
             let unknown = server.send(&method, &format!("{path}?unknown=1"), &[], b"");
-            // `expect_problem` checks the status, and returns the error code and the detail of the problem document.
             assert!(unknown.expect_problem(400).1.contains("unknown"), "{method} {path}");
             for header in ["If-Match", "If-None-Match", "Last-Event-ID"] {
                 let mut parameters = operation["parameters"].as_array().unwrap().iter();

@@ -20,7 +20,6 @@ fn an_inserted_record_is_found_at_its_location_header() {
     let record_path = response.header("location").unwrap();
     assert_eq!(record_path, "/v1/collections/events/records/a%2Fb%20%C3%A4%3F");
     assert_eq!(server.get(record_path).expect_json(200), record);
-    // `expect_problem` checks the status, and returns the code and the detail of the problem document.
     let duplicate_problem = server.post("/v1/collections/events/records", body).expect_problem(409);
     assert_eq!(duplicate_problem.0, "duplicate_key");
 }

@@ -27,7 +27,6 @@ pub fn needs_custom_encoding(data_type: &DataType, is_binary: bool) -> bool {
         _ if is_binary => custom_pg_type(data_type).is_some(),
         Some(ValueType::Float) => *data_type == DataType::Float64,
         Some(sql_type) => {
-            // `needs_sort_key` is true for `numeric`, `interval`, `jsonb` and arrays.
             sql_type.needs_sort_key()
                 || matches!(
                     sql_type,

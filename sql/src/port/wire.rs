@@ -99,7 +99,7 @@ pub async fn send_error(
     let message = failure.message.replace('\0', "\\0");
     let mut info = ErrorInfo::new(severity.to_owned(), failure.sqlstate.to_owned(), message);
     info.severity_nonlocalized = Some(severity.to_owned());
-    // `routine` names the C function that reports this error in PostgreSQL. Some drivers decide by it.
+    // Some drivers decide by the name of the C function that reports this error in PostgreSQL.
     info.routine = failure.routine.map(str::to_owned);
     socket.send(PgWireBackendMessage::ErrorResponse(info.into())).await
 }

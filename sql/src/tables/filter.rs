@@ -96,7 +96,7 @@ pub fn event_time_filter(condition: &Expr, columns: &[TableColumn]) -> Option<Ob
         Operator::Lt | Operator::LtEq => ("$lt", micros + 1),
         _ => return None,
     };
-    // `has_text` means that the time is in the range of RFC 3339, so that a document can contain it.
+    // A document can only contain a time in the range of RFC 3339.
     let bound = Some(Timestamp::from_micros(micros)).filter(|it| it.has_text())?;
     let range = single_field_object(operator, Value::Timestamp(bound));
     Some(single_field_object(column.event_time.as_ref()?.field().as_str(), Value::Object(range)))

@@ -160,7 +160,6 @@ fn source_column_of_expr(nodes: &[&LogicalPlan], expr: &Expr) -> Option<TableCol
     }
 }
 
-// `Named` is DataFusion's reference to a column by its name.
 fn source_column_of_input(node: &LogicalPlan, column_ref: &Named) -> Option<TableColumn> {
     let source_column = |input: &LogicalPlan| {
         source_column_of_output(input, input.schema().maybe_index_of_column(column_ref)?)

@@ -6,7 +6,6 @@ use crate::fixture::{ServerFixture, assert_query_fails, query_rows};
 
 /// Ada moves and Bob leaves. Returns the four revisions.
 fn create_people_history(fixture: &ServerFixture) -> [Record; 4] {
-    // A record that has a value in the `ended_field` is soft-deleted.
     let options = CollectionOptions::new().revisions(true).set("ended_field", "left_at");
     let people = fixture.db.create_collection("people", options).unwrap();
     [

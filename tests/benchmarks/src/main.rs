@@ -70,7 +70,6 @@ enum HiddenCommand {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    // `errand` is the task of the child process, as JSON.
     if let Some(HiddenCommand::Child { errand }) = &arguments.errand {
         return match serde_json::from_str(errand)? {
             ChildTask::Prepare(run) => run.prepare(),
@@ -94,7 +93,6 @@ fn list(memory_mb: u32) -> Result<()> {
     }
     println!("Engines");
     let settings =
-        // `is_unsynced` would make BlockDB sync its loads as little as the other engines do.
         EngineSettings { memory_bytes: (memory_mb as usize) << 20, readers: 1, is_unsynced: false };
     for engine in EngineKind::value_variants() {
         println!("  {:<14} {}", engine.name(), engine.describe_options(&settings));

@@ -52,7 +52,6 @@ impl BatchChecker<'_> {
         session.history.acknowledge(&effects, session.machine.durability);
         let rest = &self.plan.effects[expected.effect_range.end..];
         if !rest.is_empty() {
-            // `in_doubt_calls` has the effects of calls whose outcome is unknown.
             session.history.in_doubt_calls.push(rest.to_vec());
         }
         session.publish_history_to_recorder();

@@ -226,7 +226,6 @@ fn plan_erase(
             ErasedRevisions::One(revision) => {
                 all.into_iter().filter(|entry| entry.revision == revision).collect()
             }
-            // `Only` means that no revision is named, so the key must have exactly one.
             ErasedRevisions::Only if all.len() > 1 => {
                 return StepPlan::refused(Code::InvalidArgument);
             }

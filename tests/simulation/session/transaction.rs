@@ -41,7 +41,6 @@ impl SimSession {
                         tx.rollback();
                         (Ok(()), 0)
                     }
-                    // `commit_now` is `commit` for a borrowed transaction.
                     false => match tx.commit_now() {
                         Ok(info) => (Ok(()), self.acknowledge_commit(&plan, writes, &info)?),
                         Err(error) => (Err(error), 0),

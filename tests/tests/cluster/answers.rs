@@ -60,7 +60,6 @@ impl SimCluster {
             .map_err(error_text)?;
         let keys = VerifierKeys::parse(&keys).map_err(error_text)?;
         let filter = doc! { "text": "kept" };
-        // With `totals`, a proof has only the count and the sum, not the records.
         for totals in [false, true] {
             let options = ProveFindOptions { totals, ..Default::default() };
             let bytes = self

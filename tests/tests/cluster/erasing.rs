@@ -117,7 +117,6 @@ impl SimCluster {
         for node in NODES {
             let Some(db) = self.ready_db(node).cloned() else { continue };
             let shard = &db.database().shard;
-            // `rotate` starts a new memtable, so that the old one is flushed.
             let result = db
                 .rotate("letters")
                 .and_then(|()| shard.run_background())

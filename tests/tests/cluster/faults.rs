@@ -52,7 +52,6 @@ impl SimCluster {
         let pending_crashes = self.pending_crashes.clone();
         let disk = self.machines[&node].disk.clone();
         self.runtime.handle().spawn_task(async move {
-            // `Types` is the type configuration of openraft. It gives access to the simulated clock.
             Types::sleep(delay).await;
             if network.state().running_nodes.remove(&node).is_some() {
                 let crash_image = disk.crash_image(mode, seed);

@@ -139,8 +139,7 @@ impl SimCluster {
     fn reported_term(&self, node: NodeId) -> Option<u64> {
         let network_state = self.network.state();
         let (log, gate) = network_state.logs_and_rejoin_gates.get(&node)?;
-        // `voter_ack` states the term of the node's newest vote. It is `None` until the node has learned from the
-        // others whether it has forgotten a vote.
+        // A node acknowledges no vote until it has learned from the others whether it has forgotten one.
         Some(gate.voter_ack(node, log)?.term)
     }
 

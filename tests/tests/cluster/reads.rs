@@ -7,7 +7,6 @@ use blockdb::internals::raft::NodeId;
 use blockdb::internals::raft::consensus::RaftRuntime;
 use openraft::type_config::TypeConfigExt;
 
-// `Types` is the type configuration of openraft. It gives access to the simulated clock.
 use super::{NODES, RECOVERY_TIMEOUT_MS, SimCluster, Types, error_text, is_transient_group_error};
 
 impl SimCluster {

@@ -153,7 +153,6 @@ impl Fixture {
             client.recording.aborted();
             return Ok(());
         }
-        // `commit_now` is `commit` for a borrowed transaction.
         match tx.commit_now() {
             Ok(commit) => {
                 let revisions = commit.records.iter().map(|record| record.revision);

@@ -92,7 +92,6 @@ impl ScriptedTxn {
     }
 
     fn commit(&mut self) -> CallOutcome {
-        // `commit_now` is `commit` for a borrowed transaction.
         self.call(|tx| tx.commit_now().map(|_| vec![]))
     }
 

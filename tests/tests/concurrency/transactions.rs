@@ -54,7 +54,6 @@ impl Fixture {
         assert_eq!(self.db.stats().expect("figures").transactions.active, 0);
         let lock_stats = self.db.database().locks.stats();
         assert_eq!(lock_stats, Default::default(), "everything was freed");
-        // `settle` waits until all writes are sealed and no background work is left.
         self.db.settle().expect("it settles");
         let report = self.db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
         assert!(report.is_clean(), "{:?}", report.faults);
@@ -441,7 +440,6 @@ fn threads_that_serve_transactions_of_others_wait_for_them() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             fixture.wait_for_a_waiter();
-            // `commit_now` is `commit` for a borrowed transaction.
             tx.commit_now().expect("committed");
         });
         assert_eq!(fixture.notes.put("n", doc! { "n": 2 }, None).expect("in its turn").revision, 3);

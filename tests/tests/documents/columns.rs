@@ -24,7 +24,6 @@ fn create_filled_database(disk: &SimDisk) -> (Db, Collection) {
         (format!("k{n}"), doc! { "kind": n % 50, "name": name })
     };
     events.insert_many((0..600).map(event)).expect("inserted");
-    // `settle` waits for all background work.
     db.settle().expect("the columns are made");
     (db, events)
 }

@@ -114,7 +114,6 @@ fn check_and_count_erased(db: &Db) -> Result<u64, String> {
 
 /// Checks a report after which nothing about the person is left.
 fn check_report(report: &SubjectReport) -> Result<(), String> {
-    // `retained` counts the records that a retention rule or a hold keeps from being erased.
     let is_removed = report
         .collections
         .iter()

@@ -237,7 +237,6 @@ fn a_restore_postpones_the_postponed_erasures_of_the_file_again() {
     db.backup("/unprotected").unwrap();
     users.hold("case", &[], None).unwrap();
     db.backup("/old").unwrap();
-    // `erase_subject` erases the records of a person, except those that a hold retains.
     assert_eq!(db.erase_subject(ERASED_MARKER, "request 17").unwrap().retained(), 2);
     let erasure_file = db.erasures().unwrap();
 

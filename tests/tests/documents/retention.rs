@@ -247,7 +247,7 @@ fn a_dropped_collection_is_purged_by_trusted_time_or_on_request() {
     machine.open().close().unwrap();
     let db = machine.open();
     assert_eq!(db.expire(false).unwrap().dropped_collections, 2);
-    // The flag requests a purge. `erased` says that no file contains the documents any more.
+    // The flag requests a purge.
     assert!(db.drop_collection("c", true).unwrap().erased);
     assert_refused(db.drop_collection("c", true), Code::CollectionNotFound, "\"c\"");
     assert_eq!(db.expire(true).unwrap().dropped_collections, 1);
@@ -333,7 +333,6 @@ fn holds_report_their_records_which_no_setting_hides_silently() {
     c.hold("typo", &[], Some(&doc! { "nmae": "b" })).unwrap();
     c.hold("all", &[], None).unwrap();
     assert_eq!(counts(), [2, 0, 3]);
-    // A record in which the `ended_field` is set counts as soft-deleted.
     let hide = |confirm| configure(&db, "ended_field", "paid", confirm);
     assert_refused(hide(false), Code::PreconditionFailed, "hide 1 records");
     hide(true).unwrap();

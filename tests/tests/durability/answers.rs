@@ -96,7 +96,6 @@ pub fn assert_proofs_match_queries(db: &Db, rng: &mut SeededRng) {
         let found = payments.find(filter.clone()).unwrap().all().unwrap();
         let proof = prove_and_check(db, filter, &default_options).unwrap();
         assert_eq!(sorted_by_seq(proof.records), sorted_by_seq(found), "{filter}");
-        // `covered` is the number of leaves for which the proof is complete.
         assert_eq!(proof.covered, payments.describe().unwrap().size);
     }
     for filter in index_filters {
@@ -212,7 +211,6 @@ fn run_history(seed: u64, variant: u64) -> u64 {
                     "{erased:?}"
                 );
             }
-            // `settle` waits for all background work.
             2 => db.settle().unwrap(),
             3 => {
                 db.close().unwrap();
@@ -308,7 +306,6 @@ fn an_erasure_removes_the_value_and_its_hash_from_all_runs_and_ends_cursors() {
     erase(&payments, "k7", ErasedRevisions::All).unwrap();
     assert_eq!(count_traces(&machine), 0);
     assert_eq!(cursor.find_map(Result::err).unwrap().code(), Code::PreconditionFailed);
-    // `last` uses the last map commitment instead of making a new one.
     let last =
         prove_and_check(&db, &doc! {}, &ProveFindOptions { last: true, ..Default::default() });
     assert_eq!(last.unwrap_err().code(), Code::PreconditionFailed);

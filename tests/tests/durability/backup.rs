@@ -231,7 +231,6 @@ fn a_flipped_byte_in_the_backup_is_named_and_the_rest_is_restored() {
             match damaged_machine.options().restore(BACKUP_DIR, RESTORED_DIR, &[]) {
                 Err(error) => {
                     assert_eq!(error.code(), Code::Corrupt, "{error}");
-                    // `place` is the file and the byte offset of the damage.
                     assert_eq!(error.place().map(|(path, _)| path), Some(&*path), "{error}");
                     match damaged_machine.options().create(false).open(RESTORED_DIR) {
                         Ok(db) => {
@@ -466,7 +465,6 @@ fn proofs_made_before_hold_and_a_client_that_has_seen_lost_records_must_accept_t
     assert!(restored_db.can_sign());
     let origin = restored_db.collection("things").origin().expect("an origin");
     assert!(origin.starts_with(&format!("{old_origin}~")), "{origin}");
-    // `check` verifies a receipt with only the public keys.
     check(&receipt, &keys).expect("a receipt made before is as good as ever");
     for (against, should_verify) in
         [(&checkpoint_before_backup, true), (&checkpoint_after_backup, false)]
@@ -716,7 +714,6 @@ fn the_whole_database_is_restored_as_an_earlier_backup_found_it() {
     let open = |path: &str| machine.options().create(false).open(path).expect("opens");
 
     let report = restore("/first", times[0].micros()).expect("restores");
-    // `since` has sentences about what happened after the restored state.
     let notes = report.since.join("\n");
     for expected_note in
         ["\"purged\" was purged since", "stay erased: 1\n", "later records of \"things\""]

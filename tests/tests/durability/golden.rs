@@ -117,7 +117,6 @@ fn erase(db: &Db, key: &str, expected: &mut String) {
     let erased = events.erase(&[key], &options).expect("it is erased");
     assert!(erased.records > 0 && erased.is_removed, "{erased:?}");
     assert_eq!(events.get(key).expect_err("it is gone").code(), Code::Erased);
-    // `check` verifies the receipt. `body_matches` says that it still discloses the document.
     assert!(check(&receipt, &keys).expect("a valid receipt").body_matches);
     let erased_line_prefix = format!(r#"{{"collection":"events","key":"{key}","#);
     let others =

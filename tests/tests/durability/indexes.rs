@@ -164,7 +164,6 @@ fn check_after_crash(machine: &SimMachine, acked: &AckedState) -> Result<(), Str
         }
     }
     for index in things.indexes().map_err(to_message)? {
-        // `built` is the progress of the build, from 0 to 1.
         if index.state != "ready" || index.built < 1.0 {
             return Err(format!("index {} is {} ({})", index.name, index.state, index.built));
         }

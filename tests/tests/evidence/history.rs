@@ -208,7 +208,6 @@ fn a_key_that_claims_to_follow_the_genuine_one_has_to_be_signed_by_it() {
     let db = options(&disk, &genuine.clock).read_only(true).open(DB_DIR).expect("opens");
     let faults = run_verify(&db, &VerifyOptions::default()).faults;
     let [fault] = &faults[..] else { panic!("one thing is wrong: {faults:?}") };
-    // `what` is the description of the fault.
     assert!(fault.what.contains("not signed by the key before"), "{fault:?}");
 }
 
@@ -275,7 +274,6 @@ fn a_client_that_has_seen_a_later_log_of_the_name_refuses_the_dropped_one() {
     let older = Arc::new(genuine.disk.process_crash_image());
     let operator_client_options =
         operator_options(&genuine.disk, &genuine.clock).verifier_key(&genuine.verifier_keys);
-    // `state` names the file in which the client remembers the last checkpoint of each log.
     let db = operator_client_options.state(CLIENT_STATE_PATH).open(DB_DIR).expect("opens");
     db.drop_collection("c", false).expect("drops");
     let recreated = db.create_collection("c", Default::default()).expect("the name is free");

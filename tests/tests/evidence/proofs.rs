@@ -64,7 +64,6 @@ fn all_pairs_to_1024_have_the_paths_of_the_definition_and_both_verifiers_accept_
 
             let old_root = source.0.range_hash(0, old_size as usize);
             let path = consistency_path(&source, old_size, tree_size).unwrap();
-            // `subproof` is the recursive definition of a consistency proof in RFC 9162.
             assert_eq!(
                 path,
                 source.0.subproof(old_size as usize, 0, tree_size as usize, true),

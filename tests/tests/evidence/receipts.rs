@@ -126,7 +126,6 @@ fn a_client_with_a_checkpoint_gets_a_consistency_proof_from_it() {
             blockdb::proof::CheckOptions { since: Some(client_checkpoint), ..Default::default() };
         check_with(&receipt, &verifier_keys(&db), options)
     };
-    // `since` tells how the receipt's checkpoint relates to the client's: "same", "ahead" or "behind".
     assert_eq!(check_since(&client_checkpoint).expect("connected").since, Some("ahead"));
     // The receipt proves consistency only with the requested checkpoint.
     let other = records.checkpoint().expect("signed");
@@ -186,7 +185,6 @@ fn no_published_proof_is_contradicted_after_a_crash_at_any_operation() {
                 );
                 let consistency_proof =
                     records.consistency(earlier.size, current.size).expect("both are there");
-                // `compare` fails unless the proof shows that one checkpoint continues the other.
                 compare(earlier, current, Some(&consistency_proof))
                     .unwrap_or_else(|error| panic!("op {crash_op}: {error}"));
             }
@@ -267,7 +265,6 @@ fn verified_reads_return_proven_records_and_trust_only_the_configuration() {
     assert_eq!(error_without_pinned_key.code(), Code::Unverified);
     db.close().expect("closes");
 
-    // `state` names the file in which the client remembers the last checkpoint of each log.
     let db =
         machine.options().verifier_key(&verifier_key).state("/state").open(DIR).expect("opens");
     let records = db.collection("c");
@@ -368,7 +365,6 @@ fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_s
     let origin =
         db.database().keys().origin(&db.database().shard.snapshot().by_name("c").unwrap().clone());
     let origin = origin.expect("it has keys");
-    // `logs` returns the keys that may sign for the origin, `until` the last size for which one is trusted.
     let revoked_after_size =
         keys_after_revocation.logs(&origin).into_iter().find_map(|key| key.until());
     assert_eq!(revoked_after_size, Some(size));

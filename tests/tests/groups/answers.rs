@@ -94,13 +94,11 @@ impl ObservedProof {
     /// Compares the answer with `log`, which has all records of the collection.
     fn check(&self, log: &[Record]) -> CheckResult {
         let ObservedProof { proof, known_leaf_count } = self;
-        // `covered_records` is the number of leaves for which the proof is complete.
         let covered_records = log.iter().filter(|record| record.seq < proof.covered);
         let newest: BTreeMap<_, _> = covered_records.map(|it| (&it.key, &it.document)).collect();
         let balance = |it: &&blockdb::Document| it.get("balance").ok()??.as_i64();
         let sum: i64 = newest.values().filter_map(balance).sum();
         let proven_records = proof.records.iter().map(|it| (&it.key, &it.document));
-        // `form` is the kind of the query.
         let is_right = match proof.form {
             "totals" => proof.sum == Some(sum.to_string()),
             _ => proven_records.collect::<BTreeMap<_, _>>() == newest,

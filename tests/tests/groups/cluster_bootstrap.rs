@@ -81,7 +81,6 @@ fn register_groups(world: &SimCluster) -> Result<()> {
     let group_zero_leader = world.leader(0).expect("group 0 has a leader");
     for &number in &GROUPS[1..] {
         let replicas = replica_nodes_of_group(number).to_vec();
-        // `wanted` is the replication factor, and `is_founded` says that the group has had its first leader.
         let group = GroupRecord { wanted: 2, replicas, is_founded: true, ..GroupRecord::default() };
         DirectoryRecord::Group(number, group)
             .commit(&AdminOp::begin(group_zero_leader.shard())?)?;

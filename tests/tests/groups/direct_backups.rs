@@ -140,7 +140,6 @@ fn check_partial_backups(
     // Group 0 expects `c`, and then the group of `c` is lost.
     let source = world.leader(2).unwrap().shard().snapshot();
     let arriving = &source.by_name("c").unwrap().descriptor;
-    // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
     let token = MoveToken { id: arriving.id, stamp: 100 };
     MoveTarget(world.leader(0).unwrap().shard()).prepare(token, arriving).unwrap();
     let leader = world.group_log(2).leader.take().unwrap();

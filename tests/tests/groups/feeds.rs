@@ -13,9 +13,7 @@ use crate::world::SimCluster;
 /// Takes the steps of a move on the two leaders. Unlike the mover, this sends no calls that could reach other replicas.
 fn move_directly(source: &Shard, target: &Shard) -> Result<()> {
     let id = source.snapshot().by_name(MOVING_COLLECTION)?.descriptor.id;
-    // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
     let token = MoveToken { id, stamp: 10 };
-    // `MoveSource` and `MoveTarget` run the steps of a move in the group that gives or receives the collection.
     let descriptor = MoveSource(source).descriptor(id)?;
     MoveTarget(target).prepare(token, &descriptor)?;
     let handoff = MoveSource(source).stop_writes(token, &descriptor)?;

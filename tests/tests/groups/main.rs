@@ -362,7 +362,6 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
             source.shard().snapshot().by_name(MOVING_COLLECTION).map_err(error_text)?.descriptor.id;
         let source = MoveSource(source.shard());
         let target = MoveTarget(target.shard());
-        // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
         let token = |stamp| MoveToken { id, stamp };
         let descriptor = source.descriptor(id).unwrap();
         target.prepare(token(10), &descriptor).unwrap();
@@ -405,7 +404,6 @@ fn a_node_that_gets_a_replica_again_uses_another_id() {
     group.add_replica(1);
     let first = group.replica_on(1).unwrap();
     group.remove_replica(1);
-    // `leaving` has the replicas whose removal is not complete yet.
     group.leaving.clear();
     group.add_replica(1);
     assert!(group.has_removed(first) && group.replica_on(1) != Some(first));

@@ -34,7 +34,6 @@ impl SimCluster {
             .placements[MOVING_COLLECTION]
             .clone();
         let descriptor = MoveSource(source.shard()).descriptor(placement.id).map_err(error_text)?;
-        // `stamp` is the fencing token of the directory's record.
         let token = MoveToken { id: placement.id, stamp: placement.stamp };
         MoveTarget(target.shard()).prepare(token, &descriptor).map_err(error_text)?;
         self.lose_majority(2);

@@ -38,7 +38,6 @@ fn send_idempotent_request(
 ) -> CheckResult<OperationResults> {
     let id = RequestId::named("writer", key);
     cluster.retry_until_ok(|| {
-        // `run_once` executes the operations only once for each request id.
         cluster.request_any_node(|db| db.run_once(operations, no_lock_wait_options(), &id))
     })
 }
@@ -141,7 +140,6 @@ impl Observations {
             let proven = check(receipt, &keys).map_err(error_text)?.record;
             // The log in the last group must continue the checkpoint of each receipt.
             let collection = Some(proven.collection.clone());
-            // `expect` is a receipt that the verification must find in the log.
             let expect = Some(receipt.clone());
             let options = VerifyOptions { collection, expect, ..Default::default() };
             let report =

@@ -112,7 +112,6 @@ impl Transfers {
             }
             Err(error) if is_outcome_unknown(&error) => {
                 cluster.count_event("outcome looked up");
-                // `committed` looks up the stored result of the commit with this request id.
                 let found =
                     cluster.retry_until_ok(|| cluster.request_any_node(|db| db.committed(&id)))?;
                 if found.as_ref().is_some_and(|commit| commit.records.len() != collection_count) {

@@ -138,7 +138,6 @@ fn run_program(program: &str, seed: u64) -> anyhow::Result<(TestCounts, Option<S
 
 fn cargo_test(name: &str) -> TaskStep {
     // CI has the right version of clippy, and saves a second pass over these crates.
-    // `LintTiming::Deferred` postpones the lints until the next build that runs them.
     let lints = if super::is_ci() { LintTiming::Now } else { LintTiming::Deferred };
     TaskStep::new(name, ["test"]).args(PACKAGE_ARGS.map(str::to_owned)).with_lints(lints)
 }

@@ -50,7 +50,6 @@ pub fn run(length: RunLength) -> anyhow::Result<()> {
         );
         let round_started = Instant::now();
         let results = tmpfs::with_tmpfs_folder(|| run_in_parallel(&PARTS))??;
-        // `skipped::take` returns the checks that were skipped in this round.
         print_summary(&results, skipped::take(), round_started)?;
         terminal::print_result_row(true, &format!("rounds that have passed in a row: {round}"));
         if is_last_round(round) {

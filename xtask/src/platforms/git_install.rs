@@ -40,8 +40,6 @@ fn pip_steps(address: &str, folder: &Path) -> anyhow::Result<(TaskStep, TaskStep
     packages::python_step("git venv", ["-m", "venv", "venv"])?.current_dir(folder).run()?;
     let python = packages::venv_interpreter(&folder.join("venv"));
     let args = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
-    // `TaskStep::new` takes a label and arguments. The step runs cargo, unless `override_program` names another
-    // one.
     let install = TaskStep::new("git pip", args).arg(format!("git+{address}"));
     let smoke = TaskStep::new("git Python", ["-c", python::SMOKE_SCRIPT, "python-data"]);
     Ok((install.override_program(&python), smoke.override_program(python).current_dir(folder)))

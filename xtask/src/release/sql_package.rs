@@ -97,7 +97,7 @@ fn smoke_test(out: &Path) -> anyhow::Result<()> {
     let in_venv =
         |step: TaskStep| step.override_program(&venv_python).current_dir(temp_folder.path());
     let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
-    // The first argument of `TaskStep::new` is a label. `override_program` replaces cargo by another program.
+    // The first argument of `TaskStep::new` is a label.
     let install =
         in_venv(TaskStep::new("sql install", pip)).arg(format!("--find-links={}", path_arg(out)));
     if !python::package_output_folder().exists() {

@@ -20,10 +20,8 @@ pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let totals = request.read_flag()?;
     let sum = request.read_optional(RequestDecoder::read_text)?;
     let options = AnswerOptions {
-        // `log` has the requirements for the checkpoint. `expect` would be a receipt that the answer must include.
         log: checkpoint_options,
         filter: filter.as_ref(),
-        // `form` is the kind of query. `with_form` sets it from the two flags.
         form: None,
         sum,
         as_of_seq: request.read_optional(RequestDecoder::read_number)?,
@@ -37,7 +35,6 @@ pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let collection = request.read_optional(RequestDecoder::read_text)?;
     let complete_until =
         request.read_optional(RequestDecoder::read_text)?.map(Timestamp::parse).transpose()?;
-    // `check_answer_of` also requires this collection, and completeness up to the time `complete_until`.
     Ok(encode_checked_answer(&blockdb::check_answer_of(
         answer,
         trust.keys(),
@@ -50,8 +47,6 @@ pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
 
 /// Writes the plain fields as a report, then the filter, and then the records.
 fn encode_checked_answer(checked: &CheckedAnswer) -> ResponseWriter {
-    // `covered` is the number of leaves for which the result is complete, and `statement_seq` the position of the
-    // map commitment. `replaces` describes the earlier log of this name.
     let report = serde_json::json!({
         "origin": checked.origin,
         "collection": checked.collection,

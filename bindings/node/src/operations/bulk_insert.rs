@@ -51,7 +51,7 @@ impl BulkInsertStream {
                     Progress { item_count, inserted: result.inserted };
             };
             let items = chunk_receiver.take().into_iter().flatten().flatten();
-            // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
+            // A pause commits the items so far, even if their batch is not full.
             collection.insert_incoming(items, options, &mut on_commit)
         };
         // The caller may have dropped the import.

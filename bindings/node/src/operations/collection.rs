@@ -56,9 +56,7 @@ pub fn execute(
             let key = request.read_text()?;
             let revision = request.read_optional(RequestDecoder::read_number)?;
             let as_of = request.read_log_bound()?;
-            // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
             let warnings = collection.warnings_at(as_of)?;
-            // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
             let response = NativeResponse::from(collection.get_given(key, revision, as_of)?);
             if warnings.is_empty() { response } else { response.with_warnings(&warnings.into()) }
         }
@@ -109,7 +107,6 @@ pub fn execute(
         }
         "find" => {
             let warnings_sink = QueryWarnings::default();
-            // `find_as` takes a complete query. `tallying` counts the values that it cannot compare or sort.
             let matches = collection.find_as(request.query()?).tallying(&warnings_sink).iter()?;
             page_or_cursor(matches, warnings_sink)
         }
@@ -174,7 +171,6 @@ pub fn execute(
         }
         "consistency" => {
             let proof = collection.consistency(request.read_number()?, request.read_number()?)?;
-            // `held_size` is the size of the checkpoint that the client holds.
             let writer = ResponseWriter::new().number(proof.held_size);
             proof.path.iter().fold(writer, |writer, hash| writer.bytes(hash)).into()
         }
@@ -202,12 +198,10 @@ pub fn execute(
             let filter = request.document()?;
             let options = ProveFindOptions {
                 history: request.read_flag()?,
-                // With `totals`, the proof has the number of matches and their sum instead of the records.
                 totals: request.read_flag()?,
                 sum: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
                 as_of_seq: request.read_optional(RequestDecoder::read_number)?,
                 since: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
-                // With `last`, an existing map commitment is used, and nothing is written.
                 last: request.read_flag()?,
             };
             ResponseWriter::new().bytes(&collection.prove_find(filter, &options)?).into()

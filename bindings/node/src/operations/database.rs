@@ -63,7 +63,6 @@ pub fn execute_database_operation(
         "verify" => {
             let options = VerifyOptions {
                 collection: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
-                // `against` has stored checkpoints, and `expect` a stored proof. The logs must still contain them.
                 against: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
                 expect: request.read_optional(RequestDecoder::bytes)?.map(<[u8]>::to_vec),
                 from_block: request.read_optional(RequestDecoder::read_number)?,
@@ -82,7 +81,6 @@ pub fn execute_database_operation(
                 collection: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
                 verifier_key: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
                 endpoint: request.read_optional(RequestDecoder::read_text)?.map(str::to_owned),
-                // `evidence` is the path prefix of the files that are written if a log contradicts a checkpoint.
                 evidence: request.read_optional(RequestDecoder::output_path)?.map(Into::into),
             };
             ResponseWriter::new().json(&verify_published(db, address, &options)?).into()

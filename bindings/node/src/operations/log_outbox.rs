@@ -32,7 +32,6 @@ pub fn start_outbox(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
         let options = keys.fold(blockdb_storage::options(), |options, key| options.master_key(key));
         let options = durability.iter().fold(options, |options, it| options.durability(*it));
         let options = memory_mb.iter().fold(options, |options, it| options.memory_mb(*it));
-        // `shared` lets other processes use the folder at the same time, as local clients of its owner.
         blockdb_server::shared(options)?.open(&address)
     });
     let target = LogTarget {
@@ -53,7 +52,6 @@ pub fn execute(
 ) -> Result<NativeResponse> {
     let is_done = match operation {
         "add" => outbox.add(&request.document()?)?,
-        // `LogCall` waits only while the database makes progress.
         "flush" => outbox.begin_flush(FlushTimeout::LogCall).block_until_done(),
         "end" => {
             outbox.close(None);

@@ -108,7 +108,6 @@ fn is_single_rpc(request: &[u8]) -> Result<bool> {
             let _key = decoder.read_text()?;
             let _revision = decoder.read_optional(RequestDecoder::read_number)?;
             // A read of the past first asks whether the server supports it, and blocks meanwhile.
-            // `LogBound::Open` means that no moment is given, so the present is read.
             decoder.read_log_bound()? == LogBound::Open
         }
         _ => false,

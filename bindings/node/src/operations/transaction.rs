@@ -14,15 +14,14 @@ pub fn execute(
     mut request: RequestDecoder<'_>,
 ) -> Result<NativeResponse> {
     Ok(match operation {
-        // `commit_now` is the commit for callers that only borrow the transaction.
         "commit" => ResponseWriter::new().json(&tx.commit_now()?).into(),
         "id" => ResponseWriter::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
             ().into()
         }
-        // `enter` and `leave` mark the thread that runs the transaction's function, so that its other calls are
-        // refused instead of waiting for the transaction's locks. Only `blockdb/sync` uses them.
+        // While a thread runs the transaction's function, its other calls are refused instead of waiting for the
+        // transaction's locks. Only `blockdb/sync` needs this.
         "enter" => {
             tx.enter();
             ().into()
@@ -38,7 +37,6 @@ pub fn execute(
                 None => ().into(),
             }
         }
-        // `again` begins a new attempt after a conflict or a deadlock, with the age of this transaction.
         "again" => NativeResponse::Resource(NativeObject::Transaction(tx.again()?)),
         _ => return Err(unknown_operation_error(operation)),
     })
@@ -79,7 +77,6 @@ pub fn execute_on_collection(
         "scan" => {
             let range = request.key_range()?;
             let limit = request.read_optional(RequestDecoder::read_number)?;
-            // `LogBound::Open` means that no moment is given, so the present is read.
             if request.read_log_bound()? != LogBound::Open {
                 return Err(Error::invalid("a transaction cannot read an earlier point in time"));
             }
@@ -87,7 +84,6 @@ pub fn execute_on_collection(
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "find" => {
-            // `find_as` runs a query that is already parsed.
             let records = collection.find_as(request.query()?).iter()?;
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }

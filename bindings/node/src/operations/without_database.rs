@@ -70,7 +70,6 @@ fn open(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     if let Some(checkpoint_state_file) = request.read_optional(RequestDecoder::output_path)? {
         options = options.state(checkpoint_state_file);
     }
-    // `wait_ms` is how long to wait while another process has the database open for writing.
     if let Some(wait_ms) = request.read_optional(RequestDecoder::read_number)? {
         options = options.wait_ms(wait_ms);
     }
@@ -129,7 +128,6 @@ fn check_receipt(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
         }
     };
     require_collection(request.read_optional(RequestDecoder::read_text)?, &checked.collection)?;
-    // `size` counts the leaves of the checkpoint, and `replaces` names the log that this one has replaced.
     let mut writer = ResponseWriter::new()
         .text(&checked.origin)
         .number(checked.size)

@@ -45,7 +45,6 @@ impl DescribeCommand {
             }
             vec![field.path, types, field.count.to_string()]
         };
-        // `complete` means that the sample has all records and all their fields.
         let count_heading = if sample.complete {
             "records".to_owned()
         } else {

@@ -51,7 +51,6 @@ impl DropCommand {
             warn_if_forwarded(db, &[&self.name], cli);
             Ok(tombstone)
         })?;
-        // `erased` means that no file of the database contains the documents any more.
         if self.purge && !tombstone.erased {
             print_note(
                 output.format(),

@@ -55,7 +55,6 @@ impl SchemaCommand {
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        // `act` is the subcommand.
         match &self.act {
             SchemaOp::Set { name, file } => {
                 let schema = read_schema(file)?;
@@ -63,7 +62,6 @@ impl SchemaCommand {
                     let collection = db.collection(name);
                     let version = collection.set_schema(&schema)?;
                     let info = collection.describe()?;
-                    // `is_followed` means that change data capture fills the collection from a PostgreSQL table.
                     if info.settings.is_followed() {
                         data_subject::mark_renamed_personal_columns(db, name, false, cli);
                     }

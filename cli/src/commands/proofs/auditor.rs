@@ -232,7 +232,6 @@ impl AuditorInitArgs {
         if let Some(address) = &address {
             // A wrong key or address would leave an alarm in the folder.
             let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), path);
-            // `connect` has the options for a server, and `open` those for a folder.
             options.connect = address.connect_options()?;
             options.open = cli.options()?;
             let database_keys = VerifierKeys::parse(&options.open_database()?.verifier_key()?)?;
@@ -289,7 +288,7 @@ pub fn keys_for_database_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Optio
         "the auditor's folder has another address, so it is compared but not changed",
     );
     let mut keys = trusted_keys.clone();
-    // A `successor` is the log that has replaced this one. Only the checkpoints of current logs are kept.
+    // Only the checkpoints of logs that were not replaced are kept.
     keys.retain_checkpoints(|it| {
         trusted_keys.successor(LogName::of(&it.checkpoint.origin)).is_none()
     });
@@ -306,7 +305,6 @@ pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> Co
             Code::Unverified,
             "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",
         ),
-        // `OtherHistory` means that the log in the file contradicts a checkpoint that the auditor has verified.
         Some(Reason::OtherHistory) if folder.database_address().is_some() => Error::because(
             Reason::OtherHistory,
             "the file is of another history than the one that you have verified; `blockdb verify` shows whether a restore or a drop \

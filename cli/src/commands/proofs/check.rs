@@ -158,7 +158,6 @@ impl CheckCommand {
     /// `--since` as the beginning of a period. A file with such a name still counts if it is a checkpoint.
     fn period_start(&self) -> Option<PeriodBound> {
         let since = self.since.as_deref()?;
-        // A `PeriodBound` is one end of a period, as the user wrote it.
         let start = PeriodBound::parse(since.to_str()?).ok()?;
         (!since.is_file() || read_checkpoint(since).is_err()).then_some(start)
     }
@@ -255,7 +254,6 @@ impl CheckCommand {
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: self.witnesses,
-            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         };
         let bytes = &match proof {
@@ -298,12 +296,10 @@ impl CheckCommand {
             .as_ref()
             .zip(signed_note.as_ref().ok())
             .is_some_and(|(it, note)| it.has_checkpoint_for(note));
-        // `receipt` verifies the receipt against the keys and the requirements of the party that checks.
         let assessment_result =
             Reader { has_state, ..request.checking_party }.receipt(request.bytes, request.options);
         let checked =
             assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
-        // `Reason::OtherQuestion` means that the file is for another query, collection or key than required.
         let mut checked = checked.map_err(|error| match error.reason() {
             Some(Reason::OtherQuestion) => CommandFailure::Alarm(error),
             _ => CommandFailure::from_receipt_error(error),
@@ -317,7 +313,6 @@ impl CheckCommand {
                 existed_before = Some(time);
             }
             if let Some(state) = &state {
-                // The receipt's `since` is a consistency proof. `replaced_log` names the earlier log that this one replaces.
                 let proof = receipt.since.as_ref();
                 let replaced_log = checked.replaces.as_ref();
                 let checkpoint_relation = state.compare_and_store(
@@ -346,8 +341,6 @@ impl CheckCommand {
 
     /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
     fn suggest_prove_command(&self, checked: &Checked, output: &Output) {
-        // `deciding` is the finding that determines the verdict, and `standing` is its status.
-        // `CheckStatus::Open` is neither proven nor refuted.
         let missing_proof =
             checked.assessment.deciding().filter(|it| it.standing == CheckStatus::Open);
         if self.origin.is_some()
@@ -467,7 +460,6 @@ impl StoredCheckpoints {
     ) -> CommandResult<Option<CheckpointRelation>> {
         let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
         let mut unproven_size = None;
-        // `held` returns the stored checkpoint of a log. `observe` compares a new one with it, and stores the larger.
         let is_new_origin = self.trust.held(&origin).is_none();
         let observed =
             self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
@@ -487,7 +479,6 @@ impl StoredCheckpoints {
         match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
-                    // `add_required` adds a finding that counts for the verdict. `relation` puts the comparison into words.
                     assessment.add_required(
                         "history",
                         CheckStatus::Proven,

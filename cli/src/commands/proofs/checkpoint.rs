@@ -62,6 +62,5 @@ pub fn needs_signing(db: &Db, name: &str) -> Result<bool> {
     let last_checkpoint = collection.last_checkpoint()?.as_deref().map(parse_note).transpose()?;
     let size = collection.describe()?.size;
     let is_covered = last_checkpoint.is_some_and(|checkpoint| checkpoint.size == size);
-    // `is_beside_writer` means that another process was writing when the folder was opened read-only.
     Ok(!is_covered || db.is_beside_writer())
 }

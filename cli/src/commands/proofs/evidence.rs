@@ -168,7 +168,6 @@ impl EvidenceCommand {
         let warnings = match self.period.is_unbounded() && !self.all_revisions {
             true => collection.warnings_at(as_of)?,
             false => collection.warnings_between(
-                // `LogBound::Open` means no bound.
                 start_time.map_or(LogBound::Open, LogBound::from),
                 end_time.map_or(as_of, LogBound::from),
             )?,
@@ -235,7 +234,6 @@ impl EvidenceCommand {
     ) -> CommandResult<blockdb_evidence::Evidence> {
         let collect = |db: &Db| {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
-            // `collect_for_recipient` gathers the records and their proofs so that the check of this recipient accepts the file.
             collect_for_recipient(db, &self.name, selection, now, proof_recipient(db, keys))
         };
         let with_printed_notes = |db: &Db, evidence| self.print_notes(db, selection, evidence, cli);
@@ -341,7 +339,6 @@ impl EvidenceCommand {
         }
         if evidence.is_ok() || has_no_match {
             print_type_mismatch_notes(&selection.find(&collection)?, cli.output);
-            // `is_beside_writer` means that another process was writing when the folder was opened read-only.
             if db.is_beside_writer() {
                 print_note(
                     cli.output,

@@ -68,7 +68,6 @@ pub struct ProveCommand {
 impl ProveCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let output_path = self.out.as_deref().filter(|output_path| *output_path != Path::new("-"));
-        // `question` has the options that ask for a completeness proof.
         let Some(key) = self.key.as_deref().filter(|_| !self.question.wants_completeness_proof())
         else {
             return self.prove_completeness(cli, output_path, output);
@@ -126,7 +125,6 @@ impl ProveCommand {
             let recipient = proof_recipient(db, keys.as_ref());
             recipient.issue_receipt(&db.collection(&self.name), key, options).map_err(|error| {
                 match error.code() {
-                    // `is_beside_writer` means that another process was writing when the folder was opened read-only.
                     Code::NotFound if db.is_beside_writer() => error.note(
                         "another process has the database open, and this command only sees the \
                          records in closed blocks",

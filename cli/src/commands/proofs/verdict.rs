@@ -70,7 +70,6 @@ fn print_rows(
     }
     let lines = assessment.lines();
     let mut rows = first_rows;
-    // `rank` is the severity of the worst finding about the topic.
     rows.extend(
         lines.iter().map(|it| (it.topic.as_str(), format!("{}: {}", it.rank.label(), it.text))),
     );
@@ -94,7 +93,6 @@ pub fn exit_outcome(output: &mut Output, assessment: &Assessment) -> CommandResu
     for warning in assessment.warnings().filter(|_| output.is_json() || !output.is_terminal()) {
         print_note(output.format(), &warning.text);
     }
-    // `Alarm` is a failure whose error has its own advice.
     assessment.to_result().map_err(CommandFailure::Alarm)?;
     Ok(flush_result?)
 }

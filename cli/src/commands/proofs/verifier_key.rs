@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::Host;
-// A verifier key is written as one line of text, so its type is called `Line` here.
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};
 use blockdb_transfer::files::check_output_path;
@@ -138,7 +137,6 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
     };
     let mut log_keys_by_origin = Vec::new();
     for name in names {
-        // `logs` returns the keys that may sign checkpoints of this origin, with the origin as their name.
         log_keys_by_origin.extend(keys.logs(&db.collection(&name).origin()?));
     }
     Ok(log_keys_by_origin)
@@ -147,7 +145,6 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
 /// Prints one key per line.
 pub fn print_keys(output: &mut Output, keys: &[Line]) -> CommandResult {
     for key in keys {
-        // `until` is the largest checkpoint size for which a revoked key is still trusted.
         match (output.is_json(), key.until()) {
             (true, _) => output.write_object(&key_json(key))?,
             (false, None) => output.write_line(&key.to_string())?,

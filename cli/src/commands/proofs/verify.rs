@@ -129,8 +129,6 @@ impl VerifyCommand {
         };
         if let Err(error) = &comparison {
             let is_failed = error.code() == Code::IntegrityViolation;
-            // `add_required` adds a finding that counts for the verdict, and `add_notice` one that does not.
-            // `CheckStatus::Open` means neither proven nor refuted.
             report.assessment.add_required(
                 "history",
                 if is_failed { CheckStatus::Failed } else { CheckStatus::Open },
@@ -276,7 +274,6 @@ impl VerifyCommand {
                 options.verifier_keys = Some(keys);
                 let mut audit = folder.audit(monitor_options, options, progress)?;
                 let report = std::mem::take(&mut audit.report);
-                // `again` clones an error.
                 let db = audit.database.as_ref().cloned().map_err(Error::again);
                 return Ok(Verification {
                     report,
@@ -364,7 +361,6 @@ impl Verification {
 /// Reads a file with one or more checkpoints.
 fn read_checkpoints(path: &Path) -> Result<String> {
     let text = input::read_text(path, "checkpoint")?;
-    // A `KeptCheckpoint` is one that the user has stored, and that the log must continue.
     let checkpoints = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
         let name = input_display_name(path).display();
         Error::invalid(format!("{name} is not a checkpoint, or it is damaged: {}", error.detail()))

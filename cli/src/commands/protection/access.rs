@@ -172,7 +172,6 @@ fn parse_grant(text: &str) -> Result<Grant> {
     let (permissions, pattern) = text.split_once('@').unwrap_or((text, "*"));
     let permissions =
         permissions.split(',').map(|word| Permission::parse(word.trim())).collect::<Result<_>>()?;
-    // `may` has the permissions, and `on` the pattern of the collections to which they apply.
     Ok(Grant { may: permissions, on: CollectionPattern::parse(pattern)? })
 }
 

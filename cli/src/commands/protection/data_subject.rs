@@ -74,7 +74,6 @@ pub fn erase(
     );
     let searched = report.collections.iter().map(|result| result.collection.as_str());
     let names = searched.chain(report.not_searched.iter().filter_map(|it| it.split(' ').next()));
-    // `on` has the patterns of the collections to which the search was limited.
     check_scope(options, &report.on, &names.collect::<Vec<_>>(), output)?;
     match report.outcome {
         SubjectOutcome::Incomplete => {
@@ -219,7 +218,6 @@ pub fn export(
             &format!("{count} records with the identifier in another letter case were left out"),
         );
     }
-    // `mentions` counts the records that have the identifier only in their key or as a part of a marked field.
     if page.mentions > 0 {
         let location = "in their key or within a marked field";
         print_note(

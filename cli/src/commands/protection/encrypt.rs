@@ -78,7 +78,7 @@ impl EncryptCommand {
 pub fn print_status(output: &mut Output, status: EncryptionStatus) -> CommandResult {
     Ok(output.write_list(&[status], &HEADINGS, |status| {
         let encrypted_text = if status.is_encrypted { "yes" } else { "no" };
-        // `master_key` is the id of the key, and not the secret.
+        // The report has only the id of the master key, and not the secret.
         let master_key_id = status.master_key.clone().unwrap_or_default();
         // The files of a database are counted only after its encryption has begun.
         let format_remaining =

@@ -57,7 +57,6 @@ pub struct EraseCommand {
 
 /// Warns that erased data can come back, if the collection `name` follows a PostgreSQL table.
 pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
-    // `is_followed` means that the collection captures the changes of a PostgreSQL table.
     if db.collection(name).describe()?.settings.is_followed() {
         print_note(
             cli.output,

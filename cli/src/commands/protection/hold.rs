@@ -89,7 +89,6 @@ impl HoldCommand {
                 let held_count = cli.run_with_write_access(|db| {
                     db.collection(name).hold(hold, &keys, filter.as_ref())?;
                     let holds = db.collection(name).holds()?;
-                    // `records` is the number of protected records. It is `None` if they could not be counted.
                     let held_count =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
                     if let Some(filter) = filter.as_ref().filter(|_| held_count.is_some()) {
@@ -145,7 +144,6 @@ impl HoldCommand {
                 Ok(output.write_list(&holds, &HEADINGS, hold_row)?)
             }
             HoldOp::Due { name, days } => {
-                // `due` counts the records that have expired, or that expire within this number of days.
                 Ok(output.write_object(&cli.open_for_reading()?.collection(name).due(*days)?)?)
             }
         }

@@ -276,7 +276,7 @@ impl KeyPairRow {
         let format_time = |us: i64| Timestamp::from_micros(us).to_string();
         KeyPairRow {
             number: pair.number,
-            // `log` is the pair's key for checkpoints. A pair signs until the `overlap_until_us` of its successor.
+            // A pair signs until the `overlap_until_us` of its successor.
             id: format!("{:08x}", pair.log.id()),
             created_at: format_time(pair.created_us),
             overlap_until: next.map(|next| format_time(next.overlap_until_us)),

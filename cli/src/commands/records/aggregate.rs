@@ -128,14 +128,12 @@ impl AggregateCommand {
             distinct: rejoin_field_paths(&self.distinct),
             sort: rejoin_field_paths(&self.sort),
             limit: self.limit,
-            // `moment` has the options that select an earlier state of the collection.
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
             all_revisions: self.all_revisions,
         };
         // Run the query, and print notes about records that it may have missed.
         let warning_sink = QueryWarnings::default();
-        // `aggregate_tallying` also counts the records whose values it cannot compare or add.
         let groups = collection.aggregate_tallying(&query, &warning_sink)?;
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
@@ -234,7 +232,6 @@ fn csv_cells(columns: &[Column], group: &Document) -> Result<Vec<String>> {
     let format_cell = |path: &str| {
         let value = group.get(path)?.unwrap_or_default();
         // A negative amount is not a formula. With an apostrophe, a spreadsheet could not compute with it.
-        // `Coercion::Number` converts numbers and decimal text, and returns null for all other values.
         let is_amount = !path.starts_with("by.") && !Coercion::Number.coerce(&value).is_null();
         Ok(value.as_str().filter(|_| is_amount).map_or_else(|| text_of(&value), str::to_owned))
     };

@@ -139,7 +139,6 @@ fn terminal_lines(change: &Change) -> serde_json::Result<Vec<String>> {
                 format!("  + {name}: {}", to_json(after.as_ref().unwrap_or(&Value::Null))?)
             }
         };
-        // `migrated` means that a migration of the followed PostgreSQL table has changed the field.
         if field.migrated {
             line += "  (migration)";
         } else if Some(field.revision) != change.revision {

@@ -177,7 +177,6 @@ fn print_report(
     seconds: f64,
     output: &mut Output,
 ) -> std::io::Result<()> {
-    // `next` is the position after which a later export continues.
     let ExportReport { exported, next, .. } = report;
     if output.is_json() {
         return output

@@ -77,7 +77,6 @@ impl FindCommand {
         let warning_sink = QueryWarnings::default();
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
-        // `tallying` counts the values that the query cannot compare or sort.
         let find = collection.find(filter.clone())?.tallying(&warning_sink);
         let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);

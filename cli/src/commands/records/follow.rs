@@ -161,7 +161,6 @@ fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> Co
             return Err(Error::new(Code::NotFound, detail).into());
         }
     };
-    // `recorded` means that the database has the history of this slot, and has recorded its end.
     if !removed.recorded {
         let message = "this database does not have the history of the slot, so its end is not recorded; \
                         in the one that has it, follow reports a gap";
@@ -208,8 +207,7 @@ impl CompareCommand {
                     .map_err(|error| Error::storage("write", "standard output".as_ref(), error))
             })
         })?;
-        // `pending` rows have changes that are still in the slot. `unfollowed` counts selected tables that are not
-        // followed now. Neither were compared.
+        // Neither pending rows nor tables that are not followed were compared.
         let Comparison { rows, tables, differences, erased, pending, unfollowed, .. } = totals;
         if erased > 0 {
             print_note(

@@ -37,13 +37,10 @@ impl GetCommand {
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let as_of = self.moment.to_bound()?;
-        // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
-        // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let found = collection.get_given(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
             (Some(record), _) => output.write_record(&record),
-            // `LogBound::Open` means that no moment is given, so the present was read.
             (None, None) if as_of != LogBound::Open => {
                 let detail = format!("key {:?} in {:?} did not exist then", self.key, self.name);
                 Err(Error::new(Code::NotFound, detail).into())
@@ -114,7 +111,6 @@ impl HistoryCommand {
                         Ok(_) => key_not_found_error(cli, name, key).into(),
                     });
                 }
-                // `committed` is the time of PostgreSQL's commit.
                 let source_time = |record: &Record| {
                     committed(&record.document).ok().flatten().filter(|_| is_followed)
                 };
@@ -128,11 +124,9 @@ impl HistoryCommand {
             (Some(name), None) => {
                 let collection = db.collection(name);
                 let resolve_bound = |bound| {
-                    // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
                     if is_followed { collection.position_at(bound) } else { Ok(bound) }
                 };
                 let records = collection.changes(resolve_bound(after)?, resolve_bound(until)?)?;
-                // The record `GAPS_KEY` lists the gaps of the capture, and is not a row of the table.
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
                 output.write_records_with(
@@ -269,7 +263,6 @@ fn with_source_author(record: Record) -> Result<Record> {
 pub(super) fn follower_state_collections(db: &Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
-        // `journal` returns the name of the state collection of the follower that owns this collection.
         journals.extend(db.collection(&info.name).follower_journal_name()?);
     }
     Ok(journals)

@@ -91,7 +91,6 @@ impl UnusualCommand {
                 );
             }
         }
-        // `coarse_groups` counts the quiet groups that were only judged per day, because there are too many groups.
         if report.coarse_groups > 0 {
             let groups = pluralize(report.coarse_groups, "quiet group");
             let message = format!(

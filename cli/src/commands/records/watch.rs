@@ -48,7 +48,6 @@ impl WatchCommand {
         // An event can be committed at any time after it has happened.
         let end_time = end_time.filter(|_| self.period.time_field().is_none());
         let (mut after, until) = self.period.log_range(self.after)?;
-        // `LogBound::Open` means that no start is given.
         if let (LogBound::Open, Some(end_time)) = (after, end_time) {
             if end_time < now() {
                 let detail = format!(
@@ -97,7 +96,6 @@ impl WatchCommand {
         // The feed may not have delivered all records of the period yet.
         let filter =
             blockdb_transfer::period::parse_filter_for(&collection, &filter.unwrap_or_default())?;
-        // `refreshed` opens a read-only folder again, so that it shows the newest records.
         for record in db.refreshed()?.collection(&self.name).changes(after, until)? {
             let record = record?;
             if filter.accepts_record(&record.encoded())? {

@@ -119,7 +119,6 @@ impl GroupOp {
             Self::Groups { collection } => {
                 let mut status = client.send(&GroupAdminRequest::ListGroups(collection.clone()))?;
                 if let Some(name) = collection {
-                    // `places` has the placements of collections: the group of each, and its running move.
                     status.places.retain(|placement| placement.collection == *name);
                 }
                 status
@@ -179,7 +178,6 @@ impl GroupOp {
 fn is_changing(group: &GroupStatus) -> bool {
     let has_membership_changes =
         group.group > 0 && !(group.joining.is_empty() && group.leaving.is_empty());
-    // `silent` lists the voters that do not respond.
     !group.is_complete && (group.silent.is_empty() || has_membership_changes)
 }
 
@@ -336,7 +334,6 @@ impl PollBackoff {
 }
 
 fn describe_placement(placement: &PlaceStatus) -> String {
-    // `obstacle` is what delays the running move, and `failure` is why the last move was given up.
     let PlaceStatus { collection, group, phase, obstacle, failure, .. } = placement;
     let state = match placement.moves_to {
         Some(to) => format!("moves from group {group} to group {to} ({phase})"),
@@ -380,7 +377,6 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> CommandResult {
         ]
     });
     output.write_rows(&GROUP_TABLE_HEADINGS, rows.collect())?;
-    // With `spreads`, each new collection moves to the group with the fewest collections.
     let spread_note =
         status.spreads.then(|| "new collections are spread over the groups".to_owned());
     let problems = status.problems.iter().map(|problem| format!("! {problem}"));

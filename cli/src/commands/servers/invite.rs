@@ -78,7 +78,6 @@ impl InviteArgs {
         lines.push(
             "Give clients all addresses, so that they continue when a node fails:".to_owned(),
         );
-        // `report.urls` is one text: the client URLs of all nodes, separated by commas.
         lines.push(format!("  {}", report.urls));
         Ok(lines.iter().try_for_each(|line| output.write_line(&escape_control_chars(line)))?)
     }

@@ -50,11 +50,10 @@ pub fn recover_waiting_groups(
     let mut groups_needing_export = Vec::new();
     for group in waiting_groups {
         let erasures = erasures.map(str::to_owned);
-        // `gives_up` is `--give-up`: it accepts the loss of collections, or of records that only one copy has.
         let mut request =
             RecoverGroupRequest { group, confirmed: false, gives_up: false, erasures };
         let mut recovery_report = recover_group(&urls, &request, &options)?;
-        // `node` is the node with the best replica. It is absent if no replica responds.
+        // No node is named if no replica responds.
         if recovery_report.node.is_none() {
             groups_without_replica.push(group.to_string());
         } else if recovery_report.deletes_records {
@@ -119,7 +118,6 @@ fn print_recovery_report(
     recovery_report: &RecoverGroupResponse,
     output: &mut Output,
 ) -> CommandResult {
-    // `term` and `entry` are the term and the index of the last entry in a replica's Raft log.
     let replicas = recovery_report.replicas.iter().map(|it| match it.term.zip(it.entry) {
         Some((term, entry)) => vec![it.node.to_string(), term.to_string(), entry.to_string()],
         None => vec![it.node.to_string(), "no response".to_owned(), String::new()],

@@ -120,7 +120,6 @@ impl ServeCommand {
             auth: self.auth,
             insecure: self.insecure,
         };
-        // `names_server_folder` means that the user has named a folder of `blockdb init`, not its database.
         if sources.file.is_none() {
             sources.file = folder_settings_file(cli, &sources)?;
         } else if cli.names_server_folder {

@@ -129,7 +129,6 @@ impl ArchiveCommand {
             print_note(cli.output, text);
         }
         Ok(output.write_list(&rows, &HEADINGS, |ArchiveRow { collection, archive }| {
-            // `size` is the number of archived leaves, and `until` the end time of the last archived block.
             let [leaf_count, bytes, local_bytes] =
                 [archive.size, archive.bytes, archive.local_bytes].map(|it| it.to_string());
             vec![
@@ -180,7 +179,6 @@ impl ArchiveCommand {
 
     /// `settings` with the values of the flags.
     fn apply_flags(&self, settings: ArchiveSettings) -> CommandResult<ArchiveSettings> {
-        // The setting `place` is the folder or bucket of the archive.
         let location = match &self.to {
             Some(folder) if !folder.contains("://") => normalized_absolute_path(folder)?,
             url => url.clone().unwrap_or(settings.place),

@@ -164,7 +164,7 @@ fn print_verification_report(
     output.flush()?;
     let location = &report.place;
     if report.faults.is_empty() {
-        // `master_key` is the id of the key, not the secret.
+        // The report has only the id of the master key, and not the secret.
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
         print_note(
             output.format(),
@@ -172,7 +172,6 @@ fn print_verification_report(
         );
         return Ok(());
     }
-    // `not_marked` is the reason why the damage could not be recorded in the backup for a later repair.
     let advice = match &report.not_marked {
         None => "the next backup repairs it from the database: run `blockdb backup DIR`, or `blockdb backup --now` for a server, and \
                  verify it again. If the repair fails, back up to a new destination"
@@ -182,7 +181,6 @@ fn print_verification_report(
              destination"
         ),
     };
-    // `Alarm` is a failure with the exit status for damage. Its error already has the advice.
     Err(CommandFailure::Alarm(Error::new(
         Code::Corrupt,
         format!("the backup in {location} is damaged; {advice}"),

@@ -46,7 +46,6 @@ impl RepairCommand {
         )?;
         let mut lost_count = 0;
         for collection in &report.collections {
-            // `corrected` is the number of wrong bytes that were corrected in the ledger.
             if collection.corrected > 0 {
                 let bytes = count_with_noun(collection.corrected, "wrong byte");
                 print_note(
@@ -77,7 +76,6 @@ impl RepairCommand {
 
 /// One line for a damaged range of the ledger: its collection, sequence numbers and keys.
 fn describe_loss(collection: &str, lost_range: &LostLeaves) -> String {
-    // `leaves` is the number of lost leaves, and `what` describes the damage.
     let LostLeaves { first_seq, leaves, keys, file, offset, what } = lost_range;
     let seqs = match leaves {
         1 => format!("record {first_seq}"),

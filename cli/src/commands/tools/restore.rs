@@ -183,13 +183,10 @@ impl RestoreCommand {
             let text = "legal holds and retention rules that were set after this time are lost; set them again";
             print_note(cli.output, text);
         }
-        // `since` has sentences about what was left out, erased, purged or revoked after the restored state.
         report.since.iter().for_each(|message| print_note(cli.output, message));
-        // `lacks` names the groups, collections and documents that a partial restore could not bring back.
         if let Some(missing) = &report.lacks {
             print_note(cli.output, &format!("this state is partial: it lacks {missing}"));
         }
-        // `can_have_objects` means that a collection is large enough for the original to have archived a part.
         if report.can_have_objects {
             let text = "if the original had an archive, its objects stay there, and erasures here do not reach them. When the original is \
                         given up, give this database the same archive; `blockdb archive --clean` then shows how to delete them";

@@ -74,7 +74,6 @@ impl TopCommand {
                 Ok(NextAction::Sample) => {}
                 Err(error) => break Err(error.into()),
             }
-            // `is_beside_writer` means that another process was writing when this one opened the database.
             let sample_result = match db.is_beside_writer() {
                 true => cli.open_read_only_or_connect().and_then(|reopened_db| {
                     db = reopened_db;

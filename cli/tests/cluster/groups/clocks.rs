@@ -36,7 +36,6 @@ fn a_node_with_a_wrong_clock_leads_no_further_group_and_its_times_do_not_spread(
     fixture.run_ok("cluster add-groups 1");
     fixture.run_ok("create b --group 3");
     fixture.retry_until_success("cluster transfer-leader 3");
-    // `plan` has the changes of replicas and leaders that the cluster has yet to make.
     fixture.await_group_status(|status| {
         let has_right_leaders = status.groups[1..].iter().all(|it| ![0, 3].contains(&it.leader));
         status.groups[0].leader == 3 && has_right_leaders && status.plan.is_empty()

@@ -97,7 +97,6 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
     for bank in [2, 0, 1, 2] {
         tx.collection(BANKS[bank]).insert(doc! { "amount": 0 }).unwrap();
     }
-    // `commit_once` commits under a request id, by which a repeated commit is recognised.
     let commit_result = tx.commit_once(&request_id).unwrap();
     for (written_record, bank) in commit_result.records.iter().zip([2, 0, 1, 2]) {
         let record = db.collection(BANKS[bank]).get(&written_record.key).unwrap().unwrap();
@@ -132,7 +131,6 @@ fn feeds_lists_and_results_of_commits_cover_all_groups() {
 fn one_node_with_all_groups_continues_after_the_others_are_lost_for_good() {
     let mut fixture = start_with_accounts();
     (0..2).for_each(|from| transfer(&fixture.db, from));
-    // `places` lists the collections that are moving.
     fixture.await_group_status(|status| status.places.is_empty());
     fixture.cluster.terminate_all();
     let stdout = fixture.shell.run_ok("blockdb --db node-2/data --output json cluster recover");

@@ -127,7 +127,6 @@ fn no_node_is_replaced_during_its_maintenance_or_while_many_are_silent() {
 
     fixture.cluster.join_and_await_role("voter");
     fixture.cluster.join_and_await_role("voter");
-    // `balanced_plan` has the steps that balancing the cluster would still take.
     let initial_status = fixture
         .await_group_status(|status| is_healed(status, 5) && status.balanced_plan.is_empty());
     let voters = |status: &GroupsResponse| -> Vec<Vec<u64>> {

@@ -21,7 +21,6 @@ pub(super) fn start_five_nodes() -> MultiGroupCluster {
     });
     fixture.cluster.join_and_await_role("voter");
     fixture.cluster.join_and_await_role("voter");
-    // `places` lists the collections that are moving.
     fixture.await_group_status(|status| all_groups_complete(status) && status.places.is_empty());
     fixture
 }
@@ -58,7 +57,6 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
     fixture.db.collection("b").insert_many(records).unwrap();
     fixture.await_group_status(|status| status.groups.iter().all(|group| group.leader > 0));
     fixture.cluster.kill(1);
-    // `silent` lists the voters that do not respond.
     fixture.await_group_status(|status| status.groups[1].silent == [1, 2]);
     // A leader counts on a silent replica for some seconds.
     for group in [1, 2] {
@@ -79,7 +77,6 @@ fn a_group_continues_from_its_best_replica_and_lost_nodes_that_return_change_not
 
     // Together they are a majority of the old groups.
     fixture.cluster.start_nodes(&[1, 2]);
-    // `plan` has the changes of replicas and leaders that the cluster has yet to make.
     fixture.await_group_status(|status| all_groups_complete(status) && status.plan.is_empty());
     for node in 1..=5 {
         let db = Db::connect(&fixture.cluster.url(node)).unwrap();

@@ -149,7 +149,6 @@ fn settings_indexes_holds_and_erasures_move_with_a_collection() {
     }
     // The groups that the collection has left must not keep what is erased afterwards.
     fixture.run_ok("erase users eve --reason asked --yes");
-    // `places` lists the collections that are moving.
     fixture.await_group_status(|status| status.places.is_empty());
     fixture.verify();
     fixture.cluster.terminate_all();

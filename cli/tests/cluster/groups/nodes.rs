@@ -19,7 +19,6 @@ fn groups_of(status: &GroupsResponse, node: u64) -> Vec<u32> {
 }
 
 fn is_balanced_and_complete(status: &GroupsResponse) -> bool {
-    // `plan` has the changes of replicas and leaders that the cluster has yet to make.
     status.plan.is_empty() && status.groups.iter().all(|group| group.is_complete)
 }
 

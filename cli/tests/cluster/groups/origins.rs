@@ -126,9 +126,7 @@ fn a_witness_and_a_monitor_follow_a_log_through_several_recoveries_that_lose_not
     let witness_key = keys.lines().next().unwrap();
     // Both see the first two logs. They miss the third one, and then see the fourth.
     for (is_seen, loses_replica) in [(true, true), (true, true), (false, true), (true, false)] {
-        // `places` lists the collections that are moving.
         let is_settled = |status: &GroupsResponse| {
-            // `is_complete` means that the group has a leader, and that all its planned replicas respond.
             status.groups.iter().all(|it| it.is_complete) && status.places.is_empty()
         };
         let voters = fixture.await_group_status(is_settled).groups.remove(3).voters;

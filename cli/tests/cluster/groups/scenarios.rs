@@ -18,7 +18,6 @@ fn expected_responses(scenario: &Scenario) -> Vec<Vec<String>> {
     let db = Db::open(&data).unwrap();
     let options = Options::new().verifier_key(&db.verifier_key().unwrap());
     db.close().unwrap();
-    // `state` names the file that stores the last verified checkpoint of each log.
     let db = options.state(folder.path().join("state")).open(&data).unwrap();
     let mut runner = ScenarioRunner::new(&db, folder.path());
     let mut sealed_ids = BTreeSet::new();

@@ -50,7 +50,6 @@ fn no_record_is_written_under_an_earlier_key_and_encrypt_drops_this_key() {
     let shell = &fixture.shell;
     let users = db.collection("users");
     let second_key = new_key();
-    // `files_left` counts the files that the earlier master key can still open.
     assert!(
         db.database().encryptor().rotate_master_key(second_key.clone()).unwrap().files_left > 0
     );

@@ -76,7 +76,6 @@ impl RunningCommand {
 }
 
 fn open_shared_with(folder: &Path, options: Options) -> blockdb::Result<blockdb::Db> {
-    // `shared` lets the database share its folder with other processes.
     blockdb_server::shared(options).unwrap().open(folder)
 }
 

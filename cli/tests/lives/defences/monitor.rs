@@ -62,7 +62,6 @@ impl Monitor {
             VerifierKeys::parse(view.verifier_keys)?,
             folder.join("memory"),
         );
-        // `patience` is the time after which a missing server or log is an alarm.
         options.missing_timeout = Duration::ZERO;
         options.clock = Arc::new(SimClock::new(view.now_us));
         options.backup_folder = self.has_backup_copy.then(|| folder.join("copy"));

@@ -41,7 +41,6 @@ impl Defence for Publisher {
             if view.model.is_some() {
                 self.runtime.block_on(publish_signed_checkpoint(&object_store, &note))?;
             }
-            // `PublishedCheckpoints` has the checkpoints in the folder. Its check compares the logs of the database with them.
             let published = PublishedCheckpoints::list(&address, &options)?;
             let evidence_folder = self.folder.path().join("evidence");
             Ok(published.check(&db, Some(name), Some(&keys), evidence_folder).map(drop))

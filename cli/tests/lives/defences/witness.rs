@@ -52,7 +52,6 @@ impl Defence for WitnessDefence {
         view.check_each_collection(|name| {
             let collection = view.running_db.db().collection(name);
             let signing_result =
-                // `check(1)` fails unless at least one witness has signed.
                 collection.ask_witnesses(&witnesses, 1).and_then(|outcome| outcome.check(1));
             let entry = view.model.and_then(|model| model.collections[name].live_records().last());
             if let (Ok(()), Some(entry)) = (&signing_result, entry) {

@@ -28,7 +28,6 @@ fn create_token(life: &mut LifeSimulation) -> CheckResult {
     life.log_detail(format!("{name}: {role} of {collection}"));
     let roles = vec![role.to_owned()];
     let patterns = vec![CollectionPattern::parse(collection)?];
-    // `on` has the collections in which the roles apply.
     let new_token = NewToken { name: name.clone(), roles, on: patterns, ..NewToken::default() };
     let AccessResult::Issued(issued) =
         life.running_db.leader_db().manage_access(&AccessRequest::CreateToken(new_token))?
@@ -113,7 +112,6 @@ fn try_all_calls(life: &mut LifeSimulation) -> CheckResult {
         require_denied("lower the maximum", collection.configure(&changes).map(drop))?;
     }
     for hold in model_collection.holds.keys() {
-        // `release_confirmed` releases a hold even if records then expire at once.
         require_denied("release a hold", collection.release_confirmed(hold))?;
     }
     require_denied("confirm the clock", db.expire(true).map(drop))?;

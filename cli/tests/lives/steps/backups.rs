@@ -46,7 +46,6 @@ pub fn back_up(life: &mut LifeSimulation) -> CheckResult<Backup> {
 /// if it says so.
 pub fn check(life: &mut LifeSimulation, report: &BackupReport) -> CheckResult<Backup> {
     let machine = life.leader_machine();
-    // `referred` counts the records that the backup does not copy, because they are in the archive.
     let has_references = report.referred > 0;
     ensure!(
         !has_references || machine.archive_settings.backups != "copies",

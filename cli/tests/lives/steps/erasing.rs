@@ -40,7 +40,6 @@ pub fn attempt_removal<T>(
     let targets = || model_collection.live_records().filter(|entry| is_target(entry));
     let error = match operation(life) {
         Ok(value) => {
-            // `must_keep` means that a rule certainly protects a record, and `may_keep` that a rule may do so.
             let protected = targets().find(|entry| model_collection.must_keep(entry, now_us));
             ensure!(
                 protected.is_none() && !is_under_legal_hold,

@@ -38,7 +38,6 @@ fn prove(life: &mut LifeSimulation) -> CheckResult {
 
     let keys = VerifierKeys::parse(&life.verifier_keys)?;
     let checked =
-        // `Reader` has the keys that the checking auditor trusts. It reads no bytes.
         PeriodReader::open(&file[..], &keys)?.assess(&Reader::new(&keys), Default::default())?;
     let found = checks::records_by_serial_number(
         PeriodReader::open(&file[..], &keys)?.records(&checked.verdict),

@@ -29,7 +29,6 @@ fn forget_settings(life: &mut LifeSimulation) -> CheckResult {
         "the loss of the tokens raises no alert: {health}"
     );
     let mut config = Config::default();
-    // `give_up` lists the protections that the operator turns off on purpose.
     config.server.give_up = vec![Protection::Tokens];
     for config in [config, Config::default()] {
         let health = serve_and_fetch_health(life, &mut machine, config)?;

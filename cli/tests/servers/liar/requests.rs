@@ -194,14 +194,12 @@ fn a_large_period_is_not_proven_without_any_of_its_parts_or_with_a_changed_byte(
     let keys = VerifierKeys::parse(&shell.run_ok("blockdb verifier-key")).unwrap();
     let assess = |file: &[u8], filter| {
         let expected = AnswerOptions { filter, ..AnswerOptions::default() };
-        // `Reader` is the party that checks the file, with its trusted keys.
         let checked = PeriodReader::open(file, &keys)?.assess(&Reader::new(&keys), expected)?;
         checked.assessment.to_result().map(|()| checked.verdict.period)
     };
     let file = shell.read("proof");
     let period = assess(&file, None).unwrap();
     assert_eq!((period.count, period.erased.records()), (8999, 1));
-    // `question` is the query that the file proves.
     let filter = Some(&period.question.filter);
     assess(&file, filter).unwrap();
 

@@ -329,7 +329,6 @@ fn a_handle_whose_keys_require_a_witness_does_not_take_the_word_of_the_server() 
     let server = ServerProcess::start_with(&shell.path(""), &[]);
     let db = blockdb::ConnectOptions::default().verifier_key(&keys).connect(&server.url).unwrap();
     let options = VerifyOptions { collection: Some("orders".to_owned()), ..Default::default() };
-    // `CheckStatus::Open` means that nothing proves or contradicts the claim.
     assert_eq!(db.verify(&options, &|_, _| {}).unwrap().assessment.standing(), CheckStatus::Open);
 }
 
@@ -353,7 +352,6 @@ fn a_handle_verifies_with_its_own_keys_and_without_them_gets_only_a_claim() {
         let db = blockdb::ConnectOptions::new().verifier_key(key).connect(&server.url).unwrap();
         assert_eq!(outcome(db), *expected, "{key}");
     }
-    // `CheckStatus::Claimed` means that the server says so, and this process has not checked it.
     assert_eq!(outcome(Db::connect(&server.url).unwrap()), (true, CheckStatus::Claimed));
 }
 

@@ -507,7 +507,6 @@ fn a_program_accepts_the_next_log_only_of_a_collection_that_it_has_dropped_itsel
     db.drop_collection("orders", false).unwrap();
     db.create_collection("orders", Default::default()).unwrap();
     assert_eq!(read(&db), Ok(()));
-    // `perform_named` runs an operation by its name.
     db.perform_named("database.drop_collection", &doc! { "collection": "orders" }).unwrap();
     db.create_collection("orders", Default::default()).unwrap();
     assert_eq!(read(&db), Ok(()));

@@ -29,7 +29,6 @@ impl Monitor {
         new_alarms.extend(state.follow_journal(&self.journal, now_us));
         // An alarm that another command has raised waits for the webhook of the folder's monitor.
         if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
-            // `is_due` means that the webhook has not received the alarm yet.
             state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
         }
         state.prune_resolved_alarms();

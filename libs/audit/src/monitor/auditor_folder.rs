@@ -74,7 +74,6 @@ impl AuditorFolder {
             trusted.add_witnesses(witnesses)?;
         }
         for checkpoint in checkpoints {
-            // `keep` verifies the signature of the checkpoint, and adds it to those that the log must continue.
             if !trusted.checkpoints().contains(&checkpoint) {
                 trusted.keep(&checkpoint.note)?;
             }
@@ -159,7 +158,6 @@ impl AuditorFolder {
         let log = LogName::of(&checkpoint.origin);
         for origin in state_store::read_state(&self.path)?.logs.keys() {
             let later_log = LogName::of(origin);
-            // `number` is the log generation.
             if later_log.name == log.name
                 && later_log.number > log.number
                 && RootHistory::open(&self.path, origin)?.contains(checkpoint)? == Some(true)
@@ -183,7 +181,7 @@ impl AuditorFolder {
         }
         let db = self.monitor_options(address)?.open_database()?;
         let collection = db.collection(LogName::of(&checkpoint.origin).collection());
-        // `has_server` says whether a server asks the witnesses, so that waiting for them could help.
+        // Waiting for cosignatures can only help if a server asks the witnesses.
         ProofRecipient { keys: Some(&keys), has_server: false }
             .consistency_proof_to(&collection, checkpoint)
             .map(|_| true)
@@ -241,7 +239,6 @@ impl assessment::VerifiedHistory for AuditorFolder {
             }
             is_in_history = self.history_contains(checkpoint)?;
         }
-        // `Same` means that the verified log has had this state, and `Other` that it never had it.
         Ok(match is_in_history {
             Some(true) => HistoryMatch::Same,
             Some(false) => {

@@ -33,7 +33,6 @@ impl AuditorFolder {
             let is_known = self.database_address().is_none()
                 || self.history_contains(&checkpoint)? == Some(true);
             if is_new && is_known && VerifiedCheckpoint::verify(&note, keys).is_ok() {
-                // `keep` adds the checkpoint to those that the keys carry.
                 keys.keep(&note)?;
             }
         }
@@ -115,7 +114,6 @@ pub fn read_checkpoints(folder: &Path) -> Result<Vec<(PathBuf, KeptCheckpoint)>>
     for entry in if_exists(std::fs::read_dir(folder)).map_err(to_error)?.into_iter().flatten() {
         let path = entry.map_err(to_error)?.path();
         if path.extension().is_some_and(|it| it == EXTENSION) {
-            // `within` puts the path before the message of an error.
             let parsed =
                 KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?)
                     .map_err(|error| error.within(path.display().to_string()))?;

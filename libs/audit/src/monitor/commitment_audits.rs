@@ -72,7 +72,6 @@ impl AuditSigner {
             last_audited: last_audited.unwrap_or_default(),
             warned_unaudited: BTreeSet::new(),
         };
-        // `sign_as` is the name of the signing key.
         if let Some(name) = &options.sign_as {
             if options.backup_folder.is_none() {
                 return Err(Error::invalid(

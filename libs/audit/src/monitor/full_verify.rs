@@ -53,7 +53,6 @@ impl FullVerification<'_> {
         if is_usage_error(&error) {
             return Err(error);
         }
-        // `again` clones an error.
         let error_copy = error.again();
         self.report = Err(error);
         Ok(error_copy)
@@ -288,7 +287,6 @@ fn report_lines(report: &VerifyReport, is_history_described: bool) -> Vec<Requir
         .chain(faults.map(|it| it.what.clone()))
         .collect();
     let is_replaced = |it: &Requirement| {
-        // `standing` is the status of a line.
         let is_plain = it.standing == CheckStatus::Proven || !it.is_required;
         sentences.contains(&it.text) || is_history_described && it.topic == "history" && is_plain
     };

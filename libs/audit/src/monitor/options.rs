@@ -108,6 +108,5 @@ impl MonitorOptions {
 /// The origin of the next log with the name of `origin`.
 pub(super) fn successor_origin(origin: &str) -> String {
     let log = LogName::of(origin);
-    // `number` is the log generation.
     LogName { number: log.number.saturating_add(1), ..log }.to_string()
 }

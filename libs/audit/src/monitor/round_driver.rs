@@ -40,7 +40,6 @@ impl Monitor {
             self.options.erasure_delay.map_or(self.state_store.state.delay_us, duration_to_us);
         let now_us = self.state_store.now_us();
         self.state_store.state.delay_us = erasure_delay_us;
-        // `watches` has the retention rules and the delayed removals of each collection.
         let watches = self.state_store.state.watches.values_mut();
         let released_count: usize =
             watches.map(|watch| watch.release_due_removals(erasure_delay_us, now_us)).sum();

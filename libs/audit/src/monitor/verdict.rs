@@ -97,7 +97,6 @@ impl Monitor {
             0 => verdict.add_notice("history", CheckStatus::Open, "no collection was verified"),
             _ => self.assess_witnesses(&mut verdict),
         }
-        // `watches` has the state of each collection. `waiting` are the removals that the copy has not applied yet.
         let delayed_count: usize =
             self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
         if delayed_count > 0 && self.options.backup_folder.is_some() {

@@ -43,7 +43,7 @@ impl AcceptedLogs {
 
     fn add(&mut self, line: &str) -> Result<()> {
         // Only a key contains a plus sign. The origin before it can begin with any word.
-        // A rule is a line `accept ORIGIN` or `witnesses N`. `add_rule` returns false for other lines.
+        // A rule is a line `accept ORIGIN` or `witnesses N`.
         if (!line.contains('+') || line.contains('\0')) && self.keys.add_rule(line)? {
             return Ok(());
         }
@@ -72,7 +72,6 @@ impl AcceptedLogs {
     /// The keys that may sign checkpoints of `origin`; empty if the log is unknown.
     pub fn keys_for_origin(&self, origin: &str) -> Vec<VerifierKey> {
         let exact_matches = self.keys_by_origin.iter().filter(|(name, _)| name == origin);
-        // `logs` returns the keys that may sign checkpoints of this origin, with the origin as their name.
         let mut keys = self.keys.logs(origin);
         keys.extend(exact_matches.map(|(_, key)| key.clone()));
         keys
@@ -104,7 +103,6 @@ mod tests {
             (child_log_keys.len(), child_log_keys[0].name()),
             (1, "blockdb.example/orders/2")
         );
-        // `until` is the largest checkpoint size for which a revoked key is trusted.
         assert_eq!(child_log_keys[0].until(), Some(9));
         let exact_matches = logs.keys_for_origin("go.sum database tree");
         assert_eq!((exact_matches.len(), exact_matches[0].name()), (1, "blockdb.example/orders"));

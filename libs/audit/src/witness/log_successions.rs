@@ -29,8 +29,7 @@ impl CosignedLineages {
         log: LogName<'a>,
         keys: &VerifierKeys,
     ) -> Result<Option<LogName<'a>>> {
-        // The owner has given a log up by accepting an earlier one instead. `given_up_log` and `replaced_log` build
-        // errors.
+        // The owner has given a log up by accepting an earlier one instead.
         if keys.has_given_up(log) {
             return Err(given_up_log(&log.to_string()));
         }
@@ -45,7 +44,6 @@ impl CosignedLineages {
             Some(newest) if newest.number > log.number => {
                 Err(replaced_log(&log.to_string(), &newest.to_string()))
             }
-            // `separates` is true if the owner has accepted that the two logs are different histories.
             newest => Ok(newest.filter(|newest| *newest != log && !keys.separates(*newest, log))),
         }
     }

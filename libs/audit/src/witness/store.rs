@@ -157,7 +157,6 @@ impl WitnessStore {
         write_result?;
         if previous.is_none() {
             self.log_count.fetch_add(1, Ordering::Relaxed);
-            // `number` is the log generation.
             if log.number > 1 {
                 let continues = predecessor.map(|predecessor| predecessor.checkpoint.origin);
                 tracing::info!(origin, continues, "cosigned the first checkpoint of a later log");

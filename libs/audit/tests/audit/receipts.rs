@@ -24,7 +24,6 @@ fn check_stamped_receipt(receipt: &str, certificate: &str, key: &str) -> Result<
 
 #[test]
 fn a_record_existed_before_the_time_of_its_time_stamp_plus_the_accuracy() {
-    // `Stamped` has the checked receipt, and the time before which the authority confirms that it existed.
     let stamped = check_stamped_receipt("stamped.receipt", "authority.crt", "e-1").unwrap();
     assert_eq!(stamped.checked.record.key, "e-1");
     assert_eq!(stamped.existed_before.to_string(), "2026-12-27T00:13:18.000000Z");

@@ -184,7 +184,6 @@ fn assess(protections: &[Protection; 5]) -> Assessment {
     let mut assessment = Assessment::default();
     let topics = ["signature", "witnesses", "history", "records", "files"];
     for (topic, protection) in topics.into_iter().zip(protections) {
-        // `Claimed` means that only the server says so, and `Open` that nothing proves or contradicts it.
         let check_status = match protection.state {
             Coverage::Complete | Coverage::Partial if !protection.is_local => CheckStatus::Claimed,
             // The failure of a job contradicts no data.

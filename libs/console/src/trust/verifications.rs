@@ -43,7 +43,6 @@ impl Verifications {
             let Ok(view) = database.collection(&verified.name) else { continue };
             let mut faults = report.faults.iter();
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
-            // `what` is the readable description of the fault.
             let fault = fault.map(|fault| fault.what.clone());
             let prefix = CoveredPrefix { at_us, leaf_count: verified.leaves };
             self.0.lock().insert(view.id, Verification { covered_prefix: prefix, fault });

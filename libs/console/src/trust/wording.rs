@@ -71,7 +71,6 @@ impl Protection {
         risk: &str,
         setting: &'static str,
     ) -> Protection {
-        // `is_local` means that the job writes to the file system of the database.
         match job.is_local {
             true => {
                 let detail = format!("{} {risk}", self.detail);

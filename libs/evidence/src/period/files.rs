@@ -136,7 +136,6 @@ pub fn check_period(path: impl AsRef<Path>, options: &CheckPeriodOptions) -> Res
     let filter = options.period.time_filter()?;
     let trust = options.period.load_trust()?;
     trust.require_key()?;
-    // A `Reader` is the party that checks: its trusted keys, its clock and its requirements.
     let reader = Reader {
         now_us: Some(Host::real().clock.wall_us()),
         collection: options.collection.as_deref(),

@@ -82,11 +82,9 @@ impl<R: Read> PeriodReader<R> {
     /// assessment says whether the file is proven.
     pub fn assess(
         mut self,
-        // The `Reader` is the party that checks the file, with its keys and expectations.
         reader: &Reader<'_>,
         required_query: AnswerOptions<'_>,
     ) -> Result<CheckedPeriod> {
-        // `expect` is a checked receipt whose record the period must contain.
         let mut has_receipt_record = false;
         while self.check_next_frames(&mut |leaf, _, _| {
             has_receipt_record |=
@@ -102,9 +100,7 @@ impl<R: Read> PeriodReader<R> {
         let presented = PresentedCheckpoint {
             checkpoint,
             witnesses,
-            // `since` is the consistency proof from a checkpoint that the reader already has.
             proof: head.since.as_ref(),
-            // `replaces` names the earlier log with this name, as after a restore.
             replaces: replaces.as_ref(),
         };
         let (mut assessment, _) =
@@ -121,7 +117,6 @@ impl<R: Read> PeriodReader<R> {
             }
             Some(_) if period.uses_source_times() => {
                 let text = "the period lacks the record of the receipt; see in its `_change.time` whether PostgreSQL committed it then";
-                // `Open` means neither proven nor refuted.
                 assessment.add_required("receipt", CheckStatus::Open, text);
             }
             Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
@@ -184,7 +179,6 @@ impl<R: Read> PeriodReader<R> {
                 stream_check.add(&run, &mut |leaf, body| {
                     visit(leaf, body, leaf.prev_seq.and_then(|seq| previous_revisions.get(&seq)))
                 })?;
-                // `earlier` has the documents that the records of the next run replace.
                 *previous_revisions = run.earlier_revisions;
                 Ok(())
             })

@@ -99,7 +99,6 @@ impl LogRangeWriter {
     ) -> Result<LogRangeWriter> {
         let collection = db.collection(name);
         let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
-            // `last` asks for the last cosigned checkpoint instead of a new one.
             let request = ProvePeriod {
                 collection: name.to_owned(),
                 filter: filter.clone(),
@@ -114,7 +113,6 @@ impl LogRangeWriter {
         let keys = VerifierKeys::parse(&db.verifier_key()?)?;
         let mut head = period::decode(&witnessed.proof.bytes.0)?;
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, &keys)?;
-        // `question` is the proven query, and `since` the consistency proof from the reader's checkpoint.
         head.question.filter = filter.clone();
         head.since = recipient.consistency_proof_to(&collection, signed.checkpoint())?;
         Ok(LogRangeWriter {

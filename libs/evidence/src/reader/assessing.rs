@@ -29,9 +29,8 @@ pub fn assess(
     let check_one =
         |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
     let mut findings =
-        // `of_record` drops the options that `assess_log` checks once for the whole log.
         check_proofs(&file.receipts, answer, &keys, log_options.of_record(), check_one)?;
-    // `Stated` means that the records are complete, provided that the map commitment matches the log.
+    // The records are only complete if the map commitment matches the log.
     if let (Completeness::Stated(verdict), Some(answer), Some(required_query)) =
         (&mut findings.completeness, answer, required_query)
     {
@@ -86,7 +85,6 @@ pub fn assess(
         }
         (Completeness::NotClaimed, None) => {
             let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
-            // A caveat is a limit of every such check. A notice is a warning. A required finding was asked for.
             assessment.add_caveat("coverage", CheckStatus::Open, text);
             if file.remarks.as_of.is_some() {
                 let text = "its maker says that the file shows an earlier state, so its records can have changed since";
@@ -152,7 +150,6 @@ pub fn largest_checkpoint(findings: &ReceiptFindings<Verdict>) -> PresentedCheck
         checkpoint: &findings.anchor,
         witnesses: last.map_or(&[], |record| &record.witnesses),
         proof: None,
-        // `replaces` says which earlier log this one continues, after a restore or a recovery.
         replaces: last.and_then(|record| record.replaces.as_ref()),
     };
     let is_larger =

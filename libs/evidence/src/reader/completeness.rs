@@ -52,8 +52,7 @@ impl Completeness {
                 result => result?,
             };
         let checkpoint = Checkpoint::parse_text(Note::parse(&header.checkpoint)?.text())?;
-        // `header.since` is the consistency proof between the anchor and the checkpoint of the answer.
-        // `anchor` is the checkpoint of the receipts. `compare` refuses a fork, a rollback and a missing proof.
+        // The comparison refuses a fork, a rollback and a missing proof.
         compare(anchor, &checkpoint, header.since.as_ref()).map_err(|error| {
             let detail = "it is not shown to be of the same history as the records";
             invalid_completeness_error(&format!("{detail}: {}", error.detail()))
@@ -111,11 +110,9 @@ fn check_proof(
         });
     }
     let verdict = check_answer(answer, keys, options).map_err(to_error)?;
-    // `question` is the query, and `form` its kind.
     if verdict.claim.question.form == Form::Totals {
         return Err(invalid_completeness_error("it has totals instead of records"));
     }
-    // `content` is the document, or else the position and the reason of its erasure.
     let unerased = verdict.records.iter().filter(|record| record.content.is_ok());
     let proven_seqs = unerased.map(|record| record.leaf.seq).collect();
     Ok(ValidProof {

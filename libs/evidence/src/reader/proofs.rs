@@ -54,7 +54,6 @@ pub fn check_proofs<T>(
     let mut proofs = Vec::with_capacity(receipts.len());
     for (index, bytes) in receipts.iter().enumerate() {
         let receipt = Receipt::decode(bytes).map_err(add_record_context(index))?;
-        // `opening` is the salt and the body of the record.
         if answer.is_some() && receipt.opening.is_none() {
             return Err(invalid_completeness_error(&format!(
                 "record {} lacks its document",
@@ -91,7 +90,7 @@ pub fn check_proofs<T>(
                 proof.index
             ))));
         }
-        // With `known`, the signatures of this checkpoint are not verified again.
+        // The signatures of this checkpoint are not verified again.
         match check_one(bytes, CheckOptions { known: Some(&verified), ..options })
             .map_err(add_record_context(index))
         {

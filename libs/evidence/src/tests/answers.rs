@@ -73,10 +73,8 @@ fn a_file_has_the_answer_to_a_range_a_key_a_history_and_an_earlier_position() {
         let html = shop.evidence_html(&selection).unwrap();
         assert_eq!(shop.key_revisions(&html), expected);
         let claim = shop.verdict(&html).claim;
-        // The `claim` is what the proof establishes, and its `question` is the proven query.
         assert_eq!(claim.question.filter.to_object(), selection.filter);
         assert_eq!(claim.question.form == Form::History, selection.all_revisions);
-        // `earlier_position` is the past position up to which the proof is complete, or `None` for the present.
         assert_eq!(earlier_position(&claim), selection.as_of_seq);
     }
 }

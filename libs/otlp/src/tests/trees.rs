@@ -46,7 +46,6 @@ fn a_deep_trace_is_read_through_the_index() {
     let spans = db.collection("spans");
     let nodes = trace::read_trace(std::slice::from_ref(&spans), TEST_TRACE_ID).unwrap();
     assert!(nodes.iter().map(|node| node.depth).eq(0..11_000));
-    // `uses` is the number of queries that have used the index.
     let uses = || spans.indexes().unwrap()[0].uses;
     let before = uses();
     assert!(trace::read_trace(std::slice::from_ref(&spans), &"1".repeat(32)).unwrap().is_empty());

@@ -53,7 +53,6 @@ pub(super) fn log_in(address: &Address, mode: ConnectionMode) -> Result<MessageS
         if second_error.retryable() || second_error.detail() == first_error.detail() {
             return second_error;
         }
-        // `note` appends a remark to the message of the error.
         first_error.note(format!("{with_or_without} TLS: {}", second_error.detail()))
     })
 }

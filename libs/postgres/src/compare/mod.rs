@@ -172,7 +172,7 @@ fn compare_with_snapshot(
                     totals.erased += 1;
                     return Ok(());
                 }
-                // `predecessors` are the other collections that have had this table. Their erasures still apply.
+                // Erasures in the table's previous collections still apply.
                 match history.compare_row(pair, &mut totals.erased) {
                     Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
                         if target_collection::has_erased(&db, &followed.predecessors, &key)? =>
@@ -267,7 +267,6 @@ impl ComparisonPoint {
             );
             Ok(None)
         };
-        // `rows` says whether the stored rows are current, or why they need a copy.
         let is_copying = |source: &SourceState| {
             !has_unrecorded_gap
                 && source
@@ -286,7 +285,7 @@ impl ComparisonPoint {
                 if !has_unrecorded_gap {
                     return wait_or_fail(conn);
                 }
-                // `excluded_numbers` are attribute numbers of columns, which are valid only for the earlier table.
+                // Attribute numbers of columns are valid only for the earlier table.
                 followed.excluded_numbers.clear();
             } else if followed.rows != RowSyncState::Current
                 || followed.definition_change(&described.table) == DefinitionChange::AffectsRows
@@ -320,9 +319,8 @@ impl ComparisonPoint {
             if is_copying(&journal.source) {
                 return wait_or_fail(conn);
             }
-            // After the comparison, reads and proofs cover its moment, and the journal knows each new table.
-            // `checked_us` is the time up to which all commits are stored and all migrations are noticed. A follower of
-            // an earlier version does not report it, and its journal lacks `has_coverage`.
+            // After the comparison, reads and proofs cover its moment, and the journal knows each new table. A follower
+            // of an earlier version does not report how far it has caught up, and its journal has no coverage.
             let is_checked = !is_running
                 || !journal.position.has_coverage
                 || journal.position.checked_us >= Some(requested_at_us);
@@ -413,7 +411,6 @@ fn describe_unfollowed_tables(
             described.is_table && !found.iter().any(|it| it.table.has_partition(oid));
         let is_followed =
             source.active_tables().any(|it| it.table.oid == oid || it.table.name == name);
-        // `skipped` has the names and OIDs of the tables that are excluded from their followed schemas.
         let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
             || source.exclusions.iter().any(|it| it.excludes_whole_table(&name));
         let is_new = has_own_rows && listed.contains(&name) && !is_followed && !is_skipped;

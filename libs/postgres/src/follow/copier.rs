@@ -264,7 +264,6 @@ impl Copier<'_> {
         change.insert("op", "snapshot");
         change.insert("lsn", watermark_lsn.to_string());
         change.insert("time", Timestamp::from_micros(time_us));
-        // `order` has the key columns in the order of their index, each with the schema of its operators.
         let last_key = rows.last().filter(|_| !is_last).map(|row| {
             let cells = |name| columns.iter().zip(row).filter(move |(it, _)| it.name == name);
             let key = table.order.iter().flat_map(|(name, _)| cells(name.as_str()));
@@ -279,7 +278,6 @@ impl Copier<'_> {
                 row.iter().map(|it| it.as_deref().map_or(Cell::Null, Cell::Text)).collect();
             Ok((
                 layout.key(&cells, None)?,
-                // `fields` returns the object of the row, and the names of the columns that were not sent.
                 encode_revision(layout.fields(&cells, None)?.0, change.clone())?,
             ))
         };

@@ -60,11 +60,10 @@ struct RangeRevisions {
 impl ActiveCopies {
     /// Continues with the copies of the journal.
     pub fn resume(&mut self, journal: &Journal<'_>) -> Result<()> {
-        // `copy.lsn` and `copy.size` are the stream's position and the collection's size when the copy began.
         let mut previous_states = std::mem::take(&mut self.0);
         for (followed, copy) in journal.source.active_tables().filter_map(|it| Some((it, it.copy?)))
         {
-            // `cursor.copy` is the stream position at which the cursor's copy began, and identifies that copy.
+            // A copy is identified by the stream position at which it began.
             let state = match previous_states
                 .remove(&followed.collection)
                 .filter(|it| it.cursor.copy == copy.lsn)
@@ -72,7 +71,6 @@ impl ActiveCopies {
                 Some(state) => FolderCopyKind { is_truncated: false, ..state },
                 None => {
                     let cursor = journal.cursor(followed, copy.lsn)?;
-                    // `after` is the last key that was stored.
                     FolderCopyKind {
                         is_bitmap_complete: cursor.after.is_none(),
                         cursor,
@@ -169,8 +167,6 @@ impl ActiveCopies {
         if range.last_key.is_some() {
             return Ok(false);
         }
-        // `sweeps` means that the collection may have records whose rows are gone, and `repeats` that the table must
-        // be read once more.
         let needs_bitmap = copy.sweeps || !followed.stale_columns.is_empty();
         if copy.repeats || (needs_bitmap && !state.is_bitmap_complete) {
             state.is_bitmap_complete = true;
@@ -266,8 +262,6 @@ impl FolderCopyKind {
         let mut completion_count = 0;
         for ((key, row), record) in range.rows.iter().zip(records) {
             let expected_revision = Some(record.as_ref().map_or(0, |record| record.revision));
-            // `predecessors` are the other collections that have had this table. With `has_other_rows`, the records are
-            // still those of the table that had this collection before.
             let was_erased = || has_erased(db, &followed.predecessors, key);
             let has_former_erased_key = || match followed.former_keys.is_empty() {
                 true => Ok(false),
@@ -342,7 +336,6 @@ impl FolderCopyKind {
     fn is_erased(&self, db: &Db, followed: &FollowedTable, key: &str) -> Result<bool> {
         // Such a collection does not know its erased keys. But if it has received all keys, only an erasure explains one
         // that it lacks.
-        // `OtherColumns` means that only columns outside of the key have changed.
         if followed.has_personal_keys
             && (followed.rows == RowSyncState::OtherColumns
                 || self.deleted_personal_keys.contains(key))
@@ -365,13 +358,11 @@ impl FolderCopyKind {
             let reason = format!("a requested copy has found rows that differ: {differences}");
             // The changes that it has found can be of any earlier time.
             let gap = JournalEvent::gap(followed, &reason, None);
-            // `is_audited` means that only `--resync` has caused the copy, so that each difference shows a gap.
             let gap = (followed.is_audited && differences > 0).then_some(gap);
             followed.rows = RowSyncState::Current;
             followed.copy = None;
             followed.is_audited = false;
             followed.stale_columns.clear();
-            // `filled_columns` are those whose values the stored rows lacked until the end of the copy.
             followed.filled_columns.clear();
             followed.has_other_rows = false;
             let event =

@@ -35,7 +35,6 @@ impl RecentErasures {
         } else {
             LogBound::from(self.scanned_log_size - 1)
         };
-        // `LogBound::Open` means no upper bound.
         for erasure in collection.erasures(after, LogBound::Open)? {
             self.scanned_log_size = self.scanned_log_size.max(erasure.seq + 1);
             if Timestamp::parse(&erasure.timestamp)? <= stream_time {

@@ -67,7 +67,6 @@ impl PendingMigration {
                         .then(|| stream_column.name.clone()),
                 );
                 // A column that is added and converted has only the file of its table as a trace.
-                // `file` is the number of the table's file, which changes when PostgreSQL rewrites the table.
                 let is_rewritten =
                     current.is_none_or(|current_table| current_table.file != journal_table.file);
                 migration.converted_columns.extend(

@@ -78,7 +78,6 @@ impl OriginalColumnNames {
     }
 
     pub fn apply(&self, followed: &mut FollowedTable) {
-        // `has_passing_exclusion`: the stream has shown a column with an excluded name that the catalog has lost.
         followed.has_passing_exclusion |= self.has_lost_excluded_name;
         followed.renames.extend(self.renames.iter().cloned());
         for column in &self.possibly_excluded_columns {
@@ -93,7 +92,6 @@ impl OriginalColumnNames {
 /// The columns of `current` that can have had the position `position` in the stream since the definition `known`. Each dropped column
 /// before a column can have moved it by one position.
 fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> Vec<&'t Column> {
-    // `last_number` is the highest attribute number that a column of the table has had.
     let known_column_number_max =
         known.last_number.or(known.columns.last().map(|it| it.number)).unwrap_or(0);
     let is_dropped = |number: &i16| {
@@ -108,7 +106,6 @@ fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> 
             columns.push(column);
         }
         // A generated column enters the stream when it loses its expression.
-        // `is_sent` is false for a generated column that the stream lacks.
         first_position += usize::from(known.column(column.number).is_none_or(|it| it.is_sent));
     }
     columns

@@ -153,7 +153,6 @@ pub(super) fn prepare<'a>(
         followed.record_exclusion_lsns(table, wal_end);
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
-        // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
         let table_gap_reason = |previous_entry: &FollowedTable| {
             match previous_entry.membership {
             _ if journal.source.publication.is_none() => {
@@ -174,7 +173,6 @@ pub(super) fn prepare<'a>(
         }
         };
         let gap = slot_gap.clone().or_else(|| table_gap_reason(previous_entry?));
-        // `rows` says whether the stored rows are current, or why they need a new copy.
         match gap.filter(|_| followed.rows != RowSyncState::Absent) {
             Some(reason) => {
                 changes
@@ -232,7 +230,6 @@ pub(super) fn prepare<'a>(
         changes.notes.extend(personal_data_marks::propagate_marks_if_permitted(db, &followed)?);
         tables.push(followed);
     }
-    // `twins` are the tables that have looked like copies of others, as in an online migration.
     let source = SourceState {
         identity: catalog.server.identity.clone(),
         publication: Some((publication.oid, publication.changed_by.clone())),
@@ -459,7 +456,6 @@ impl ChangeReport {
                 entry.table.oid = 0;
             }
             entry.retired_at.get_or_insert(wal_end);
-            // `copy` is the state of a copy of the table's existing rows.
             entry.copy = None;
             if entry.membership.take().is_some() && successor.is_none() {
                 self.events.push(JournalEvent::for_table("table_removed", &entry));

@@ -296,7 +296,6 @@ impl<'a> StreamReader<'a> {
                 .iter()
                 .any(|current_table| current_table.has_partition(partition_oid))
         };
-        // `skipped` has the names and OIDs of the excluded tables.
         if let Some((name, _)) =
             self.source_state.skipped.iter().find(|it| it.1 == oid || root_has_partition(it.1))
         {
@@ -385,7 +384,6 @@ impl<'a> StreamReader<'a> {
         // would not cover that commit either.
         let precedes_catalog_check =
             self.last_commit_time_us < self.stream_state.completed_catalog_check().time_us;
-        // `membership` is the OID of the table's entry in the publication. A table without one is no longer followed.
         let latest_possible_definition = if precedes_catalog_check && followed.membership.is_some()
         {
             Some(&self.catalog.description_of(followed).table)

@@ -22,7 +22,6 @@ pub(super) fn refresh_definitions(
     prepared: &mut PreparedSession<'_>,
     copies: &mut ActiveCopies,
 ) -> Result<bool> {
-    // `since` is the time up to which the history is known to be complete.
     let PreparedSession { catalog, journal, .. } = &*prepared;
     let since = journal.complete_until(None)?;
     let needs_refresh = |it: &FollowedTable| {
@@ -69,17 +68,14 @@ pub(super) fn refresh_definitions(
             // A sweep soft-deletes the records whose rows are gone. With `OtherColumns`, only columns outside of the key
             // have changed, so there are no such records.
             let needs_sweep = has_records && followed.rows != RowSyncState::OtherColumns;
-            // `repeats` says whether the table must be read once more after this copy.
             followed.copy =
                 Some(TableCopy { lsn, size: log_size, sweeps: needs_sweep, repeats: false });
-            // `Absent`: no copy has begun yet. `Altered`: the table can have other keys than the collection.
             if followed.rows == RowSyncState::Absent {
                 followed.rows = RowSyncState::Altered;
             }
         }
     }
     // No history begins before its slot.
-    // `checked_us` is the time of PostgreSQL up to which all commits are stored.
     let checked_us = since.map(|it| it.micros()).or(journal
         .position
         .lsn

@@ -24,7 +24,6 @@ pub(super) fn detect_gap(
 ) -> Result<Option<String>> {
     let confirmed_lsn =
         Slot::read(conn, &follower.settings.slot_name())?.and_then(|slot| slot.confirmed);
-    // `position.commit` is the LSN of the last commit that the history has passed.
     let Some(last_commit_lsn) = position.commit.filter(|it| confirmed_lsn <= Some(*it)) else {
         return Ok(None);
     };

@@ -130,7 +130,7 @@ impl TableSelection {
                     && previous_entry.is_some_and(|previous_entry| !previous_entry.is_excluded(it))
             };
             if table.columns.iter().chain(&followed.table.columns).any(is_newly_excluded) {
-                // Asks for a new copy of the table. `OtherColumns` says that only columns outside of the key have changed.
+                // Asks for a new copy of the table.
                 followed.request_copy(RowSyncState::OtherColumns);
             }
             let mut problems = described.problems.clone();
@@ -277,7 +277,6 @@ impl TableSelection {
         has_same_oids: bool,
         found: &[TableDescription],
     ) {
-        // `skipped` has the names and OIDs of the tables that were excluded before.
         let earlier = known.skipped.iter().filter(|(name, _)| !table_list.names.contains(name));
         self.excluded_tables = earlier
             .map(|(name, oid)| (name.clone(), if has_same_oids { *oid } else { 0 }))
@@ -442,8 +441,7 @@ fn build_journal_entry(
             .extend(entry.excluded_numbers.iter().filter(|_| is_same_table(&entry)));
         followed.renames.extend(entry.renames.iter().cloned());
         followed.has_personal_keys |= entry.has_personal_keys;
-        // `predecessors` are the collections that had this table. Their marks of personal data and erasures still
-        // apply.
+        // The marks of personal data and the erasures of the table's previous collections still apply.
         let collections = entry.predecessors.iter().chain([&entry.collection]);
         followed.predecessors.extend(collections.filter(|it| **it != followed.collection).cloned());
     }

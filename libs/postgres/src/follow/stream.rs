@@ -118,7 +118,6 @@ pub(super) fn run_stream(
             tasks.push_back(CopyTask::new(
                 index,
                 followed_table,
-                // `after` is the last key that was copied.
                 copy_state.cursor.after.clone(),
                 follower.progress.now_us(),
             ));

@@ -30,7 +30,6 @@ pub(super) fn adopt_upgraded_server(
         &server,
         follower.settings.slot_name(),
     )?;
-    // `is_suitable` means that the slot belongs to this database and to the plugin `pgoutput`.
     let slot =
         slot.filter(|it| it.is_suitable && !it.is_lost && it.confirmed >= journal.position.lsn);
     let (Some(slot), Some(publication)) = (slot, publication) else { return Ok(()) };
@@ -54,14 +53,12 @@ pub(super) fn adopt_upgraded_server(
     }
 
     let mut source = journal.source.clone();
-    // `membership` is the OID of the table's entry in the publication, or `None` if it is no longer followed.
     for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
         followed.membership = publication.membership_oid(followed.table.oid);
         followed.request_resync_copy();
     }
     source.identity = server.identity;
     source.timelines = timelines;
-    // `changed_by` is the id of the transaction that last changed the options of the publication.
     source.publication = Some((publication.oid, publication.changed_by));
     let position = StreamPosition { lsn: slot.confirmed, ..journal.position.without_slot() };
     let event =

@@ -363,7 +363,6 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
     /// Records that a change is not stored, and asks for a copy.
     fn record_gap(&mut self, table: usize, reason: &str) -> Result<()> {
         let followed = &self.journal.source.tables[table];
-        // `rows` says whether the collection is current, and `copy` is the running copy of the table.
         if followed.rows != RowSyncState::AfterGap || followed.copy.is_some() {
             let complete_until = self.journal.complete_until(None)?;
             let note = format!("recorded a gap in {}, because {reason}", followed.collection);
@@ -416,7 +415,6 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             .map(|((_, key), index)| (key.clone(), self.pending_revisions[*index].document.clone()))
             .collect();
         for (key, last_revision) in &pending {
-            // `ENDED` is the field that marks a soft-deleted record.
             if last_revision.get(ENDED)?.is_none() {
                 soft_delete(self, key.clone(), last_revision)?;
             }
@@ -486,7 +484,6 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
         }
         // PostgreSQL's time up to which all commits are stored, and no migration has been missed.
         let checked_us = self.journal.position.checked_us.max(self.watermark.time_us);
-        // `has_coverage` states that the journal records which period each collection covers.
         let position = StreamPosition {
             lsn: Some(self.reached_lsn),
             partial,

@@ -224,7 +224,6 @@ impl FollowedTable {
     }
 
     pub fn definition_change(&self, new: &Table) -> DefinitionChange {
-        // `column` finds a column by its number in PostgreSQL's catalog.
         let has_lost_column =
             self.stored_columns(&self.table).any(|it| new.column(it.number).is_none());
         if has_lost_column || self.has_lost_partition(new) {

@@ -83,7 +83,6 @@ pub(super) fn update_gaps(db: &Db, events: &[Object], writes: &mut OperationList
             }
         }
         if gaps != stored_gaps {
-            // `ended` marks the record as soft-deleted.
             let change =
                 [("op", "gap".into()), ("ended", true.into()), ("gaps", Gap::to_list(&gaps))];
             writes.put(

@@ -128,7 +128,6 @@ impl ReplicationState {
     ) -> Option<String> {
         let name = &self.name;
         let publication = self.publication.as_ref()?;
-        // `changed_by` is the id of the transaction that last changed the options of the publication.
         let (_, changed_by) = journal.source.publication.as_ref()?;
         Some(if followed.table.oid != table.oid {
             format!(
@@ -159,7 +158,6 @@ pub(crate) fn check_slot_owner(
     let stored_lsn = journal.position.lsn;
     let is_behind =
         |slot: &Slot| journal.is_new() || (stored_lsn.is_some() && slot.confirmed > stored_lsn);
-    // `is_suitable` means that the slot belongs to this database and to the plugin `pgoutput`.
     if !slot.is_some_and(|slot| slot.is_active && slot.is_suitable && is_behind(slot)) {
         return Ok(());
     }

@@ -112,7 +112,6 @@ pub(crate) struct CopyCursor {
 impl SourceState {
     /// The tables that are followed now.
     pub fn active_tables(&self) -> impl Iterator<Item = &FollowedTable> {
-        // `membership` is the OID of the table's entry in the publication. It is `None` if the table is not followed.
         self.tables.iter().filter(|followed| followed.membership.is_some())
     }
 
@@ -145,7 +144,6 @@ impl SourceState {
     }
 
     pub fn needs_copy(&self) -> bool {
-        // `rows` says whether the collection has all rows of the table.
         self.active_tables().any(|followed| followed.rows != RowSyncState::Current)
     }
 

@@ -111,7 +111,6 @@ pub(crate) fn propagate_marks_if_permitted(
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
 fn propagate_marks(db: &Db, followed: &FollowedTable) -> Result<()> {
-    // `predecessors` are the other collections that have had this table.
     if followed.renames.is_empty() && followed.predecessors.is_empty() {
         return Ok(());
     }

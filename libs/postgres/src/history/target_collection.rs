@@ -104,7 +104,6 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
     let current_entries = journal.source.newest_table_per_collection();
     for name in [&journal.name].into_iter().chain(current_entries.iter().map(|it| &it.collection)) {
         let collection = journal.db.collection(name);
-        // `journal()` names the journal of the follower that owns the collection. `claim` sets it.
         let claim_result = collection.follower_journal_name().and_then(|owning_journal| {
             if owning_journal.is_none() {
                 collection.claim_for_follower(&journal.name)
@@ -114,7 +113,6 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
         });
         let Err(error) = claim_result else { continue };
         let is_retired =
-            // `membership` is the entry of a table in the publication. A table without one is not followed any more.
             current_entries.iter().any(|it| it.collection == *name && it.membership.is_none());
         match error.code() {
             // The collection of a former table can have been dropped, or be used for something else.

@@ -63,7 +63,6 @@ impl ValueKind {
                 Value::String(parse_money(text, usize::from(*decimals))?)
             }
             ValueKind::TimestampTz => {
-                // `parse_loosely` also accepts a space before the time and other notations of the offset.
                 Timestamp::parse_loosely(text).map_or_else(as_text, Value::Timestamp)
             }
             ValueKind::Binary => Value::Binary(parse_bytea(text)?),

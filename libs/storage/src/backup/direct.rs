@@ -187,7 +187,6 @@ impl BlockingBucket {
         }
         // Store the manifest, which completes the backup. Then remove the marks of damage and the saved
         // progress.
-        // `copy` is the id of the local copy, which a direct backup lacks. `lacks` lists the skipped groups.
         let manifest = BucketManifest {
             format: if has_archived_copies { FORMAT_ARCHIVE_COPIES } else { FORMAT_DIRECT },
             time_us,

@@ -50,7 +50,6 @@ pub fn verify_backup(
         None => BlockingBucket::open(address, storage_options)?
             .verify(&Scrubber::new(database_options, backup)?)?,
     };
-    // `place` is the address of the backup.
     address.clone_into(&mut report.place);
     Ok(report)
 }
@@ -87,8 +86,7 @@ impl BlockingBucket {
         }
         let mark_result =
             self.runtime.block_on(|| damage_marks::add(storage, &outcome.damaged_objects));
-        // `not_marked` says why the damage could not be marked, so that the next backup will not repair it.
-        // `detail_with_place` adds the file and the offset of the fault to the message.
+        // If the damage cannot be marked, the next backup will not repair it.
         outcome.report.not_marked = mark_result.err().map(|error| error.detail_with_place());
         Ok(outcome)
     }
@@ -103,7 +101,6 @@ impl BlockingBucket {
                 self.scrub(scrubber, &slice)?;
             report.faults.extend(slice_report.faults);
             report.not_marked = report.not_marked.or(slice_report.not_marked);
-            // `master_key` is the id of the key that the backup needs.
             report.master_key = slice_report.master_key.or(report.master_key);
             if !slice_report.states.is_empty() {
                 report.states = slice_report.states;

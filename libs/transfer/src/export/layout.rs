@@ -50,7 +50,6 @@ impl Layout {
                 for record in records {
                     fields.add(&record?)?;
                 }
-                // `options.documents` selects only the documents, without key, revision and time.
                 Ok(Box::new(fields.into_columns(!options.documents)))
             })?),
             #[cfg(feature = "parquet")]
@@ -153,7 +152,6 @@ fn setup_to_export(
     selection: &RecordSelection,
     options: &ExportOptions,
 ) -> Result<Option<CollectionSetup>> {
-    // `LogBound::Open` means that this end of the range has no limit.
     let is_incomplete = (selection.after, selection.until) != (LogBound::Open, LogBound::Open)
         || (selection.omits_revisions() && !selection.has_one_record_per_key());
     if options.documents || options.extended_json || is_incomplete {

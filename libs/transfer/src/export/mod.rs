@@ -123,7 +123,6 @@ impl<'a> Export<'a> {
     /// Checks the options. For a table, this can read all records to find its columns.
     pub fn new(collection: &Collection, options: &'a ExportOptions) -> Result<Self> {
         options.check()?;
-        // `caller` is the interface, such as the command line, in whose words messages name the options.
         options.caller.run_as_caller(|| {
             let messages = MessageSink::new(options.observer.clone());
             let mut selection =

@@ -50,7 +50,6 @@ impl ParquetLayout {
         mut selected_columns: Option<ExportColumns>,
         has_attributes: bool,
     ) -> Result<ParquetLayout> {
-        // With `lenient`, a field with values of different types becomes JSON text instead of an error.
         let mut columns = blockdb_arrow::Columns::default().lenient();
         selected_columns
             .iter()

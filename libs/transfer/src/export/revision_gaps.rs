@@ -25,7 +25,6 @@ pub(super) struct RevisionGapDetector {
 impl RevisionGapDetector {
     /// Returns `None` if nothing was erased, so that other exports need no memory for their keys.
     pub fn for_selection(selection: &RecordSelection) -> Result<Option<RevisionGapDetector>> {
-        // `LogBound::Open` means no bound: the end of the log here, and its beginning in the next line.
         let erasures = selection.collection.erasures(selection.after, LogBound::Open)?;
         let is_from_start = selection.after == LogBound::Open;
         let gaps =

@@ -33,7 +33,6 @@ impl<'a> SalvageReader<'a> {
         until: LogBound,
         messages: &'a MessageSink,
     ) -> Result<Self> {
-        // `Open` means unbounded, `Place` is a sequence number or a time, and `Record` is the position of one record.
         let last_seq = match after {
             LogBound::Open => None,
             LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => Some(seq),

@@ -40,7 +40,6 @@ impl RecordSelection {
         }
         let (after, until) = period.log_range(options.after)?;
         let (until, snapshot_filter) = match options.as_of.unwrap_or_default() {
-            // `LogBound::Open` means that no moment is given, which stands for the present.
             LogBound::Open if options.newest => {
                 (until, Some(period.add_since_to_filter(filter.clone())?))
             }

@@ -89,7 +89,6 @@ impl DocumentComparer {
                 row.apply_to_document(&Document::from_value(&Object::new())?, self.examples()?)
             }
             Some(row) => match &row.conversion_error {
-                // `again` clones the error.
                 Some(conversion_error) => Err(conversion_error.again()),
                 None => Ok(item.document.clone()),
             },

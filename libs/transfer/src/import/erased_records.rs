@@ -19,7 +19,6 @@ pub struct ErasedRecordFilter {
 impl ErasedRecordFilter {
     /// Returns `None` if nothing was erased from the collection so far.
     pub fn for_collection(collection: &Collection) -> Result<Option<ErasedRecordFilter>> {
-        // `LogBound::Open` means no bound, so the whole log is searched.
         let erasures = collection.erasures(LogBound::Open, LogBound::Open)?;
         Ok((!erasures.is_empty())
             .then(|| ErasedRecordFilter { collection: collection.clone(), skipped_count: 0 }))

@@ -47,7 +47,6 @@ pub fn prepare_soft_delete_field(collection: &Collection) -> Result<String> {
         return enable_soft_deletes(collection);
     };
     let path = FieldPath::parse(&field)?;
-    // `split_keeping_abbreviations` splits the path at its dots, but keeps the dot of an abbreviation such as `No.`.
     match path.split_keeping_abbreviations()[..] {
         [name] => Ok(name.to_owned()),
         _ => Err(Error::invalid(format!(
@@ -79,7 +78,6 @@ impl MissingRecordTracker {
         soft_deletes_max: Option<u64>,
     ) -> Result<Self> {
         Ok(MissingRecordTracker {
-            // `size` is the number of leaves in the log.
             import_start_seq: collection.describe()?.size,
             initial_record_count: collection.count()?,
             soft_deletes_max,

@@ -120,7 +120,6 @@ pub fn preview_import(
                 option_names::dry_run_option_name()
             )
         };
-        // `caller` is the interface, such as the command line. It decides how a message spells the options.
         return Err(Error::invalid(options.caller.run_as_caller(detail)));
     }
     with_import(name, &to_path_bufs(files), options, |import| import.preview(Some(db)))

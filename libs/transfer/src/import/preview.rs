@@ -108,7 +108,6 @@ impl ImportRequest {
         if prepared.decision.has_hashed_content_keys {
             preview.key_field.clone_from(&self.options.key_field);
         }
-        // `ended` counts the records that are soft-deleted because the input lacks their keys.
         preview.ended = self.options.mark_missing.then_some(0);
         if let Some((mut missing_tracker, collection)) = missing_tracker.zip(collection) {
             let count = missing_tracker.count_missing(&collection, &mut reporter)?;

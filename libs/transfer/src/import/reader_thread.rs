@@ -52,7 +52,6 @@ pub fn spawn(
         progress: None,
         counts: counts.clone(),
     };
-    // `Caller` is the interface whose option names appear in the advice of error messages.
     let caller = Caller::current();
     let thread = std::thread::Builder::new()
         .name("import".to_owned())

@@ -265,7 +265,6 @@ impl ImportRequest {
     fn read_profile(&mut self, db: &Db) -> Result<StoredTypesRegistration> {
         let collection = db.collection(&self.collection_name);
         self.stored_import_profile = StoredProfile::read(&collection)?;
-        // `inferred` has the column types that earlier imports have determined from values.
         let mut types = self.stored_import_profile.profile.reading.inferred.clone();
         Ok(self.table_options.known.set_stored_types_loader(move || {
             types.extend(stored_field_types::stored_types(&collection));
@@ -290,7 +289,6 @@ impl ImportRequest {
         let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !options.as_is);
         let parse_options = ParseOptions {
             key_field: options.key_field.clone().or_else(stored_key_field),
-            // `options.records` reads the input as an export of BlockDB.
             expects_records: options.records,
             as_is: options.as_is,
             rounds_decimals: options.round_decimals,

@@ -253,8 +253,7 @@ impl BatchWriter {
             return Err(add_unknown_lines(error.without_bulk_stop(), unknown_lines));
         }
 
-        // `BulkStop` tells how far a failed bulk insert has come. The message must count from the beginning of the
-        // batch that has failed.
+        // The message must count from the beginning of the batch that has failed.
         if let Some(stop) = error.bulk_stop().filter(|_| processed_count > 0) {
             let item = stop.item.map(|item| item % batch_size as u64);
             error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });

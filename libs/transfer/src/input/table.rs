@@ -293,7 +293,6 @@ impl TableReader {
         if self.structure.summaries.is_summary_row(row, fields) {
             return Ok(Some(RowOutcome::Summary));
         }
-        // A row can lack `optional` fields at its end. `width` includes empty fields at the end of the header.
         if !fields.fits_table(columns.len(), self.structure.optional, *width) {
             if row.trim_ascii() == MARKDOWN_FENCE {
                 return Ok(Some(RowOutcome::Empty));

@@ -25,7 +25,6 @@ pub fn parse(text: &str) -> Result<Timestamp> {
 /// Like [`parse`], but also reads seconds, milliseconds and microseconds since 1970.
 pub fn parse_text_or_epoch(text: &str) -> Result<Timestamp> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    // `Coercion::Time` is the conversion of `$time(…)` in queries, which also reads numbers since 1970.
     if EPOCH_DIGITS.contains(&digits)
         && fits_microseconds(text)
         && let Value::Timestamp(time) = Coercion::Time.coerce(&Value::from(text))

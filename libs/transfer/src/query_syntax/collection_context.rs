@@ -34,7 +34,6 @@ impl QueryContext for Collection {
     }
 
     fn has_decimal_comma(&self) -> Result<bool> {
-        // `reading` has the options with which the files were read.
         Ok(StoredProfile::read(self)?.profile.reading.decimal == Some(DecimalSeparator::Comma))
     }
 

@@ -24,7 +24,6 @@ pub(super) fn condition_filter(field: &str, operator: &str, word: &str) -> Resul
     }
     let text = word.trim_matches(QUOTES);
     let scalar = parse_scalar(word);
-    // A `Target` is what a condition tests: a field of the document, or a value of the record such as `$time`.
     let target = Target::parse(field)?;
     let operands: Vec<Value> = match target {
         Target::Time => vec![Timestamp::parse(text)?.into()],

@@ -122,7 +122,6 @@ fn parse_heading(heading: &str) -> FieldNamePath {
     {
         return names;
     }
-    // `split_keeping_abbreviations` splits the path at its dots, but keeps the dot of an abbreviation such as `No.`.
     match FieldPath::parse(heading) {
         Ok(path) => path.split_keeping_abbreviations().into_iter().map(str::to_owned).collect(),
         Err(_) => vec![heading.to_owned()],

@@ -227,7 +227,7 @@ fn covered_hours(
     for (hour, count) in groups.iter().flat_map(|series| &series.counts) {
         *counts.entry(*hour).or_default() += count;
     }
-    // `time` names a field with the times. Without it, commit times are used.
+    // Without a field for the time, commit times are used.
     Ok(match query.aggregate.time {
         Some(_) => CoveredHours::without_outliers(&counts),
         None => CoveredHours::from_counts(&counts),

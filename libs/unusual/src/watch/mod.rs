@@ -60,7 +60,6 @@ impl ActivityMetric {
     ];
 
     fn series_kind(self) -> SeriesKind {
-        // `rise_min` is the least rise above the usual level that raises an alert. For counts, it is per hour.
         let count = |rise_min| SeriesKind::Count { step_s: OBSERVATION_STEP_S as u32, rise_min };
         match self {
             ActivityMetric::Writes | ActivityMetric::Reads => count(1000.0),

@@ -66,7 +66,6 @@ impl Collector for ClusterCollector {
         // Only the leader knows these two.
         let ids: Vec<String> = status.nodes.iter().map(|node| node.node.to_string()).collect();
         let nodes = || ids.iter().map(|number| [("node", &**number)]).zip(&status.nodes);
-        // `behind` is the number of log entries that a node has not applied, and `silent_ms` the time since its last response.
         let lag_entries = nodes().filter_map(|(label, node)| Some((label, node.behind? as f64)));
         let help = "Log entries that a node has not applied";
         writer.write_family("cluster_behind_entries", help, MetricType::Gauge, lag_entries)?;

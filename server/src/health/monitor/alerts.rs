@@ -281,7 +281,7 @@ impl AlertInputs {
         let status = cluster.map(|cluster| cluster.status_for_alerts()).unwrap_or_default();
         // A new leader has not heard from any node yet.
         let is_term_stable = end_totals.raft_term == start_totals.raft_term;
-        // `behind` is the number of log entries that a node has not applied. Only the leader knows it.
+        // Only the leader knows how far a node lags.
         let is_unresponsive_voter = |node: &&NodeStatus| {
             let is_silent = node.silent_ms.map_or(is_term_stable, |ms| ms > UNRESPONSIVE_MS_MAX);
             is_silent && node.behind.is_some() && node.role == "voter"

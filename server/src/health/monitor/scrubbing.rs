@@ -87,7 +87,6 @@ impl Scrubber {
             Err(error) => Some(error.to_string()),
             Ok(sample) => {
                 server.metrics.record_sample(&sample, self.oldest_verification.as_ref());
-                // A pass is one complete verification of a collection. `passes` has those that began or ended in the sample.
                 self.faults.add(&sample.faults, &sample.passes, &server.databases());
                 #[cfg(feature = "console")]
                 for &(id, size) in &sample.passes.verified_leaf_counts {
@@ -110,7 +109,7 @@ impl Scrubber {
     pub fn add_to_report(&mut self, report: &mut HealthReport, server: &ServerContext) {
         self.faults.refresh(&server.databases());
         let has_only_archived_faults = self.failure.is_none() && self.faults.are_all_archived();
-        // With `bears_damage` the server stays ready despite damage, because no other node could avoid it.
+        // The server stays ready despite damage if no other node could avoid it.
         report.bears_damage = server.cluster.is_none() || has_only_archived_faults;
         report.add(VERIFICATION_CHECK, self.check_result());
         report.repaired = self.faults.repair_alert();
@@ -208,7 +207,7 @@ mod tests {
             }
             verifier.verify_next(from_ref(&db), 40).unwrap();
             for (is_pass_complete, collection) in is_pass_complete.iter_mut().zip([&busy, &quiet]) {
-                // `end_block` is 0 when no pass is under way.
+                // The last block is 0 while no pass is under way.
                 *is_pass_complete |= scrub_progress(collection, &db).end_block == 0;
             }
             append_blocks(&busy, block_count..block_count + 40);

@@ -149,7 +149,6 @@ pub fn routes() -> Vec<Route> {
 
 /// The schemas of this module.
 pub fn openapi_schemas() -> Value {
-    // `may` lists the permissions, and `on` names the collections in which they apply.
     let grant = json!({ "may": array_of(text_schema()), "on?": text_schema() });
     json!({
         "Grant": strict_object_schema(grant),
@@ -213,7 +212,6 @@ async fn create_token(mut call: HttpCall) -> HttpResult {
     let location = format!("/v1/access/tokens/{}", new_token.name);
     let request = AccessRequest::CreateToken(new_token);
     match call.app.call_as_admin(move |app| app.manage_access(&request)).await? {
-        // `Answered` is `AccessResult`, and `Issued` has the new token.
         Answered::Issued(token) => Ok(with_header(
             created_response(&location, serialize_response(&token)?),
             CACHE_CONTROL,

@@ -117,7 +117,6 @@ async fn list_changes(call: HttpCall) -> HttpResult {
     if call.accepts(EVENT_STREAM) {
         call.refuse_params(&["until", "limit", "cursor"], SSE_CONFLICT)?;
         let scope = FeedScope::Collection(name.clone());
-        // `LogBound::Open` means that no position was given.
         let start_param = (after != LogBound::Open).then(|| after.to_string());
         return event_stream::stream_events(call, scope, start_param, move |app, start| {
             let collection = app.db.collection(&name);
@@ -159,7 +158,6 @@ async fn list_changes(call: HttpCall) -> HttpResult {
 }
 
 fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
-    // `encoded` returns the record in the form that filters read.
     filter.accepts_record(&record.encoded())
 }
 
@@ -177,7 +175,6 @@ impl ChangesQuery {
         let expected_query_hash = query_hash(cursor_scope.as_bytes(), &filter, &Sort::default());
         let filter = filter.with_event_time(info.settings.event_time()?.as_ref());
         // A cursor contains the end of the log for the first page.
-        // `size` is the number of leaves in the log.
         let mut end_seq = info.size;
         let mut after = self.after;
         if let Some(cursor) = cursor {
@@ -190,7 +187,6 @@ impl ChangesQuery {
                 })?;
             cursor.check_query_hash(expected_query_hash)?;
             end_seq = cursor.end_seq;
-            // `LogBound::Place` is a position that is given as a sequence number or a time.
             after = LogBound::Place(LogPosition::Seq(cursor.last_seq));
         }
         let mut records = self.read_records(app, after, end_seq)?;

@@ -83,9 +83,7 @@ async fn get_verifier_key(call: HttpCall) -> HttpResult {
     let lines = call.run(move |app| {
         let all_keys = app.db.verifier_key()?;
         let Some(name) = collection else { return Ok(all_keys) };
-        // `logs` selects the keys that may sign checkpoints of this origin.
         let keys = VerifierKeys::parse(&all_keys)?.logs(&app.db.collection(&name).origin()?);
-        // `until` is the largest checkpoint size for which a revoked key is still trusted.
         let lines = keys.iter().map(|key| match key.until() {
             Some(size) => format!("{key} until {size}\n"),
             None => format!("{key}\n"),
@@ -147,7 +145,7 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
             stop: Some(stop_flag),
             ..options
         };
-        // `verify_as_given` trusts only the keys in `options`, and not those of the server's own handle.
+        // Trust only the keys of the request, and not those of the server's own handle.
         let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
         // With the caller's own keys or claims, a fault need not be one of the database.
         #[cfg(feature = "console")]

@@ -81,7 +81,6 @@ pub fn parse_precondition(
     if_none_match: Option<&str>,
 ) -> Result<PutCondition> {
     Ok(match (if_match.map(str::trim), if_none_match.map(str::trim)) {
-        // `Anything` sets no condition.
         (None, None) => PutCondition::Anything,
         (Some("*"), None) => PutCondition::Present,
         (Some(value), None) => PutCondition::OneOf(parse_revisions(&IF_MATCH, value)?),

@@ -200,7 +200,6 @@ impl SseFeed {
         let read = move |app: &App| {
             Ok(reader.lock().unwrap_or_else(PoisonError::into_inner).read_batch(app))
         };
-        // `call` runs the function on a thread that may block.
         self.app.call(read).await
     }
 }

@@ -172,7 +172,6 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
         } else {
             period.add_to_download_filter(&call, selection.filter).await?
         };
-    // `moment` reads a time or a sequence number. Without both it returns the present.
     let as_of = LogBound::moment(selection.as_of.as_deref(), selection.as_of_seq)?;
     let warnings = HeaderWarnings::for_as_of(&call, as_of).await?.and(period_warnings);
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
@@ -242,7 +241,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
 }
 
 fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a> {
-    // `has_server` means that this server asks witnesses, so that waiting for cosignatures can help.
+    // Waiting for cosignatures can only help if this server asks witnesses.
     ProofRecipient {
         keys,
         has_server: app.attestation_jobs().is_some_and(|it| !it.witnesses.load().is_empty()),

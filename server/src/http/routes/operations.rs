@@ -28,7 +28,6 @@ pub fn routes(existing_routes: &[Route]) -> Vec<Route> {
         existing_routes.iter().any(|route| route.method == method && *route.path == *path)
     };
     let generated = ALL_OPERATIONS.iter().filter_map(|registration| {
-        // `generic` is `None` for an operation that cannot be executed by its name.
         let dispatch = registration.generic?;
         let http = registration.facts.http?;
         let (method, path) = http.split_once(' ')?;
@@ -42,7 +41,6 @@ pub fn routes(existing_routes: &[Route]) -> Vec<Route> {
 pub fn components() -> Json {
     let (mut request_generator, mut response_generator) = generators();
     for dispatch in ALL_OPERATIONS.iter().filter_map(|registration| registration.generic) {
-        // `arguments` and `answer` generate the JSON Schemas of the request and of the response.
         (dispatch.arguments)(&mut request_generator);
         (dispatch.answer)(&mut response_generator);
     }
@@ -144,7 +142,6 @@ fn build_route(
     let result_schema =
         schema::simplified_schema((dispatch.answer)(&mut response_generator).to_value());
     let has_result = result_schema["type"] != "null";
-    // `creates` is the path of the resource that the operation creates.
     let (status, description) = match spec.route.creates {
         _ if !has_result => (204, "It is done."),
         Some(_) => (201, "The created object."),
@@ -152,7 +149,6 @@ fn build_route(
     };
     let media = if has_result { vec![(JSON, result_schema)] } else { Vec::new() };
     // Assemble the route with its handler.
-    // `id` overrides the `operationId` in the OpenAPI document. `about` is the summary.
     let name = spec.route.id.map_or_else(|| camel_case(spec.name), str::to_owned);
     let layout = Arc::new(ArgumentLayout {
         spec,

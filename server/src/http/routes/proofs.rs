@@ -86,7 +86,6 @@ pub async fn get_receipt(call: HttpCall) -> HttpResult {
         return Ok(with_media_type(media_type, unknown_length));
     }
     let since_size = call.number_param("since_size")?;
-    // `block` adds the header of the record's block, `cose` a COSE receipt, and `since` a consistency proof.
     let mut options = ProveOptions {
         revision: call.number_param("revision")?,
         since: None,

@@ -146,7 +146,6 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let length = body.len();
     let parse_request = move || {
         let mut query: FindRequestBody = parse_json_body(&body)?;
-        // `moment` reads a time or a sequence number. Without both it returns the present.
         let as_of = LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?;
         Ok::<_, Error>((parse_filter(query.filter.take().as_deref())?, as_of, query))
     };
@@ -191,7 +190,6 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     }
     let limit = page_limit(limit)?;
     let read_page = move |app: &App| {
-        // `tallying` collects in `warnings` the values that the query cannot compare or sort.
         let warnings = QueryWarnings::default();
         let mut page = build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?;
         page.next_cursor = page.next_cursor.map(|cursor| period.client_cursor(cursor));

@@ -181,7 +181,6 @@ async fn get_record(call: HttpCall) -> HttpResult {
     let revision = call.number_param("revision")?;
     let collection = name.clone();
     let as_of = call.as_of()?;
-    // `LogBound::Open` means that no position was given, so the present is read.
     if as_of != LogBound::Open {
         call.refuse_params(&["revision"], "cannot be combined with a moment")?;
     }
@@ -193,7 +192,6 @@ async fn get_record(call: HttpCall) -> HttpResult {
             Some(&key),
         )?;
         let found = match as_of {
-            // A `Version` is what the ETag of a record is made from.
             LogBound::Open => version::get(&app.unchecked_engine, &name, &key, revision)?,
             as_of => version::get_as_of(&app.unchecked_engine, &name, &key, as_of)?,
         };
@@ -333,7 +331,6 @@ async fn scan_records(call: HttpCall) -> HttpResult {
             let find = app.db.collection(&name).find(filter)?.sort(order)?.as_of(as_of);
             let query_warnings = blockdb::QueryWarnings::default();
             Ok(add_skipped_field(
-                // `tallying` counts in `query_warnings` the records whose values the query could not compare or sort.
                 records_page_json(&find.tallying(&query_warnings).page(limit, cursor.as_deref())?),
                 &query_warnings,
             ))

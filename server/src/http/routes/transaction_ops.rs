@@ -190,7 +190,6 @@ impl TransactionOp {
         };
         match self {
             TransactionOp::Insert { collection: name, key, document } => {
-                // `Keyed` is a document with an optional key.
                 let item = Keyed { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(write_result(name, key))

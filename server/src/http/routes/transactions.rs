@@ -226,7 +226,7 @@ async fn transact(mut call: HttpCall) -> HttpResult {
     let request_id = call.request_id()?;
     let body = call.body_text().await?;
     stream::json_response(&call, move |app| {
-        // `holding_at_most` drops documents beyond this size from the results. `reload_document` reads them again.
+        // Documents beyond this size are dropped from the results, and read again for the response.
         let list = OperationList::from_json(&body)?.holding_at_most(RESPONSE_BYTES_MAX);
         let outcome = match request_id {
             Some(id) => app.db.run_once(&list, options, &id)?,

@@ -53,7 +53,6 @@ impl BackupDestination {
         settings: &BackupSettings,
         options: ObjectStoreOptions,
     ) -> Result<BackupDestination> {
-        // The setting `copy` names a local folder in which the backup is made before it is uploaded.
         let BackupSettings { place: object_store, copy, .. } = settings;
         if object_store.starts_with("s3://") {
             if !copy.is_empty() && !Path::new(copy).is_absolute() {

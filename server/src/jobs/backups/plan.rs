@@ -164,10 +164,8 @@ impl BackupPlan {
                     return Ok(None);
                 };
                 let local_copy = local_copy.clone();
-                // `copy` is the id of the local copy from which the newest backup was stored.
                 let last_copy_id = manifest.copy;
                 run_blocking(move || remove_stale_copy(&local_copy, &last_copy_id)).await?;
-                // `lacks` lists the groups that the newest backup has skipped.
                 Ok(Some((manifest.time_us, manifest.lacks)))
             }
             BackupDestination::DirectBucket { object_store, .. } => Ok(self

@@ -97,7 +97,6 @@ impl BackupScrubState {
             tracing::warn!(file = %fault.file.display(), what = fault.what, "the backup is damaged");
             self.record_damage_marks(true, now_us);
         }
-        // `not_marked` is the reason why the damage could not be recorded in the destination.
         if let Some(reason) = outcome.report.not_marked {
             let detail = format!("its damage cannot be marked for a repair: {reason}");
             return Err(Error::new(Code::Corrupt, detail));
@@ -123,7 +122,6 @@ impl BackupScrubState {
         if self.persisted.is_none() || self.write_refusal_reason.is_some() && is_stored {
             self.load(plan, database).await?;
         }
-        // `place` is the address of the destination, and `folder` that of the database whose backups are there.
         let DestinationState { place: destination, folder, .. } = &self.state;
         let file = DestinationState::path(database);
         let file = file.display();
@@ -181,7 +179,6 @@ impl BackupScrubState {
         self.repair_due_us = None;
         if backup_time_us.is_some() {
             self.state.had_backups = true;
-            // `made_us` is the time of the last backup that this node has stored.
             self.state.made_us = backup_time_us;
             if self.state.is_damaged
                 && let Err(error) = self.inspect_destination(plan, database).await

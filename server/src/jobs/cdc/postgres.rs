@@ -189,7 +189,6 @@ impl<'a> CdcJob<'a> {
             state,
             delay_seconds: status.delay_seconds,
             retained_bytes: status.retained_bytes,
-            // `changes` is the number of revisions stored since the start, without those of snapshots.
             changes: status.changes,
             error: status.error.or_else(|| self.failure.clone()),
             stalled: self.stalled_since.map_or(Duration::ZERO, |since| since.elapsed()),

@@ -215,7 +215,6 @@ async fn cosign_with_witness(witnesses: Arc<WitnessSet>, cosign_request: CosignR
     };
     let cosigned = response.and_then(|line| {
         let mut note = note.lock();
-        // `put` adds the signature line, or replaces the one of the same key.
         note.put(line)?;
         Ok(note.to_string())
     });

@@ -41,7 +41,7 @@ pub struct ProtectionVerdict {
 pub fn effective_config(local_config: &Config, inherited: &InheritedSettings) -> Result<Config> {
     let mut config = local_config.clone();
     for (protection, values) in inherited {
-        // Only a protection that is a job has a section of settings. `give_up` lists those that the operator waives.
+        // Only a protection that is a job has a section of settings.
         if let Some(section) = protection.section()
             && !local_config.server.give_up.contains(protection)
         {
@@ -65,7 +65,6 @@ impl ProtectionCheck<'_> {
                 (_, Some(section)) => {
                     self.compare_job(protection, section, requirement, &mut verdict.inherited)
                 }
-                // `wanted` has the protections that the server's own settings turn on.
                 _ if self.declaration.wanted.contains_key(name) => Ok(()),
                 (Protection::Tokens, None) => Err(missing_protection_error(
                     protection,
@@ -92,7 +91,6 @@ impl ProtectionCheck<'_> {
     ) -> Result<()> {
         // The site identifies the copy of the database that the server runs.
         let site = &self.declaration.site;
-        // `settings_for` adapts the recorded `requirement.settings` to the folder of this server.
         let settings = requirement.settings_for(site.folder.as_deref());
         let mut values = section.non_default_values(self.local_config);
         // These settings must be the same on all nodes. The first one turns the protection on.

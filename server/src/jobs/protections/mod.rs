@@ -189,7 +189,7 @@ pub fn record_initial_protections(
     config: &Config,
 ) -> Result<()> {
     let folder = Some(folder.to_string_lossy().into_owned());
-    // `lineage` identifies this copy of the database. A restore changes it.
+    // A restore changes the lineage.
     let site = DeploymentSite { folder, lineage: database.copy_generation(), is_cluster: false };
     let mut required = RequiredProtections::default();
     required.apply_declaration(0, &ProtectionDeclaration::new(site, config, true));

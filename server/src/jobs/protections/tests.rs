@@ -6,7 +6,6 @@ use std::path::Path;
 use super::*;
 
 fn site(folder: &str, is_cluster: bool) -> DeploymentSite {
-    // `lineage` identifies the copy of the database. A restore changes it.
     DeploymentSite { folder: Some(folder.to_owned()), lineage: 1, is_cluster }
 }
 

@@ -240,7 +240,6 @@ async fn stamp_newest(
     run_blocking("keeping a time stamp", move || {
         db.database().timestamps().store(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
-        // `put` adds the signature line, or replaces the one of the same key.
         note.put(line)?;
         store_cosignatures(&db.collection(&name), &note.to_string(), &[], witnesses_min)
             .map(|_| Some(size))

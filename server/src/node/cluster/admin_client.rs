@@ -114,7 +114,6 @@ fn call_first_reachable<T>(
     timeout: Duration,
     call: impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<T> {
-    // `security` loads the token and the certificates that the options name.
     let security = options.security()?;
     let (urls, database_id) = split_database_id(urls)?;
     let credentials = security.credentials().for_database(database_id);
@@ -143,7 +142,6 @@ pub fn fetch_leader_status(urls: &str, options: &ConnectOptions) -> Result<Statu
     let mut status = send_node_request_with_options(urls, NodeAdminRequest::Status, options)?;
     let scheme = if urls.starts_with("https:") { "https" } else { "http" };
     let is_other_leader =
-        // The fields `node` and `leader` are node ids. `status.node` is the node that has responded.
         |node: &&NodeStatus| node.node == status.leader && node.node != status.node;
     let leader = status.nodes.iter().find(is_other_leader);
     let Some(url) = leader.map(|leader| format!("{scheme}://{}", leader.client_address)) else {
@@ -213,7 +211,6 @@ pub fn probe_quorum(
 fn has_majority(status: &StatusResponse) -> bool {
     let voters = || status.nodes.iter().filter(|node| ["leader", "voter"].contains(&&*node.role));
     let is_responsive = |node: &&NodeStatus| {
-        // `silent_ms` is the time since the leader last heard from the node.
         node.node == status.leader || node.silent_ms.is_some_and(|ms| ms < UNRESPONSIVE_AFTER_MS)
     };
     status.leader > 0 && voters().filter(is_responsive).count() > voters().count() / 2

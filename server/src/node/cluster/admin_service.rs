@@ -87,7 +87,6 @@ impl ClusterService for ClusterAdminService {
 
     async fn drain(&self, request: Request<Empty>) -> StatusResult {
         let drain = async {
-            // `self.0` is this node in group 0, and `self.1` the manager of the other groups.
             self.0.drain().await?;
             self.1.drain().await?;
             self.1.announce_maintenance().await
@@ -171,7 +170,6 @@ fn on_or_off(switch: &SwitchRequest) -> String {
 
 /// The status as JSON.
 pub fn status_to_json(status: &StatusResponse) -> Value {
-    // `behind` counts the log entries that a node has not applied. `silent_ms` is the time since its last response.
     let nodes: Vec<Value> = status
         .nodes
         .iter()

@@ -60,7 +60,7 @@ pub async fn compare_ledgers_loop(
         .await;
         // The time of each voter, and when it arrived by the monotonic clock.
         let mut voter_times = Vec::new();
-        // Send each other node the ends of the ledgers that it has not confirmed yet. `end` is a number of leaves.
+        // Send each other node the ends of the ledgers that it has not confirmed yet.
         let local_ends = ledger_ends(&database);
         let mut diverged_now = Vec::new();
         let mut reports = BTreeMap::new();
@@ -92,7 +92,6 @@ pub async fn compare_ledgers_loop(
                 let health = NodeHealth::from_report(report, sent_us, clock.wall_us());
                 reports.insert(*node_id, health);
             }
-            // `differing` lists the collections whose ledgers differ on the other node.
             if response.differing.is_empty() {
                 confirmed_ends
                     .extend(unconfirmed_ends.into_iter().map(|end| (end.collection, end.end)));

@@ -382,7 +382,6 @@ async fn forward_with_retries(
     );
     // With further groups, the caller has kept the message of a gRPC call, and can send it again.
     let status = cluster_node.database.status();
-    // `has_groups` means that the cluster has groups besides group 0.
     let has_groups = status.is_secondary_group || status.has_groups;
     Err(Error::new(if has_groups { Code::NotLeader } else { Code::Unavailable }, detail))
 }

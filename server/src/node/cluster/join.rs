@@ -92,7 +92,7 @@ pub async fn join_cluster(
                 Ok(response) => {
                     let is_encrypted = response.metadata().get(ENCRYPTED_FILES_HEADER).is_some();
                     let response = response.into_inner();
-                    // `target` has the number of the new node. A node that does not lead names the leader instead.
+                    // A node that does not lead names the leader instead.
                     let Some(target) = response.target else {
                         addresses_to_try = vec![response.leader_peer_address];
                         break;

@@ -97,8 +97,6 @@ impl MembershipMonitor {
     ) -> Option<PeerLogReport> {
         let local_member = self.database.applied_member_state()?;
         let response = peer.request_rejoin_info(&local_member).await.ok()?;
-        // The standing is this node's membership as the peer sees it. `Continued` means that the peer belongs to a
-        // newer cluster, which a recovery has made from this one.
         let status = response.standing();
         // The other nodes may have been out of reach when the operator recovered one of them.
         let has_leader = status == Found::Continued && self.has_leader().await;
@@ -129,7 +127,6 @@ impl MembershipMonitor {
         for (node_id, member) in members::other_members(&self.raft_node, self.identity.node_id) {
             let response =
                 self.peers.connection_to(node_id, &member).request_rejoin_info(&local_member).await;
-            // `leads` means that the responding node is the leader.
             if response.is_ok_and(|response| response.leads) {
                 return true;
             }

@@ -248,7 +248,6 @@ impl ClusterNode {
             node.clone(),
             read_index.clone(),
             database.clone(),
-            // The `gate` is what the handlers of Raft messages check while the node is still rejoining.
             (log.clone(), rejoin.gate().clone()),
             restart_sender.clone(),
             settings.prefers_lead,
@@ -344,7 +343,6 @@ impl ClusterNode {
         // A node that was removed must not offer its old data.
         self.membership_monitor.query_all_members().await;
         let database = &self.database;
-        // `seen` is the index of the log entry that this node must apply before its data may be read.
         let seen = self
             .database
             .restart_point_member_state()

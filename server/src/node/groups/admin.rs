@@ -74,7 +74,6 @@ impl GroupManager {
         let change = move |policy: &mut PlacementPolicy| {
             policy.is_balancing = is_on;
             if is_on {
-                // `leaving` lists the nodes that are being decommissioned.
                 policy.leaving.clear();
             }
         };
@@ -201,7 +200,6 @@ fn group_status(survey: &ClusterSurvey, group_id: u32) -> GroupStatus {
             }),
         collections: leader.map_or(0, |leader| leader.collection_count),
         bytes: leader.map_or(0, |leader| leader.document_bytes),
-        // `lead_in` is the region in which the group should have its leader.
         lead_in: group_record.and_then(|group| group.lead_in.clone()),
         silent,
         is_recovering,

@@ -17,7 +17,6 @@ impl GroupManager {
         let RecoverGroupRequest { group, confirmed, gives_up: accepts_loss, erasures } = request;
         let group_zero_database = self.group_zero_app.unchecked_engine.clone();
         let task = self.run_blocking(move |router| {
-            // `erasures` is the text of a file of erasures, which must belong to this database.
             erasures
                 .iter()
                 .try_for_each(|text| RecoveryErasureFile(&group_zero_database).check(text))?;

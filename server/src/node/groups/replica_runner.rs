@@ -97,7 +97,6 @@ impl ReplicaRunner {
             return self.copy_from_peers(&copy_folder, &target).await;
         }
         let ReplicaFolder { dir, options, .. } = folder.clone();
-        // `as_member` opens the folder as a node of a cluster.
         let db = group_manager
             .run_blocking(move |_| options.create(false).as_member().open(dir))
             .await?;

@@ -44,7 +44,6 @@ impl RequestTarget {
     fn from_scope(scope: OperationScope) -> RequestTarget {
         match scope {
             OperationScope::AllGroups => RequestTarget::AllGroups,
-            // `OperationScope::Named` concerns the collection or the transaction that the request names.
             OperationScope::Directory => RequestTarget::Catalog,
             OperationScope::Named | OperationScope::RootGroup => RequestTarget::RootGroup,
         }

@@ -275,7 +275,6 @@ impl Authenticator {
         }
         self.audit_login(&principal, client_address.clone(), is_forwardable).await?;
         let guard = self.new_guard(principal, client_address, is_forwardable);
-        // `needs` is the permission that the operation requires.
         if let PathPolicy::Administration(AdminOperation { name, needs, .. }) = policy
             && !guard.principal.meets_requirement(*needs, None)
         {

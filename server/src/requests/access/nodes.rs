@@ -41,7 +41,6 @@ impl Authenticator {
         let is_leader = self.db.database().is_leader();
         if has_certificate {
             let event = AuditEvent::new(None, JOIN_OPERATION, AuditOutcome::Begun);
-            // `from` is the address of the sender.
             let event = AuditEvent { from: Some(&address), ..event };
             return if is_leader { self.audit.record(&event) } else { Ok(()) };
         }
@@ -60,7 +59,6 @@ impl Authenticator {
         })?;
         // The guard checks the permissions of the principal, and writes to the audit log.
         let guard = self.new_guard(principal, Some(address), false);
-        // `Permission::Grant` is the permission to manage tokens, roles and tenants.
         guard.check(JOIN_OPERATION, AccessRequirement::Single(Permission::Grant), None)?;
         if is_leader {
             guard.record_start(JOIN_OPERATION, None, Default::default())

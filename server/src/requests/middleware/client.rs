@@ -74,7 +74,6 @@ impl RequestClient {
     /// Fails if an operation has to end. Some operations only end if the caller has lost its rights.
     pub fn check_may_continue(&self, cancel_on_disconnect: bool) -> Result<()> {
         if let Some(refusal) = self.revocation.get() {
-            // `Error::again` clones an error.
             return Err(refusal.again());
         }
         let is_gone = cancel_on_disconnect && self.is_gone.load(Ordering::Acquire);

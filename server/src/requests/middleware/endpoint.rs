@@ -84,7 +84,6 @@ impl Endpoint {
         let any = |test: fn(&OperationSpec) -> bool| operations.iter().any(test);
         // A transaction needs only a login, because each of its writes is checked separately.
         let kind = if any(|it| {
-            // `needs` is the access that an operation requires. `Follow` is the permission to read feeds of changes.
             it.writes
                 && matches!(
                     it.needs,
@@ -133,7 +132,6 @@ impl RouteEntry {
 fn build_endpoints(
     name_of: fn(&OperationSpec) -> Option<&'static str>,
 ) -> Vec<(&'static str, Endpoint)> {
-    // `facts` is the `OperationSpec` of a registered operation.
     let specs = || operation::ALL_OPERATIONS.iter().map(|registration| registration.facts);
     let mut endpoints: Vec<(&str, Endpoint)> = Vec::new();
     for name in specs().filter_map(|spec| name_of(&spec)) {

@@ -371,7 +371,6 @@ pub fn error_response(protocol: Protocol, error: &Error) -> Response<Body> {
         return status_from_error(error).into_http();
     }
     let is_unauthenticated = error.code() == Code::Unauthenticated;
-    // `Error::again` clones an error.
     let mut response = HttpProblem::from(error.again()).into_response();
     if is_unauthenticated {
         // RFC 9110 section 11.6.1

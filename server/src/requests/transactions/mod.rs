@@ -205,7 +205,6 @@ impl OpenTransactions {
         impl Drop for EnteredTransactions {
             fn drop(&mut self) {
                 for transaction in &self.0 {
-                    // `enter` and `leave` mark the current thread as running inside the function of the transaction.
                     transaction.leave();
                 }
             }
@@ -306,7 +305,6 @@ impl OpenTransactions {
     /// Restarts a transaction that ended with `conflict` or `deadlock`. The new one is as old as the first, so that it
     /// has priority now.
     pub fn restart(&self, id: &str) -> Result<Transaction> {
-        // `Transaction::again` begins the next attempt.
         let next = self.acquire(id)?.again()?;
         self.registry.open.lock().remove(id);
         Ok(next)

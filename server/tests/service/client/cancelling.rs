@@ -42,7 +42,6 @@ fn a_transaction_commits_nothing_after_a_cancelled_write() {
         }
 
         let notes = tx.collection("notes");
-        // `commit_now` commits without consuming the transaction.
         let refusals = [
             tx.commit_now().map(drop),
             notes.put("later", doc! {}, None).map(drop),

@@ -104,7 +104,6 @@ fn connecting_waits_for_a_server_that_is_starting() {
     let db = Db::open(folder.path()).unwrap();
     let address = ports::reserve_address();
     let url = format!("http://{address}");
-    // `impatient` fails at once if no server listens, instead of waiting for one to start.
     let error = ConnectOptions::new().impatient().connect(&url).unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
     assert!(error.detail().contains(&url) && error.detail().contains("is running"), "{error}");

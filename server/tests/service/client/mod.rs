@@ -50,7 +50,6 @@ fn a_client_verifies_proofs_locally() {
     let server = TestServer::start_grpc(db);
     let connect = |key: &str, checkpoint_state_file: &str| {
         let options = ConnectOptions::new().verifier_key(key);
-        // `state` names the file in which the client remembers the checkpoints that it has verified.
         options.state(folder.path().join(checkpoint_state_file)).connect(&server.url).unwrap()
     };
     let trusted_events = connect(&verifier_key, "state").collection("events");
@@ -129,7 +128,6 @@ fn a_request_that_is_repeated_has_one_effect() {
     let options = CollectionOptions::new().revisions(true);
     let events = db.create_collection("events", options).unwrap();
     let id = |name: &str| blockdb::RequestId::named("tests", name);
-    // A call with `_once` has one effect, however often it is repeated with the same request id.
     let first = events.insert_once(doc! { "n": 1 }, &id("a")).unwrap();
     let put = events.put_once("k", doc! { "n": 2 }, None, &id("b")).unwrap();
     assert_eq!(events.insert_once(doc! { "n": 1 }, &id("a")).unwrap(), first);

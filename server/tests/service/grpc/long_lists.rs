@@ -23,7 +23,6 @@ fn thousands_of_collections_arrive_whole_with_the_default_limit() {
         db.create_collection(name, options).unwrap();
     }
     let server = TestServer::start_grpc(db.clone());
-    // `in_parts` says that the client accepts the list in several messages.
     let request = |in_parts: bool, cursor: Option<String>| {
         let prefix = String::new();
         v1::ListCollectionsRequest { prefix, in_parts, cursor }
@@ -63,7 +62,6 @@ fn issue_token(db: &Db, name: &str, role: &str, patterns: Vec<CollectionPattern>
     match db.manage_access(&AccessRequest::CreateToken(NewToken {
         name,
         roles,
-        // `on` has the patterns of the collections in which the roles apply.
         on: patterns,
         ..NewToken::default()
     })) {
@@ -93,7 +91,6 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
     let request = |action: &str, cursor: Option<String>| {
         let action = action.to_owned();
         let mut request =
-            // `act` is the `AccessRequest` as JSON.
             Request::new(v1::ManageAccessRequest { act: action, in_parts: true, cursor });
         let header = format!("Bearer {token}").parse().unwrap();
         request.metadata_mut().insert("authorization", header);

@@ -385,7 +385,6 @@ fn items_that_arrive_slowly_are_stored_and_reported_before_their_batch_is_full()
     let mut client = server.grpc_client();
     let (sender, receiver) = tokio::sync::mpsc::unbounded_channel();
     let options = v1::InsertManyOptions { collection: "events".to_owned(), ..Default::default() };
-    // `pause` would tell the server that no further item is available at the moment.
     sender
         .send(v1::InsertManyRequest { options: Some(options), items: Vec::new(), pause: false })
         .unwrap();

@@ -78,7 +78,6 @@ fn proof_of(receipt: &[u8]) -> TlogProof {
 fn proven_time(db: &Db, key: &str, authority: &TimestampAuthority) -> Option<Timestamp> {
     let receipt = db.collection("events").prove(key).unwrap();
     blockdb::check(&receipt, &VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap()).unwrap();
-    // `existed_before` returns the earliest time before which the leaf existed, and the name of the authority.
     authority.existed_before(&proof_of(&receipt)).unwrap().map(|(time, _)| time)
 }
 

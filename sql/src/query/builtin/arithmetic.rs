@@ -59,7 +59,6 @@ pub const FUNCTIONS: &[Builtin] = &[
     builtin("abs", &[Numeric], Numeric, |args| numeric_value(args.numeric(0).abs())),
     builtin("abs", &[Float], Float, |args| Value::from_finite_float(args.float(0).abs())),
     builtin("sign", &[Numeric], Numeric, |args| {
-        // `Numeric::new` takes the digits and the scale, which is the number of decimal places.
         numeric_value(values::Numeric::new(args.numeric(0).signum(), 0))
     }),
     builtin("sign", &[Float], Float, |args| {

@@ -187,7 +187,6 @@ fn measure_proofs(records: u64, examples_dir: Option<&Path>) -> Result<()> {
     events.insert_many(
         (0..records).map(|it| (key(KeyOrder::Ascending, 2 * it), doc! { "n": it as i64 })),
     )?;
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     let peak_before_kib = peak_memory_kib();
     let ((), build_seconds) = measure_cpu_ms(|| {

@@ -125,7 +125,6 @@ fn populate_database(options: &Options, path: &Path, record_count: u64) -> Resul
         let all = (0..record_count).map(|number| record(order, number));
         db.create_collection(name, Default::default())?.insert_many(all)?;
     }
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     Ok(db)
 }

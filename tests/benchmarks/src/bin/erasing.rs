@@ -47,7 +47,6 @@ fn main() -> Result<()> {
     let events = db.create_collection("events", Default::default())?;
     events.create_index("by_n", &["n"], IndexOptions::default())?;
     events.insert_many((0..records).map(record))?;
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     let singly_erased_count = erase_single_records(&events, records, erase_count)?;
 

@@ -47,7 +47,6 @@ fn populate_database(
     let started = Instant::now();
     let items = (0..record_count).map(|number| (format!("{number:016x}"), document(number)));
     collection.insert_many(items)?;
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     Ok((collection, started.elapsed().as_secs_f64()))
 }

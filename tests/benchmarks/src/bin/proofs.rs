@@ -276,7 +276,6 @@ fn main() -> Result<()> {
     db.create_collection("latency", Default::default())?;
     let started = Instant::now();
     records.insert_many((0..count).map(|number| (key(number), document(number))))?;
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     println!("{count} records of 256 bytes, loaded in {:.1} s", started.elapsed().as_secs_f64());
     let started = Instant::now();

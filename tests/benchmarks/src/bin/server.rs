@@ -121,7 +121,6 @@ fn preload_read_keys(db: &Db) -> Result<()> {
     let records = db.create_collection("records", Default::default())?;
     records.insert_many((0..RECORDS).map(|number| (format!("r-{number:08}"), document(number))))?;
     db.create_collection("written", Default::default())?;
-    // `settle` waits until all writes are sealed and no background work is left.
     db.settle()?;
     Ok(())
 }

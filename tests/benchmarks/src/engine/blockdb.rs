@@ -98,7 +98,6 @@ impl Engine for Blockdb {
     }
 
     fn wait_for_background_work(&self) -> Result<()> {
-        // `settle` waits until all writes are sealed and no background work is left.
         Ok(self.db.settle()?)
     }
 

@@ -26,7 +26,6 @@ fn rocksdb_results(workload: Workload, rates: &[u64]) -> WorkloadResults {
 
 #[test]
 fn the_median_round_counts_and_the_largest_deviation_is_reported() {
-    // `IngestTime` loads records whose keys grow with time. Its result is a rate.
     let outcome = rocksdb_results(Workload::IngestTime, &[100, 4_000_000, 2_000_000]);
     let text = speed_table(&[EngineKind::Rocksdb], &[outcome]);
     assert!(text.contains("2,000,000 ±100 %"), "{text}");
@@ -37,7 +36,6 @@ fn limits_are_shown_for_the_workloads_that_have_them() {
     let limits = [100.0, 7_000.0, 9_000.0]
         .map(|writing| crate::hardware_limits::HardwareLimits { writing, hashing: None });
     let write = WorkloadResults {
-        // `Write1` and `Get1` are durable writes and point reads with one thread.
         hardware_limits: limits.to_vec(),
         ..rocksdb_results(Workload::Write1, &[1])
     };

@@ -26,7 +26,6 @@ impl MultiGroupCluster {
         let survey = self.run_until(|fleet| fleet.survey());
         let lost_node = self.pick(&voters(&survey));
         let calls_until_disconnect = self.rng.next_below(CALLS_OF_COMMIT);
-        // `switch` is the simulated network between the nodes.
         self.switch.state().scheduled_disconnect = Some((lost_node, calls_until_disconnect));
         self.run_client_request();
         self.switch.state().scheduled_disconnect = None;

@@ -67,7 +67,6 @@ impl SimNetworkSwitch {
     /// Lets Raft run for some time, and advances the clocks.
     pub fn advance_time(&self, time: Duration) {
         let now_us = self.runtime.block_on_future(async move {
-            // `Types` is the type configuration of openraft. It gives access to the simulated clock.
             Types::sleep(time).await;
             Types::now().elapsed_since_start().as_micros() as u64
         });

@@ -2,8 +2,6 @@
 //! ones that may look suspicious. Many come from Hermitage, Martin Kleppmann's test suite for isolation levels. The
 //! notation is that of `history::notation`.
 
-// `G0` to `G2Item` are Adya's names. `OTV` is "observed transaction vanishes", `PMP` is
-// "predicate-many-preceders", and `P4` is a lost update.
 use blockdb_tests::history::AnomalyKind::{
     self, Contradiction, G0, G1a, G1b, G1c, G2, G2Item, GSingle, MissedOwnWrite, OTV, P4, PMP,
     UnwrittenValue,

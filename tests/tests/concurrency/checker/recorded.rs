@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-// As in the literature: `G1a` is an aborted read, `G2` a cycle with phantoms, and `P4` a lost update.
 use blockdb_tests::history::AnomalyKind::{G1a, G2, MissedOwnWrite, P4, UnwrittenValue};
 use blockdb_tests::history::{
     AnomalyKind, AnomalyReport, HistoryOp, HistoryRecorder, RecordedRead, TxnHistory, TxnRecording,

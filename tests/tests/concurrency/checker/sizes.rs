@@ -90,7 +90,6 @@ fn ten_thousand_increments_are_judged_within_two_seconds() {
     }
     push_transaction(&mut history, 8, vec![read("00".to_owned(), 0)]);
     let report = check_within_time_limit("one stale read", &history);
-    // `GSingle` is read skew: a dependency cycle with exactly one read-write edge.
     assert_eq!(report.kinds_with_real_time(), [GSingle], "{report}");
     assert!(report.anomalies[0].transactions.contains(&(TRANSACTIONS + 8)), "{report}");
     assert_eq!(report.anomalies[0].reasons.len(), 2, "{report}");

@@ -320,7 +320,6 @@ fn notes_suggest_conversions_and_are_missing_if_the_types_fit() {
     let notes = |values: &str, filter: &str, sort: &str| {
         let found = collection_from_json(&db, values).find(json(filter)).expect("a filter");
         let found = found.sort(sort).expect("a sort");
-        // `notes` returns advice about values that the query could not compare. Its argument has no effect.
         found.notes(found.count().expect("a count") > 0).expect("notes").join("\n")
     };
     let since = r#"{"v":{"$gte":{"$timestamp":"2026-01-01T00:00:00Z"}}}"#;

@@ -101,7 +101,6 @@ fn read_results(people: &Collection, as_of: LogBound) -> Result<Vec<String>> {
 fn the_state_of_a_moment_is_that_of_a_database_which_ended_then() -> Result<()> {
     for has_revisions in [true, false] {
         let create = |db: &Db| {
-            // A record in which the `ended_field` is set counts as soft-deleted.
             let options =
                 CollectionOptions::new().revisions(has_revisions).set("ended_field", "left");
             db.create_collection("people", options.set("seal_interval_ms", 0))

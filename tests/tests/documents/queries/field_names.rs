@@ -137,7 +137,6 @@ fn a_hold_on_a_name_with_dots_protects_and_counts_its_records() -> Result<()> {
 #[test]
 fn settings_take_names_with_dots_and_refuse_conversions() -> Result<()> {
     let db = Db::open(":memory:")?;
-    // A record in which the `ended_field` is set counts as soft-deleted.
     let options = CollectionOptions::new().key_field("No.").set("ended_field", "left.at");
     let bills = db.create_collection("bills", options)?;
     bills.insert(doc! { "No.": 1 })?;
@@ -154,7 +153,6 @@ fn settings_take_names_with_dots_and_refuse_conversions() -> Result<()> {
 #[test]
 fn a_personal_key_is_recognised_in_every_spelling() -> Result<()> {
     let schema = json(r#"{"properties":{"user.of":{"properties":{"e.mail":{"x-subject":true}}}}}"#);
-    // `x-subject` marks a field that identifies a person. `marks_field` tells whether a path can mean one.
     let marks = DataSubjectMarks::from_schema(&schema).expect("a field is marked");
     assert!(marks.marks_field("user.of.e.mail") && marks.marks_field(r"user\.of.e\.mail"));
     assert!(!marks.marks_field("user.of.e") && !marks.marks_field(r"user.of\.e.mail"));

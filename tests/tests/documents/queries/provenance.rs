@@ -10,7 +10,6 @@ use blockdb::{
 use super::*;
 
 fn create_people(db: &Db, personal_keys: bool) -> Result<Collection> {
-    // A record in which the `ended_field` is set counts as soft-deleted.
     let options = CollectionOptions::new().revisions(true).set("ended_field", "left");
     db.create_collection("people", options.set("personal_keys", personal_keys))
 }

@@ -27,7 +27,6 @@ fn collection_with_values(db: &Db, values: &str, settings: &[(&str, &str)]) -> C
 /// Returns the keys of the matches, and the number of skipped records.
 fn keys_and_skipped_count(records: &Collection, filter: &str, sort: &str) -> (String, u64) {
     let warnings = QueryWarnings::default();
-    // `tallying` makes the query count the records that it skips in `warnings`.
     let find =
         records.find(parse_document(filter)).unwrap().sort(sort).unwrap().tallying(&warnings);
     let keys = find.all().unwrap().into_iter().map(|record| record.key).collect();
@@ -131,7 +130,6 @@ fn networks_and_patterns_match_in_lists_also_with_an_index_and_in_a_hold() {
 fn a_boolean_as_text_gets_advice_and_is_held() {
     let db = Db::open(":memory:").unwrap();
     let records = collection_with_values(&db, r#"["True", "False"]"#, &[]);
-    // `notes` returns advice about values that the query could not compare. Its argument has no effect.
     let notes = records.find(doc! { "v": true }).unwrap().notes(false).unwrap();
     assert!(notes[0].ends_with("write the operand as \"True\""), "{notes:?}");
     records.hold("case", &[], Some(&doc! { "v": true })).unwrap();

@@ -89,7 +89,6 @@ fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
         if name == "all_texts" {
             // The planner overestimates rare words in tables, so the smaller indexes would rarely be used.
             db.rotate(name).expect("the memtables are frozen");
-            // `settle` waits until all background work is done.
             db.settle().expect("they are written");
         }
         // These revisions hide records that the index lists.

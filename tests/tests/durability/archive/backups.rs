@@ -88,7 +88,6 @@ fn a_lost_or_shortened_file_fails_the_next_backup_and_costs_a_restore_only_its_o
         disk.unlink(path).unwrap();
         cut_bytes.into_iter().for_each(|cut| disk.write_file(path, &bytes[..bytes.len() - cut]));
         let error = fixture.open().backup(BACKUP_DIR).unwrap_err();
-        // `place` is the file and the byte offset of the damage.
         assert_eq!(error.place().unwrap().0, path, "{error}");
 
         let error = fixture.options().restore(BACKUP_DIR, "/restored", &[]).unwrap_err();
@@ -245,7 +244,6 @@ fn a_restore_reports_what_an_erasure_or_a_purge_has_taken_from_its_references() 
             .restore(BACKUP_DIR, "/listed", &[])
             .unwrap();
         let accepted = fixture.options().accept_partial(true).restore(BACKUP_DIR, "/accepted", &[]);
-        // `lacks` describes what is missing from the restored state.
         assert!(accepted.unwrap().lacks.unwrap().contains("1 records"));
 
         db.drop_collection("things", true).unwrap();

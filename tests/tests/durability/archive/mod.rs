@@ -39,7 +39,6 @@ struct ArchiveFixture {
 
 /// Settings with which each closed segment is due.
 fn immediate_archive_settings() -> ArchiveSettings {
-    // `place` is the address of the object store, and `after` the age at which a segment moves.
     ArchiveSettings { place: ARCHIVE_URL.into(), after: "0s".into(), ..Default::default() }
 }
 
@@ -224,7 +223,6 @@ fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
         let db = fixture.open();
         move_due_segments(&db);
         let archived = archive_info(&db).unwrap();
-        // `size` is the number of archived leaves, and `place` is the address of the object store.
         assert!(archived.segments >= 10 && archived.size > 300, "{archived:?}");
         assert!(archived.bytes > local_bytes / 2 && archived.place == ARCHIVE_URL, "{archived:?}");
         assert_eq!(read_results(&db), before);
@@ -236,7 +234,6 @@ fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
         assert_verifies_clean(&db);
         let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
         for n in (0..300).filter(|n| n % 10 != 9).step_by(7) {
-            // `check` verifies a receipt with only the public keys.
             check(&db.collection("things").prove(&format!("k{n}")).unwrap(), &keys).unwrap();
         }
         let is_unencrypted = fixture.machine.master_keys.is_empty();

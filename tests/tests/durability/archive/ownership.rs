@@ -141,7 +141,6 @@ fn an_object_that_was_lost_before_a_purge_does_not_stop_a_clean_up() {
     fixture.object_stores.state().objects.remove(&lost_object_name);
     db.drop_collection("things", true).unwrap();
     let remaining_count = fixture.object_names().len() as u64;
-    // `checked` counts the used objects that were read and found intact.
     assert_eq!(clean_archive(&db, true).unwrap().checked, remaining_count);
 }
 
@@ -303,7 +302,6 @@ fn an_erasure_removes_interrupted_writes_and_the_versions_of_deleted_objects() {
     let name = fixture.object_names().remove(0);
     let content = fixture.object_stores.state().objects[&name].clone();
     let prefix = name.rsplit_once('/').unwrap().0;
-    // `leftover_data` is content without an object: of interrupted writes, and old versions of deleted objects.
     fixture.object_stores.state().leftover_data.insert(format!("{prefix}/.blockdb-put-1"), content);
     let db = fixture.open();
     erase(&db, "k5");

@@ -243,7 +243,6 @@ const AUDIT_CASES: &[AuditCase] = &[
 /// Returns the verdict on a whole map commitment, as the vector files spell it.
 fn verdict_name(finding: &MapAuditResult) -> Option<&'static str> {
     match finding {
-        // `map` is set if only one map of the commitment could be checked.
         MapAuditResult::Valid(audited) => audited.map.is_none().then_some("right"),
         MapAuditResult::Invalid(..) => Some("wrong"),
         MapAuditResult::Unchecked(..) => Some("unchecked"),

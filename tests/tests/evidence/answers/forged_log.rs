@@ -233,7 +233,6 @@ impl ForgedLog {
             .iter()
             .map(|runs| committed_map_from_runs(&runs[0].footer.definition, runs))
             .collect();
-        // `ends` has the sequence number at which each run of a map ends.
         let mut map_commitment = MapCommitment {
             end: *maps[0].ends.last().unwrap(),
             erased: self.erasures.records,
@@ -283,7 +282,6 @@ impl ForgedLog {
     ) -> AnswerHeader {
         let (leaves, path) =
             self.leaves_with_proof(&[committed.seq - 1, committed.seq, committed.seq + 1]);
-        // `since` is an optional consistency proof from a checkpoint that the client holds.
         AnswerHeader {
             question: query.clone(),
             map: map_index as u64,
@@ -324,7 +322,6 @@ impl ForgedLog {
         let head = self.proof_head(committed, map_index, query);
         let mut pages = Vec::new();
         let mut checker = Checker::new(&head, &self.checkpoint(self.size())).unwrap();
-        // `remaining_range` is the part of the query's range that no page has covered yet. `verify_page` checks the next page.
         while !checker.is_complete() {
             let page = self.proof_page(
                 &committed.runs[map_index],

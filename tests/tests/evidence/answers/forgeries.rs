@@ -162,7 +162,6 @@ impl OrdersFixture {
     }
 
     fn replace_leaves(&self, proof: &mut Answer, seqs: &[u64]) {
-        // `path` proves the inclusion of the page's leaves in the checkpoint.
         (proof.pages[0].leaves, proof.pages[0].path) = self.log.leaves_with_proof(seqs);
     }
 
@@ -287,7 +286,7 @@ pub fn valid_cases() -> Vec<ValidCase> {
             Some((count, sum.to_owned())),
         ));
     }
-    // `ends` has the size of the log at the end of each run. The client holds the checkpoint at the first one.
+    // The client holds the checkpoint at the end of the first run.
     let held_size = committed.commitment.maps[KEY_MAP].ends[0];
     let case = fixture.to_case(
         "a later checkpoint",
@@ -486,7 +485,6 @@ fn truncate_entry(entry: &mut ShownEntry, length: usize) {
 fn neighbour_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
     let k01_bound = key_bound("k01");
     let k07_seqs = &fixture.k07_seqs;
-    // `after` returns the bound that follows all values which begin with these bytes.
     let page_after_k01 = fixture.history_page(after(&k01_bound.bytes)..key_bound("k015"));
     let page_after_k01 =
         Page { from: k01_bound.clone(), to: after(&k01_bound.bytes), ..page_after_k01 };
@@ -684,7 +682,6 @@ fn query_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
             )
         },
         fixture.edited_case("20 changed totals", CUSTOMER_MAP, &totals, |it| {
-            // `running` has the totals of the run up to this entry. `Open` discloses them, `Hidden` only their hash.
             if let RunningTotals::Open(_, before) = &mut it.pages[0].runs[0].entries[0].running {
                 before.count = before.count.wrapping_add(1);
             }

@@ -5,7 +5,6 @@
 //! records of a time range; it is closed if the log continues after it, so that no record can be added.
 
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
-// In these names, an answer is a completeness proof. Its `Form` is the kind of its query.
 use blockdb::proof::answer::{
     Answer, AnswerHeader, AnswerVerdict, Form, LogFacts, ProvenQuery, check_answer,
 };

@@ -69,7 +69,6 @@ impl ProofCase {
         });
         if let Ok(found) = self.check().map(CheckedAnswer::of) {
             vector["valid"] = json!(true);
-            // `covered` is the number of leaves for which the result is complete.
             vector["expect"] = json!({
                 "records": found.records.iter().map(|record| record.seq).collect::<Vec<_>>(),
                 "erased": found.erased_revisions.iter().map(|erased| erased.seq).collect::<Vec<_>>(),
@@ -151,7 +150,6 @@ fn a_flipped_bit_is_refused_or_changes_nothing() {
             case.proof[bit / 8] ^= 1 << (bit % 8);
             if let Ok(mut found) = case.check() {
                 // The check accepts another spelling of the same filter, such as `t` for the `T` in a time.
-                // `claim.question` is the query that the proof answers.
                 found.claim.question.filter = original_verdict.claim.question.filter.clone();
                 assert_eq!(found, original_verdict, "{}: bit {bit}", case.name);
             }

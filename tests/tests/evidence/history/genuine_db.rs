@@ -90,7 +90,6 @@ impl GenuineDb {
         db.close().expect("closes");
         let older_disk = disk.process_crash_image();
 
-        // `state` names the file in which the client remembers the last checkpoint of each log.
         let db = operator_db_options
             .verifier_key(&verifier_keys)
             .state(CLIENT_STATE_PATH)

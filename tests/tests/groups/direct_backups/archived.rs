@@ -116,7 +116,6 @@ fn a_backup_copies_each_object_once_and_is_restored_without_the_archive() {
         let db = fixture.open(archive_settings(""));
         move_due_segments(&db);
         let archive_object_count = fixture.object_names().len() as u64;
-        // `referred` counts the records for which the backup only refers to the archive.
         assert_eq!(fixture.back_up(&db).unwrap().referred, 0);
         let request_count = fixture.stores.state().request_count;
         assert_eq!(
@@ -246,7 +245,6 @@ fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
         db.create_collection("things", CollectionOptions::new()).unwrap();
         insert_records(&db, 0..3);
         for _ in 0..2 {
-            // `left_out` counts the purged collections that the backup skips, because their logs cannot be read.
             assert_eq!(fixture.back_up(&db).unwrap().left_out, 1);
         }
         assert_eq!(fixture.restored_records(&MemoryStores::default()), all_records(&db));

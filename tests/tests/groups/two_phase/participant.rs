@@ -96,7 +96,6 @@ fn a_read_that_ends_before_a_prepared_transaction_does_not_wait_for_it() {
     let last = accounts.insert(("later", doc! {})).expect("not locked");
     let changes_until =
         |bound: LogBound| accounts.changes(None, bound)?.collect::<Result<Vec<_>>>();
-    // `LogBound::Open` means unbounded: the read extends to the present.
     let error = changes_until(LogBound::Open).expect_err("not decided");
     assert!(
         error.detail().contains(&format!("`blockdb export accounts --until {}`", last.timestamp)),

@@ -68,7 +68,6 @@ impl ThreadedShards {
         for shard in &participants {
             let database = self.dbs[*shard as usize].database();
             let id = database.shard.snapshot().by_name("accounts").expect("there").collection.id;
-            // `begin` creates a lock owner, which releases its locks when it is dropped.
             let mut lock_owner = database.locks.new_owner();
             let shard_legs = legs.iter().filter(|leg| leg.shard == *shard);
             let locks = shard_legs

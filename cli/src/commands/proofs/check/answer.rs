@@ -131,7 +131,6 @@ impl AnswerRequirements {
         let options = AnswerOptions {
             log: checkpoint_options,
             filter: filter.as_ref(),
-            // The form says whether the answer has records, all revisions or totals. `with_form` sets it below.
             form: None,
             as_of_seq: self.as_of_seq,
             sum: self.sum.as_deref(),
@@ -204,13 +203,11 @@ impl CheckCommand {
         let state = self.open_state(verifier_trust.keys)?;
         let has_state =
             state.as_ref().is_some_and(|state| state.has_checkpoint_for(&head.checkpoint));
-        // `of_answer` has the command-line options for completeness proofs.
         let (verdict, mut assessment) = self.of_answer.with_answer_options(
             verifier_trust.keys,
             self.period_start(),
             options,
             |options| {
-                // A `Reader` is the party that checks. With `has_state`, a stored checkpoint is compared afterwards.
                 Reader { has_state, ..verifier_trust }
                     .answer(bytes, options)
                     .map_err(to_command_failure)
@@ -229,12 +226,9 @@ impl CheckCommand {
             )?;
             let stored_size = stored_checkpoint
                 .map_or(0, |stored_checkpoint| stored_checkpoint.checkpoint().size);
-            // `require_for` fails if the answer does not cover the leaves of the stored checkpoint.
             if let Err(stale_error) =
                 verdict.claim.require_for(stored_size, self.of_answer.as_of_seq)
             {
-                // `add_required` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor
-                // refuted.
                 assessment.add_required("time", CheckStatus::Open, stale_error.detail());
             }
         }
@@ -270,7 +264,6 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
 /// The rows that are printed below the verdict of an answer: its query and its result.
 pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
-    // `question` is the query that the proof answers.
     let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
     let filter = &claim.question.filter;
     let as_of = as_of.unwrap_or_default();
@@ -279,7 +272,6 @@ pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)
         Form::Totals => "totals of the newest revisions",
         Form::Records => "the newest revisions",
     };
-    // `content` is the document, or else the position and the reason of its erasure.
     let record_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;
     let result =
         match (totals.zip(claim.definition.sum()), totals.map_or(record_count, |it| it.count)) {

@@ -29,7 +29,7 @@ impl CheckCommand {
     ) -> CommandResult {
         self.reject_checkpoint_options()?;
         let CheckRequest { bytes, checking_party: verifying_party, options, .. } = request;
-        // Check the proofs and the time stamps, and print the verdict. `of_answer` has the options for answers.
+        // Check the proofs and the time stamps, and print the verdict.
         let mut evidence = self.of_answer.with_answer_options(
             verifying_party.keys,
             self.period_start(),
@@ -43,7 +43,6 @@ impl CheckCommand {
         )?;
         let timestamps = self.confirm_timestamps(&evidence.receipts)?;
         if let Some((time, authority)) = timestamps.iter().max_by_key(|(time, _)| time.micros()) {
-            // `check_commit_times` warns if a commit time does not agree with its time stamp.
             evidence.assessment.add_time_stamp(*time, authority);
         }
         let commit_times = evidence.findings.records.iter().map(|it| it.record.timestamp);
@@ -79,7 +78,7 @@ impl CheckCommand {
         })?;
         if output.is_json() {
             let completeness_json = match &findings.completeness {
-                // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
+                // A period is proven by the log itself, and any other answer by the operator's map commitment.
                 Completeness::Stated(verdict) => Some(answer_json_field(verdict)),
                 Completeness::Period(verdict) => Some(period_json_field(verdict)),
                 _ => None,
@@ -126,7 +125,6 @@ impl CheckCommand {
 
     /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.
     pub(super) fn reject_checkpoint_options(&self) -> CommandResult {
-        // `state` is the file in which the user keeps verified checkpoints.
         if self.checkpoint_file().is_some() || self.state.is_some() {
             let detail = "an evidence file is only compared with the auditor's folder, or with a checkpoint in the file of your verifier keys; \
               check it without a file in --since, --state and BLOCKDB_STATE";
@@ -161,7 +159,6 @@ fn change_rows(
 ) -> blockdb::Result<Vec<Vec<String>>> {
     let row = record.document.try_to_object()?;
     let previous_row = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
-    // `committed` is the time of PostgreSQL's commit, and `author` the user whom the application has named.
     let time = committed(&record.document)?.unwrap_or(record.timestamp);
     let make_row = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
         let before: blockdb::Object =
@@ -232,7 +229,6 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
     let mut rows = match &findings.completeness {
         Completeness::Stated(verdict) => answer::detail_rows(verdict),
-        // `replaces` describes the earlier log that this one has replaced after a restore.
         Completeness::Period(verdict) => verdict
             .replaces
             .iter()
@@ -257,7 +253,6 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
 pub(super) fn period_json_field(verdict: &PeriodVerdict) -> String {
     let period = &verdict.period;
     let query = &verdict.period.question;
-    // `replaced` counts the records that are left out because they have a later revision.
     let other_fields = serde_json::json!({
         "origin": verdict.checkpoint.origin,
         "form": query.form.as_str(),
@@ -281,7 +276,6 @@ fn answer_json_field(verdict: &AnswerVerdict) -> String {
     let checked = CheckedAnswer::of(verdict.clone());
     let filter = checked.filter.to_json();
     let time = checked.time.to_string();
-    // `covered` is the number of leaves of the log for which the answer is complete.
     let other_fields = serde_json::json!({
         "origin": checked.origin,
         "form": checked.form,

@@ -29,7 +29,6 @@ impl CheckCommand {
             if is_of_verified_history { folder.save_checkpoint(note) } else { Ok(()) }
         };
         let mut check = |keys: &VerifierKeys| {
-            // `memory` is the history that the auditor has verified before.
             let reader = Reader { memory: Some(folder), ..Reader::new(keys) };
             self.check_with_reader(reader, &save_checkpoint, path, output)
         };

@@ -21,7 +21,6 @@ impl CheckCommand {
         request: CheckRequest<'_>,
         output: &mut Output,
     ) -> CommandResult {
-        // `reader` is the party that checks: its trusted keys, its clock and its requirements.
         let CheckRequest { path, checking_party: reader, options, .. } = request;
         self.reject_checkpoint_options()?;
         if self.timestamp_authority.is_some() {
@@ -36,7 +35,6 @@ impl CheckCommand {
         let file_bytes = path.metadata().map_or(0, |it| it.len());
         let new_bar = || progress_bar(file_bytes, "{bar:30} {bytes} of {total_bytes}, {eta} left");
         let bar = new_bar();
-        // An answer is a completeness proof. `of_answer` has the options that only such a proof can satisfy.
         let checked = self.of_answer.with_answer_options(
             reader.keys,
             self.period_start(),
@@ -51,7 +49,6 @@ impl CheckCommand {
         let checked = checked?;
 
         let assessment = &checked.assessment;
-        // `note` is the signed checkpoint of the file.
         request.remember_checkpoint(&checked.note, assessment, output);
         self.export_records(assessment, output, || {
             let file = PeriodReader::open(new_bar().wrap_read(files::open(path)?), reader.keys)?;

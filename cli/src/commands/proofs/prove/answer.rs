@@ -58,7 +58,6 @@ impl ProveCommand {
         if output_path.is_none() && output.is_terminal() {
             return Err(Error::invalid("a completeness proof is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
         }
-        // `question` has the options that describe the query. With `last`, an existing map commitment is used.
         let AnswerArgs { history, totals, as_of_seq, last, .. } = self.question;
         let filter = match &self.question.filter {
             Some(text) => Document::from_value(&parse_filter(text)?)?,

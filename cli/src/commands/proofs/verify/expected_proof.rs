@@ -41,7 +41,6 @@ pub fn add_to_options(
             let period_reader = blockdb_evidence::PeriodReader::open(source, &keys)?;
             let checked =
                 period_reader.assess(&blockdb::proof::Reader::new(&keys), Default::default())?;
-            // `note` is the signed checkpoint of the file. The log must contain all checkpoints in `against`.
             options.against.get_or_insert_default().push_str(&checked.note);
         }
         #[cfg(not(feature = "server"))]

@@ -68,7 +68,6 @@ pub fn summary_line(report: &VerifyReport, is_server_claim: bool) -> String {
         format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
     };
     let label = match report.assessment.standing() {
-        // `CheckStatus::Claimed` means that the server says so, and that this process has not checked it.
         CheckStatus::Proven | CheckStatus::Claimed => "clean",
         CheckStatus::Failed => "NOT CLEAN",
         _ if report.interrupted.is_some() => "INTERRUPTED",

@@ -37,13 +37,11 @@ impl ExportSelectionArgs {
         Ok(ExportOptions {
             filter: self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default(),
             newest: self.newest,
-            // `LogBound::Open` means that no moment is given, so the present is exported.
             as_of: Some(self.moment.to_bound()?).filter(|moment| *moment != LogBound::Open),
             after: self.after,
             since: self.period.since,
             until: self.period.until,
             time_zone: self.period.time_zone.clone(),
-            // `time` is the field that `since` and `until` apply to. `None` means the commit time.
             time: self.period.time_field().map(str::to_owned),
             ..base
         })

@@ -74,7 +74,6 @@ impl Observer for ImportConsole {
             };
             progress_bar(progress.bytes_total, template)
         });
-        // `file` is the number of the current file, and `files` the number of all.
         if progress.files > 1 {
             bar.set_message(format!(", file {} of {}", progress.file, progress.files));
         }
@@ -82,7 +81,6 @@ impl Observer for ImportConsole {
     }
 
     /// Prints the number immediately. If the reader has closed the pipe, the import continues.
-    // `line` is the number of the last committed input line, for `--acks`.
     fn committed(&self, line: u64) -> Result<()> {
         let mut stdout = std::io::stdout().lock();
         match writeln!(stdout, "{line}").and_then(|()| stdout.flush()) {

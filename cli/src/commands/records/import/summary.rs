@@ -17,7 +17,6 @@ impl ImportCommand {
         report: &ImportReport,
         seconds: f64,
     ) -> std::io::Result<()> {
-        // `ended` counts the records that `--mark-missing` has soft-deleted.
         let ImportReport {
             read,
             left_out,
@@ -115,7 +114,6 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
     output.write_line("")?;
 
     let is_terminal = output.is_terminal();
-    // `first` has the first three documents of the input.
     let sample_rows = preview.first.iter().map(|record| {
         let mut text = record.document.to_json();
         if is_terminal && let Some((end, _)) = text.char_indices().nth(DOCUMENT_CHARS_MAX) {

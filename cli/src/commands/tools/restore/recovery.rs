@@ -83,10 +83,8 @@ impl RestoreCommand {
         }
 
         // A damaged backup can still give a database with all that is intact.
-        // `is_earlier` means that the backup has later leaves, so the restored database cannot continue it.
         let continuable_backup = match &result {
             Ok(report) => {
-                // `lacks` describes what a partial restore is missing; it is `None` for a complete one.
                 report.source.as_deref().filter(|_| !report.is_earlier && report.lacks.is_none())
             }
             Err(error)

@@ -130,7 +130,6 @@ fn clean_archive_and_check(life: &mut LifeSimulation) -> CheckResult {
             && preview.unused.iter().map(|it| it.objects).sum::<u64>() == deleted_count,
         "{deleted_count} objects are deleted after {preview:?}"
     );
-    // `checked` counts the objects in use. `leftovers` are old versions and files of interrupted writes.
     let has_only_used_objects =
         remaining.leftovers.is_empty() && remaining.objects.len() as u64 == deleted.checked;
     ensure!(

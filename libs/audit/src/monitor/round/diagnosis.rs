@@ -89,11 +89,9 @@ impl RoundWorker<'_> {
         if matches!(self.is_fork(name, &server_checkpoint), Ok(true)) {
             return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE));
         }
-        // `OtherHistory` means that the server's log does not continue the verified one.
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
         }
-        // `name` is the origin of a log without its generation, and `number` is that generation.
         let same_name_logs =
             self.known_origins().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
         if log.collection() != name

@@ -98,7 +98,6 @@ impl AuditState for RoundWorker<'_> {
             self.mirror.as_ref().filter(|_| is_copied).map(|mirror| mirror.leaf_count(id));
         let is_monitored = self.is_monitored(&log.name);
         let stored_size = self.task.verified_sizes.get(origin).copied().filter(|_| is_monitored);
-        // `progress` compares the checkpoint with the one that was verified before, if there is one.
         let is_continued = self.task.has_state_file && log.observed.progress.is_some();
         let verified_size = match stored_size {
             Some(stored_size) if is_continued => stored_size,
@@ -119,7 +118,6 @@ impl AuditState for RoundWorker<'_> {
             self.close_outdated_mirror(origin);
         }
 
-        // `first_new_seq` is the first leaf that the audit of removals has not judged yet.
         let first_new_seq = self.retention_auditor.resume(
             id,
             &log.name,
@@ -159,7 +157,7 @@ impl AuditState for RoundWorker<'_> {
         // An empty batch means that the checker has searched this many later leaves for an erasure.
         let mut bytes =
             if leaves.is_empty() { ERASURE_SEARCH_LEAVES_MAX * LEAF_BYTES_ESTIMATE } else { 0 };
-        // `opening` is the salt and the body of a leaf. Block headers and erased records have none.
+        // Block headers and erased records have no salt and no body.
         for VerifiedLeaf { leaf, opening } in leaves {
             bytes +=
                 LEAF_BYTES_ESTIMATE + opening.as_ref().map_or(0, |(_, body)| body.len() as u64);
@@ -169,7 +167,7 @@ impl AuditState for RoundWorker<'_> {
             if self.mirror.as_ref().is_some_and(|mirror| mirror.is_contradicted_by(&leaf)) {
                 self.close_outdated_mirror(&log.checkpoint().origin);
             }
-            // Without a copy, a leaf that claims to be a map commitment (`MapCommitment`) cannot be audited.
+            // Without a copy, a leaf that claims to be a map commitment cannot be audited.
             match (&mut self.mirror, opening) {
                 (Some(mirror), opening) => mirror.append_leaf(&leaf, opening)?,
                 (None, Some((_, body))) if MapCommitment::is_marked_in_leaf(leaf.kind, &body) => {

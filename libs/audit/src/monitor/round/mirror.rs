@@ -56,7 +56,6 @@ impl RoundWorker<'_> {
         log: &SignedLog,
     ) -> Result<bool> {
         let is_replaced =
-            // `number` is the log generation, which is above 1 after a restore.
             log.name == AUDIT_COLLECTION_NAME && LogName::of(&log.checkpoint().origin).number > 1;
         let Some(copy) = self.mirror.as_ref().filter(|_| is_replaced) else { return Ok(false) };
         let copied_size = copy.leaf_count(id);

@@ -207,7 +207,6 @@ impl RoundWorker<'_> {
                 Code::Unverified,
                 "the required witnesses have not signed its newest entries; without a server, the operator must run `blockdb witness ask` after the last write",
             ),
-            // `number` is the log generation.
             Code::Unverified if LogName::of(&checkpoint.origin).number > 1 => {
                 error.note("after a restore or a drop, their owners may have to accept it too")
             }

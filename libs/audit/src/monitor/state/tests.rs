@@ -62,7 +62,6 @@ fn a_silent_server_is_an_alarm_after_the_chosen_time_until_it_answers() {
     assert_eq!(fixture.exit_status(), 4);
     assert!(fixture.verified_round(600).is_empty());
     assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
-    // `is_due` means that the webhook has not received the alarm yet.
     fixture.state.alarms[0].is_due = false;
     fixture.state.prune_resolved_alarms();
     assert_eq!((fixture.exit_status(), fixture.state.alarms.len()), (0, 0));
@@ -77,7 +76,6 @@ fn a_removed_collection_is_an_alarm_even_if_the_server_is_silent_in_between() {
     assert_eq!((new_alarms.len(), &*new_alarms[0].subject), (1, ORIGIN));
     assert!(new_alarms[0].detail.contains("does not show the collection \"orders\""));
     fixture.ignored.push("orders".to_owned());
-    // `is_open` means that the alarm is neither resolved nor acknowledged.
     assert!(fixture.empty_round(140).is_empty() && !fixture.state.alarms[0].is_open);
 }
 
@@ -127,7 +125,6 @@ fn two_logs_of_one_name_in_the_state_of_an_earlier_version_stay_an_alarm() {
     let later_origin = format!("{ORIGIN}~2");
     fixture.state.logs.insert(
         later_origin.clone(),
-        // `unchecked` lists the map commitments that could not be audited.
         MonitoredLog { collection: "orders".to_owned(), size: 1, unchecked: Default::default() },
     );
     for now_us in [10, 110] {

@@ -36,7 +36,6 @@ fn submission(history_id: u8, old_size: u64, size: u64) -> Submission {
         _ => Vec::new(),
     };
     let note = checkpoint.sign(&[&key]).unwrap().to_string();
-    // `AddCheckpoint` is the request of the C2SP tlog-witness protocol. Its `path` is the consistency proof.
     let request = AddCheckpoint { old_size, path, note }.to_string();
     Submission::read(&request, |_| vec![key.verifier()]).unwrap()
 }
@@ -117,7 +116,6 @@ fn after_a_power_loss_no_other_tree_of_a_signed_size_is_signed() {
             // Another choice of lost writes for each operation.
             let store = open_store(&disk.crash_image(mode, crash_op_index));
             // The witness knows at least the last checkpoint whose signature has left it.
-            // `OtherSize` has the size of the last cosigned checkpoint, if the request names another one.
             let Ok(Err(Refusal::OtherSize(size))) =
                 store.cosign(&submission(2, 1, 3), &AcceptedLogs::default())
             else {

@@ -44,7 +44,7 @@ impl StreamWriter<'_, '_> {
         }
         if !missing.is_empty() {
             change_metadata.insert(MISSING_COLUMNS_FIELD, string_array(missing));
-            // The copy may have passed the new key. `repeats` makes it read the table once more.
+            // The copy may have passed the new key, so it must read the table once more.
             if has_key_changed && followed.copy.is_some_and(|copy| !copy.repeats) {
                 self.amend_table(table, |followed| {
                     followed.copy.iter_mut().for_each(|copy| copy.repeats = true);

@@ -128,7 +128,6 @@ fn a_read_of_a_time_during_the_first_copy_has_a_warning() {
     let assert_warns = |text: &str| {
         let query_warnings = QueryWarnings::default();
         let find = fixture.db.collection("t").find(doc! {}).unwrap();
-        // `tallying` collects the warnings of the query in `query_warnings`.
         assert_eq!(find.as_of(time_during_copy).tallying(&query_warnings).count().unwrap(), 0);
         let warnings = query_warnings.take();
         assert_eq!(Vec::from_iter(warnings.iter().map(|it| &it.code)), ["before_history"]);

@@ -208,7 +208,6 @@ fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
     let both_servers_settings =
         Settings { resync: true, ..fixture.settings_with_standby(&other_server, "t") };
     let causes = ["earlier timeline", "cannot connect"];
-    // `remove` drops the replication slot and the publication.
     assert_contains_all(
         remove(Some(&fixture.db), &both_servers_settings).unwrap_err().detail(),
         &causes,

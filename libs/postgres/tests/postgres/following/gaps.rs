@@ -123,7 +123,6 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     ));
     fixture.wait_for_slot_release();
     fixture.run_sql("UPDATE t SET v = 1 WHERE id = 2");
-    // `pending` counts the rows that were not compared, because their changes are still in the slot.
     let (differences, totals) = fixture.compare_with_source();
     assert_eq!((differences, totals.pending), (vec!["Changed t 1 v".to_owned()], 1));
     assert_gap_is_recorded_automatically(&fixture, "removed from the publication");
@@ -169,7 +168,6 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     );
     drop(follower);
     fixture.wait_for_slot_release();
-    // `recorded` says that the journal has an event for the removal.
     assert!(remove(Some(&fixture.db), &fixture.settings("")).unwrap().recorded);
     assert_eq!(
         fixture.run_sql(

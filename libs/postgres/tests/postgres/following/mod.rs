@@ -272,7 +272,6 @@ impl FollowFixture {
     #[track_caller]
     fn assert_no_differences(&self) {
         let (differences, totals) = self.compare_with_source();
-        // `pending` counts the rows that were not compared, because their changes are still in the slot.
         assert_eq!((differences, totals.pending), (Vec::new(), 0));
     }
 

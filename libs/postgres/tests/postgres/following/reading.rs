@@ -2,7 +2,6 @@
 
 use std::sync::Mutex;
 
-// An answer is a completeness proof. `followed` has what it states about rows captured from PostgreSQL.
 use blockdb::proof::answer::check_answer;
 use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::proof::{Assessment, VerifierKeys};
@@ -90,7 +89,6 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     for (time, expected) in
         [(time_in_gap, "t has a gap"), (early, "only begins at"), (covered_time, "")]
     {
-        // `tallying` and `aggregate_tallying` collect the warnings of a query in one of these.
         let query_warnings: [QueryWarnings; 4] = Default::default();
         let find =
             |index: usize| t.find(doc! {}).unwrap().as_of(time).tallying(&query_warnings[index]);

@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::SeededRng;
-// `committed` returns the time at which PostgreSQL committed a captured revision.
 use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::{Code, EraseOptions, ErasedRevisions, Timestamp};
 use blockdb_postgres::client::Connection;

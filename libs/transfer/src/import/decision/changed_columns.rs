@@ -37,9 +37,6 @@ impl ImportRequest {
         table: &TableStructure,
         time_field: Option<&str>,
     ) -> Result<()> {
-        // `is_original`: the collection was empty before it got this profile. `order`: the top-level fields of
-        // earlier files. `decimals`: their number of decimals by column. `reading`: the options and types used to
-        // read them.
         let Profile { is_original, order, decimals, reading, .. } =
             &self.stored_import_profile.profile;
         let columns = table.column_names();

@@ -45,7 +45,6 @@ impl ImportRequest {
                 .is_some_and(|(new, old)| new != old);
         // A text stays packed if its JSON needs an option that the import lacks.
         let unpacks_differently = options.unpack.is_some()
-            // `keep_all` stores values that would be rejected in another form, mostly as text.
             && (options.keep_all != profile.keep_all
                 || options.round_decimals != profile.round_decimals);
         // Without either option, a long decimal is rejected, so no record has it.
@@ -57,8 +56,6 @@ impl ImportRequest {
                 || unpacks_differently
                 || rounds_differently);
         match leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
-            // `numbers`: a type or the decimal mark has changed. `letters`: the encoding has. `nesting`: the unpacking
-            // of a field, the expansion of dots or the rounding has.
             true => ReadingChanges {
                 before_seq: leaf_count,
                 numbers: has_number_change,

@@ -22,7 +22,7 @@ impl ImportRequest {
         time: &EventTime,
         collection_format: Option<&String>,
     ) -> Result<()> {
-        // `lookahead` reads further into the input. It is `None` for a pipe, which cannot be read twice.
+        // A pipe has no lookahead, because it cannot be read twice.
         let last_file_format = self
             .stored_import_profile
             .profile

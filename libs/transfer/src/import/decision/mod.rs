@@ -112,7 +112,6 @@ impl ImportRequest {
                 }
             }
         }
-        // `reading.declared` has the column types that the user has declared in earlier imports.
         let declared = profile
             .reading
             .declared
@@ -310,7 +309,6 @@ impl ImportRequest {
         let is_untyped = table.is_none()
             && first_batch.formats == [SourceFormat::Documents.name()]
             && info.is_none_or(|it| it.schema.is_none());
-        // `is_original` means that the collection had no records before it got its profile.
         if is_untyped
             && lookahead.is_some()
             && !self.options.as_is
@@ -401,7 +399,6 @@ impl ImportDecision {
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);
         }
-        // `nesting` is set once imports have differed in unpacking a field, expanding dots or rounding.
         profile.reading_changes.nesting |= self.reading_changes.nesting;
         if !self.defines_profile {
             return;
@@ -417,7 +414,6 @@ impl ImportDecision {
         profile.round_decimals = options.round_decimals;
         profile.expand_dots = options.expand_dots;
         profile.unpack.clone_from(&options.unpack);
-        // `order` has the names of the top-level fields, in the order of the files.
         for name in &self.field_order {
             if profile.order.len() < FIELDS_MAX && !profile.order.contains(name) {
                 profile.order.push(name.clone());
@@ -440,13 +436,10 @@ impl ImportDecision {
             return;
         };
         profile.has_numeric_dates = self.has_numeric_dates.or(profile.has_numeric_dates);
-        // `before_seq` is the size of the log at the last change. `numbers` is set after a change of a type or of
-        // the decimal mark, and `letters` after a change of the encoding.
         let changes = &mut profile.reading_changes;
         changes.before_seq = changes.before_seq.max(self.reading_changes.before_seq);
         changes.numbers |= self.reading_changes.numbers;
         changes.letters |= self.reading_changes.letters;
-        // `compared` has, for each kind of table, the columns by which its rows are compared.
         if self.is_first_import {
             profile.compared.clear();
         }

@@ -273,7 +273,6 @@ fn resource_key(value: &RawValue) -> Option<Option<String>> {
 
 /// The field of an object that probably contains the actual documents: its only array, with several objects.
 pub fn likely_records_field(object: &Object) -> Option<String> {
-    // `Field` is a value of a BlockDB document, as opposed to the `Value` of serde_json.
     let mut nested =
         object.iter().filter(|(_, value)| matches!(value, Field::Array(_) | Field::Object(_)));
     let (Some((name, Field::Array(items))), None) = (nested.next(), nested.next()) else {

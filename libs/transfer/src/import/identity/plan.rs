@@ -178,7 +178,6 @@ impl Planner<'_> {
     fn read_erased_keys(&self, collection: &Collection) -> Result<BTreeSet<String>> {
         match self.end_seq {
             0 => Ok(BTreeSet::new()),
-            // `LogBound::Open` means no bound, so all erased keys are returned.
             _ => collection.erased_keys(LogBound::Open).collect(),
         }
     }

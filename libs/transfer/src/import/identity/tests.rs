@@ -87,7 +87,6 @@ proptest! {
         let final_attempt = (1000, u64::MAX, [false; 3]);
         let attempts = attempts.into_iter().chain([final_attempt]).enumerate();
         let mut is_complete = false;
-        // `batch` is the size of a batch, and `batches_before_interrupt` their number before the import is interrupted.
         for (number, (batch, batches_before_interrupt, [should_stop_on_error, is_amount_text, has_leading_blank_line])) in attempts {
             let row = |(value, broken_until_attempt): &(u8, usize)| match number < *broken_until_attempt {
                 true => format!("t{value},{value}.50,broken\n"),

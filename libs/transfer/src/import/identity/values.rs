@@ -176,7 +176,6 @@ pub fn parse_in_both_orders(text: &str) -> Option<[ParsedTime; 2]> {
             ..time
         })
     };
-    // `DateOrder` names the part of a date that comes first.
     let [day_first, month_first] = [DateOrder::DayFirst, DateOrder::MonthFirst].map(parse_in_order);
     Some([day_first.or(month_first)?, month_first.or(day_first)?])
 }

@@ -97,7 +97,6 @@ proptest! {
         let cells = numbers.iter().map(String::as_str).chain(CELLS.split('|'));
         let rows: String = cells.map(|cell| format!("{cell},x\r\n")).collect();
         let types = vec![("order.value".to_owned(), kind)];
-        // With `keeps_all`, a cell that does not fit the type of its column is stored as text.
         let options = TableOptions { types, keeps_all, decimal: Some(decimal), ..csv_options() };
         let parse_options = ParseOptions { rounds_decimals: rounds, rewrites_unstorable_values: keeps_all, expands_dots, ..ParseOptions::default() };
         let compared = assert_same_as_sequential(&format!("order.value,b\r\n{rows}"), &options, &parse_options);

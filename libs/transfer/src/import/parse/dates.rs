@@ -24,7 +24,6 @@ impl DateRewrite {
             stored_field != DERIVED_TIME_FIELD
                 && options.time_field.as_ref().is_none_or(|it| it == stored_field)
         })?;
-        // With `OnExisting::Revise`, the import appends a revision to a key that exists.
         let source_format = options.time_format.clone().filter(|it| {
             Some(it) != settings.time_format.as_ref() || options.on_existing != OnExisting::Revise
         })?;

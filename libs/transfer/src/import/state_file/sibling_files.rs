@@ -57,7 +57,7 @@ impl NeighbourFiles<'_> {
         let compare = || -> Result<Option<bool>> {
             let mut reader =
                 InputReader::new(self.inputs.open_for_comparison(path)?, self.parse_options)?;
-            // `sent_position` is the end of the last batch, which an interrupted import may not have committed.
+            // An interrupted import may not have committed its last batch.
             reader.skip_to(content.sent_position.documents)?;
             let has_content = reader.position.has_same_prefix(content.sent_position);
             Ok(has_content.then_some(reader.read()?.is_some_and(|(_, parsed)| parsed.is_ok())))

@@ -64,7 +64,6 @@ impl<T: Send> ReadAhead<T> {
         if self.needs_next_chunk(input) {
             let text = unread_chunk(input);
             let mut start = 0;
-            // `is_whole_table` would mean that the text is the whole table.
             let rows = TableSample { text, is_whole_table: false, first_line: input.current_line }
                 .rows(dialect);
             let rows: Vec<_> =

@@ -264,7 +264,6 @@ impl DocumentReader {
         }
         let begun = TableReader::begin(sample, &self.table_options, statement, is_certainly_table)?;
         let Some(mut table) = begun else { return Ok(false) };
-        // `structure.start` is the offset of the first row. `structure.end` is set if other tables follow.
         let length = table.structure.start;
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());

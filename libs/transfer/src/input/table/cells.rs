@@ -46,7 +46,6 @@ impl TableReader {
             return None;
         }
         let TableStructure { columns, dialect, .. } = &self.structure;
-        // `FieldNotation::Escaped` is the text format of PostgreSQL, which writes `\N` for a missing value.
         let has_nulls = dialect.notation == FieldNotation::Escaped;
         let mut texts = Vec::with_capacity(columns.len());
         for (column_index, column) in columns.iter().enumerate() {

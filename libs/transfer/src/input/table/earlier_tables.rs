@@ -17,7 +17,6 @@ pub struct EarlierInputTables(Arc<Mutex<StructuresByPrefix>>);
 impl EarlierInputTables {
     /// Adds a structure. One of an earlier build is left out, because it does not identify its table.
     pub fn add(&self, structure: &TableStructure) {
-        // `first_row` has the length and the hash of the text up to the end of the first row.
         let Some((length, hash)) = structure.first_row else { return };
         let mut tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let same_prefix_structures = tables.entry(length).or_default().entry(hash).or_default();

@@ -79,7 +79,6 @@ fn remembered_layout(sample: TableSample<'_>, options: &TableOptions) -> Option<
             (layout.width..=layout.width + 1).contains(&row.cells.len())
                 && row.cells != earlier.columns
         });
-    // `heading` has the fields of the header in the earlier file.
     (fits && layout.header_fields == earlier.heading).then_some(layout)
 }
 
@@ -99,7 +98,6 @@ fn detect_layout(
     is_certainly_table: bool,
 ) -> Result<Option<TableLayout>> {
     let is_copy = statement.is_some() || options.format == Some(InputFormat::Copy);
-    // `FieldNotation::Escaped` is the text format of PostgreSQL, in which a backslash begins a special character.
     let notation = match options.no_quotes {
         _ if is_copy => FieldNotation::Escaped,
         true => FieldNotation::Plain,

@@ -153,7 +153,6 @@ pub fn choose_section(
     if let Some(line) = options.header {
         return Ok(sections.into_iter().find(|it| it.line == line));
     }
-    // `heading` has the fields of the header that an earlier import has read.
     let is_remembered = |it: &TableSection| {
         options.remembered.layout.as_ref().is_some_and(|layout| layout.heading == it.header_fields)
     };

@@ -194,7 +194,6 @@ impl Column {
                 let parse_with_other_mark =
                     || amount.parse(self.decimal.other_mark()).filter(|_| self.mixes_decimals);
                 let parsed = amount.parse(self.decimal).or_else(parse_with_other_mark)?;
-                // `has_amount_notation` means that the notation excludes a version, a telephone number and an address.
                 let is_meant_as_number = parsed.has_amount_notation
                     || parsed.has_thousands_marks
                     || self.places == DecimalPlaces::Any;

@@ -20,7 +20,6 @@ use crate::http::schema::{
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    // An episode is a period with unusual counts: `seen` records, where `usual` is the baseline.
     let episode = object_schema(json!({
         "from": time_schema(), "to": time_schema(), "seen": count_schema(), "usual": count_schema(), "strong": bool_schema(),
     }));
@@ -88,7 +87,7 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     let collection = app.db.collection(name);
     let time =
         time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME_FIELD);
-    // `time` is the field with the time of a record. Without one, the commit time counts.
+    // Without a field for the time, the commit time counts.
     let aggregate = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let parse_time =
         |text: &str| Timestamp::parse_loosely(text).map_or_else(|| Timestamp::parse(text), Ok);
@@ -99,7 +98,6 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     }
     let query = AnomalyQuery { aggregate, since, until };
     let report = collection_analysis::find_anomalies(&collection, &query)?;
-    // `end` is the end of the last analyzed hour, and `None` if no record has a time.
     if let Some(field) = &query.aggregate.time
         && report.end.is_none()
         && report.untimed_records > 0

@@ -89,18 +89,15 @@ fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, Reque
     if format != FileFormat::Csv && !fields.is_empty() {
         return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
     }
-    // `moment` reads a time or a sequence number. Without both it returns `LogBound::Open`, the present.
     let position = LogBound::moment(as_of.as_deref(), as_of_seq)?;
     let position = Some(position).filter(|position| *position != LogBound::Open);
     let options = ExportOptions { format, filter, fields, ..ExportOptions::default() };
     let options = match all_revisions {
         true => {
-            // `PeriodBound` is one end of the exported period.
             let until =
                 position.map(|position| PeriodBound::parse(&position.to_string())).transpose()?;
             ExportOptions { until, ..options }
         }
-        // `newest` exports only the newest revision of each key.
         false => ExportOptions { newest: position.is_none(), as_of: position, ..options },
     };
     Ok((options, period))

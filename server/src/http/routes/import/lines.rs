@@ -96,7 +96,6 @@ impl LineReader {
             let part = self.chunk.split_to(end.unwrap_or(self.chunk.len()));
             self.append(&part);
             if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
-                // `again` clones the error.
                 self.fatal_error = Some(fault.again());
                 self.has_ended = true;
                 return Some(NextLine::Line(self.finish_line()));

@@ -133,7 +133,7 @@ async fn run_import(mut call: HttpCall, import: ImportRequest, format: LineForma
     match forward_result {
         Ok(()) => serialize_response(&result?),
         Err(problem) => {
-            // `bulk_stop` tells the client how far the import had come.
+            // The client learns how far the import had come.
             Err(problem.with_bulk_stop(result.err().and_then(|error| error.bulk_stop())))
         }
     }

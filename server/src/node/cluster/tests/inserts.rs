@@ -19,7 +19,6 @@ fn one_round_serves_the_waiting_inserts_of_all_collections() {
         db.create_collection(name, CollectionOptions::new().seal_interval_ms(0)).unwrap();
     }
     db.database().shard.seal_all().unwrap();
-    // `settle` waits until no background work is left.
     db.settle().unwrap();
 
     let _entered = node.runtime.enter();

@@ -44,7 +44,6 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
     let server = node.serve(node.open(), ports::ANY_PORT_ADDRESS).unwrap();
     let cluster = server.context().cluster.clone().unwrap();
     let join = |address: &str, folder_id_byte: u8| {
-        // `folder` is the id of the joining node's folder.
         let request = wire::JoinRequest {
             peer_address: address.to_owned(),
             folder: vec![folder_id_byte; 16].into(),

@@ -86,7 +86,6 @@ impl SingleNodeCluster {
         let request = wire::CopyNeededRequest {
             target: Some(identity_target(member.identity)),
             vote: Some(wire::Vote { term: 1000, node: 9, committed: true }),
-            // `deleted` is the last entry that the leader has removed from its Raft log.
             deleted: Some(wire::LogId { term: 999, index: member.min_readable_index }),
         };
         restart_point.store(&*Host::real().vfs, &self.folder.path().join("data"), id, 0).unwrap();

@@ -45,7 +45,6 @@ fn is_admitted(cache: &impl SimulatedCache, access: &CacheAccess) -> bool {
         CacheAdmission::IfMissedAgain(recent_count) => {
             cache.has_free_space() || cache.record_repeated_miss(access.key, recent_count)
         }
-        // `Never` only concerns a full cache.
         CacheAdmission::Never => cache.has_free_space(),
     }
 }

@@ -87,7 +87,6 @@ fn measure_blockdb(
     events.insert_many(
         (0..record_count).map(|number| Event::new(number, record_count).into_document()),
     )?;
-    // `settle` waits until no background work is left, such as sealing blocks or building columns.
     db.settle()?;
     let (count, collection_bytes) =
         (record_count as f64, total_file_bytes(&folder.join("collections"), None)?);

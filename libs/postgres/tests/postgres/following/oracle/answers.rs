@@ -74,7 +74,6 @@ impl QueryChecker<'_> {
         last: usize,
         codes: impl Iterator<Item = &'c str>,
     ) -> AllowedDifferences {
-        // A round is one iteration of the test, and `allowed_warnings` has the warning codes that each one can cause.
         let OracleTest { step_times, allowed_warnings, erased_keys, fixture, .. } = self.test;
         let allowed_warnings = &allowed_warnings[step_times[first].round..=step_times[last].round];
         let allowed_by_code = |code: &str| {
@@ -195,7 +194,6 @@ impl QueryChecker<'_> {
         let first = self.step_time(after);
         let last = self.step_time(until);
         let filter =
-            // `TIME` is the field with the time of PostgreSQL's commit.
             Object::from_iter([(TIME, Object::from_iter([("$gt", first), ("$lte", last)]))]);
         let evidence =
             collect(db, "t", &Selection { filter, ..Selection::default() }, last).unwrap();

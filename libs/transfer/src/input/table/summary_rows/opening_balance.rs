@@ -95,7 +95,6 @@ impl SummaryRows {
         let leading = rows.iter().take_while(|row| opening_balance_label(row).is_some()).count();
         let trailing =
             rows.iter().rev().take_while(|row| opening_balance_label(row).is_some()).count();
-        // `footer` has the hashes of the rows that are left out.
         for (row_index, row) in rows.iter().enumerate() {
             let Some(label) = opening_balance_label(row) else { continue };
             if self.footer.contains(&row.hash)

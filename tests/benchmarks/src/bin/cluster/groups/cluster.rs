@@ -108,7 +108,6 @@ impl Cluster {
     pub fn wait_for_move(&self, name: &str, target_group: u32) -> Result<()> {
         let started = Instant::now();
         loop {
-            // `places` has the group of each collection, and `moves_to` the target of its running move.
             let placements = self.list_groups(Some(name))?.places;
             let placement = placements.iter().find(|placement| placement.collection == name);
             let placement =

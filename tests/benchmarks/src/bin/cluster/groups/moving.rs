@@ -28,7 +28,6 @@ pub fn measure(round_duration: Duration, size_mb: usize) -> Result<Vec<ResultRow
             std::thread::sleep(round_duration);
             Ok(())
         };
-        // `run_under_load` returns the result of the work, and the duration of the longest write in milliseconds.
         longest_without_move_ms =
             longest_without_move_ms.max(run_under_load(WRITERS, write, sleep_one_round)?.1);
         let (move_duration, longest_ms) = run_under_load(WRITERS, write, || {

@@ -119,7 +119,6 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         val function = overloads.singleOrNull() ?: overloads.find { takesAfter(it, arguments["after"]) }
             ?: error("${on::class} has no $operation")
         val given = arguments.entries.associate { (name, value) ->
-            // A `Place` is a time or a sequence number.
             val own = setOf(camelCase(name), camelCase(name.replace("as_of_seq", "as_of")))
             val parameter = function.parameters.find { it.name in own } ?: error("$operation takes no $name")
             parameter to fitting(value, parameter)
