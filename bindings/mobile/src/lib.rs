@@ -40,7 +40,7 @@ pub use error::{BrokenRule, ItemRange, NativeFailure};
 pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, QueryPage};
 pub use receipt::{NativeChecked, ReceiptOptions};
 pub use record::{NativeItem, NativeRecord};
-pub use resumable_call::NativeTurn;
+pub use resumable_call::NativeResumableCall;
 pub use transaction::NativeTransaction;
 
 uniffi::setup_scaffolding!("blockdb");

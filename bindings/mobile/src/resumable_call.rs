@@ -1,4 +1,4 @@
-//! Resumable calls, which need no thread while they wait for a lock or for new records. `NativeTurn` is one
+//! Resumable calls, which need no thread while they wait for a lock or for new records. `NativeResumableCall` is one
 //! such call.
 
 use blockdb::api::calls::CallerDrivenCall;
@@ -6,14 +6,14 @@ use blockdb::api::calls::CallerDrivenCall;
 /// A call that the Kotlin and Swift layers run on their own threads. It runs between `enter` and `leave_turn`. If it has
 /// to wait, they await `ready` and run it again.
 #[derive(Debug, Default, uniffi::Object)]
-pub struct NativeTurn(CallerDrivenCall);
+pub struct NativeResumableCall(CallerDrivenCall);
 
 #[uniffi::export]
-impl NativeTurn {
+impl NativeResumableCall {
     /// Creates a call.
     #[uniffi::constructor]
     pub fn new() -> Self {
-        NativeTurn::default()
+        NativeResumableCall::default()
     }
 
     /// Marks the current thread as running the call.

@@ -6,7 +6,7 @@
 //! in `errors.py`).
 //!
 //! The Python method `perform` runs an operation by its name, and its arguments arrive in one `dict`. The
-//! Python layer first checks each of them with [`text`], [`texts`], [`flag`], [`whole`] or [`mapping`], so
+//! Python layer first checks each of them with [`text`], [`texts`], [`flag`], [`unsigned`] or [`mapping`], so
 //! that the errors are those of typed calls.
 
 use std::path::PathBuf;
@@ -139,7 +139,7 @@ pub fn flag(name: &str, given: &Bound<'_, PyAny>) -> PyResult<bool> {
 /// Checks that the argument `name` is an unsigned `int` of 64 bits. Integers in documents are signed, so larger values
 /// become 2**63 - 1. No block, revision or period reaches that number.
 #[pyfunction]
-pub fn whole(name: &str, given: &Bound<'_, PyAny>) -> PyResult<i64> {
+pub fn unsigned(name: &str, given: &Bound<'_, PyAny>) -> PyResult<i64> {
     let number: u64 = convert(Some(name), given.as_borrowed())?;
     Ok(number.try_into().unwrap_or(i64::MAX))
 }

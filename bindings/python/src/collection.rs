@@ -21,7 +21,7 @@ use crate::feed::Feed;
 use crate::fork::ProcessLocal;
 use crate::period_files::{self, OptionalText};
 use crate::record::DocumentModel;
-use crate::scan::{Answer, min_limit};
+use crate::scan::{ResultSet, min_limit};
 use crate::timeout::{CallTimeout, Effect};
 use crate::value;
 use crate::wait::{CallOutput, CallResult};
@@ -245,7 +245,7 @@ impl Collection {
         limit: Arg<Option<u64>>,
         reverse: Arg<bool>,
         as_of: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let as_of = parse_log_bound("as_of", as_of)?;
         let handle = self.0.get().or_raise(py)?;
         let scan = handle.collection.scan_range(KeyRange::between(
@@ -260,7 +260,7 @@ impl Collection {
         let warning_sink = QueryWarnings::default();
         let warnings = warning_sink.clone();
         let collection = handle.collection.clone();
-        let result = Answer::from_records(mode, model, move |read_limit| {
+        let result = ResultSet::from_records(mode, model, move |read_limit| {
             warnings.add(collection.warnings_at(as_of)?);
             match min_limit(limit.0, read_limit) {
                 Some(limit) => scan.clone().limit(limit).iter(),
@@ -285,7 +285,7 @@ impl Collection {
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
         skip: Arg<u64>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let handle = self.0.get().or_raise(py)?;
         let warning_sink = QueryWarnings::default();
         let query = build_query(filter, &sort.0, &fields.0, None)
@@ -297,7 +297,7 @@ impl Collection {
             .find_as(query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0));
         let mode = handle.database.call_mode;
         let model = handle.model.for_fields(&fields.0);
-        let result = Answer::from_records(mode, &model, move |read_limit| {
+        let result = ResultSet::from_records(mode, &model, move |read_limit| {
             match min_limit(limit.0, read_limit) {
                 Some(limit) => find.clone().limit(limit).iter(),
                 None => find.iter(),
@@ -392,14 +392,14 @@ impl Collection {
         after: Option<&Bound<'_, PyAny>>,
         until: Option<&Bound<'_, PyAny>>,
         limit: Arg<Option<u64>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let handle = self.0.get().or_raise(py)?.clone();
         let after = parse_log_bound("after", after)?;
         let until = parse_log_bound("until", until)?;
         let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
-        Ok(Answer::from_records(mode, &model, move |_| {
+        Ok(ResultSet::from_records(mode, &model, move |_| {
             let records = handle.changes(after, until)?;
             Ok(Box::new(records.take(limit)))
         }))
@@ -482,12 +482,12 @@ impl Collection {
         py: Python<'_>,
         after: Arg<Option<u64>>,
         until: Arg<Option<u64>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let handle = self.0.get().or_raise(py)?.clone();
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
         let scan = move |_| handle.scan_verified(after.0, until.0);
-        Ok(Answer::from_records(mode, &model, scan))
+        Ok(ResultSet::from_records(mode, &model, scan))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -523,14 +523,14 @@ impl Collection {
         filter: &Bound<'_, PyAny>,
         history: Arg<bool>,
         as_of_seq: Arg<Option<u64>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let filter = answers::parse_filter(filter)?;
         let options = FindVerifiedOptions { history: history.0, as_of_seq: as_of_seq.0 };
         let handle = self.0.get().or_raise(py)?.clone();
         let mode = handle.database.call_mode;
         let model = handle.model.clone();
         let find = move |_| handle.find_verified(filter.clone(), options);
-        Ok(Answer::from_records(mode, &model, find))
+        Ok(ResultSet::from_records(mode, &model, find))
     }
 
     fn count_verified(

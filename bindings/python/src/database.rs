@@ -23,7 +23,7 @@ use crate::feed::Feed;
 use crate::fork::ProcessLocal;
 use crate::record::{DocumentModel, Record};
 use crate::reopen_after_fork::{Reopener, absolute_if_file, absolute_path};
-use crate::scan::Answer;
+use crate::scan::ResultSet;
 use crate::timeout::{CallTimeout, Effect, TransactionTimeout};
 use crate::transaction::Transaction;
 use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
@@ -470,10 +470,10 @@ impl Database {
         py: Python<'_>,
         prefix: Arg<String>,
         after: Arg<Option<String>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let database = self.0.get().or_raise(py)?.clone();
         let mode = database.call_mode;
-        Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
+        Ok(ResultSet::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
     fn watch(

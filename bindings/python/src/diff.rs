@@ -14,7 +14,7 @@ use crate::warning::WithWarnings;
 #[pyfunction]
 pub fn diff(
     py: Python<'_>,
-    of: &Collection,
+    collection: &Collection,
     after: Option<&Bound<'_, PyAny>>,
     until: Option<&Bound<'_, PyAny>>,
     key: KeyArg<Option<String>>,
@@ -22,7 +22,7 @@ pub fn diff(
 ) -> CallResult {
     let after = parse_log_bound("after", after)?;
     let until = parse_log_bound("until", until)?;
-    of.call(py, None, move |collection| {
+    collection.call(py, None, move |collection| {
         run_blocking(|| {
             // These warnings name the parts of the period that the captured history of a PostgreSQL table lacks.
             let warnings = collection.warnings_between(after, until)?;
@@ -43,12 +43,12 @@ pub fn diff(
 #[pyfunction]
 pub fn diff_revisions(
     py: Python<'_>,
-    of: &Collection,
+    collection: &Collection,
     key: KeyArg<String>,
     from_revision: Arg<Option<u64>>,
     to_revision: Arg<Option<u64>>,
 ) -> CallResult {
-    of.call(py, None, move |collection| {
+    collection.call(py, None, move |collection| {
         let change =
             run_blocking(|| collection.diff_revisions(&key.0, from_revision.0, to_revision.0))?;
         Document::from_serialize(&change).map(value::DocumentDict)

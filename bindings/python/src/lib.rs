@@ -61,7 +61,7 @@ mod native {
     use crate::answers::check_answer;
     // These check and convert arguments for the Python layer.
     #[pymodule_export]
-    use crate::argument::{flag, mapping, operands, split_fields, text, texts, whole};
+    use crate::argument::{flag, mapping, operands, split_fields, text, texts, unsigned};
     #[pymodule_export]
     use crate::arrow::arrow_of;
     #[pymodule_export]
@@ -85,7 +85,7 @@ mod native {
     #[pymodule_export]
     use crate::record::{Record, as_stored, unpickled};
     #[pymodule_export]
-    use crate::scan::{Answer, Pages};
+    use crate::scan::{Pages, ResultSet};
     #[pymodule_export]
     use crate::shutdown::await_threads;
     #[pymodule_export]

@@ -489,11 +489,11 @@ type UnpickleArgs<'py> = (PickledRecord<'py>, bool, Option<Py<PyDict>>, ExposedD
 
 /// Creates a record from the result of `Record.__reduce__`.
 #[pyfunction]
-#[pyo3(signature = (state, is_part = false, fields = None, shared = None))]
+#[pyo3(signature = (state, is_projection = false, fields = None, shared = None))]
 pub fn unpickled(
     py: Python<'_>,
     state: PickledRecord<'_>,
-    is_part: bool,
+    is_projection: bool,
     fields: Option<Py<PyDict>>,
     shared: ExposedDocument,
 ) -> PyResult<Record> {
@@ -509,10 +509,8 @@ pub fn unpickled(
         actor: state.actor,
         document: document.or_raise(py)?,
     };
-    let model = DocumentModel {
-        is_projection: is_part,
-        ..DocumentModel::new(state.model.map(Bound::unbind))
-    };
+    let model =
+        DocumentModel { is_projection, ..DocumentModel::new(state.model.map(Bound::unbind)) };
     let record = Record { cursor: state.cursor, ..model.wrap_record(record) };
     if let Some(fields) = fields {
         record.fields.get_or_init(py, || fields);

@@ -27,7 +27,7 @@ type StartScanFn = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
 #[pyclass(frozen, module = "blockdb._native")]
-pub struct Answer {
+pub struct ResultSet {
     begin: ProcessLocal<StartScanFn>,
     /// The collection whose schema declares the columns of Arrow streams.
     collection: Option<ProcessLocal<Collection>>,
@@ -42,25 +42,25 @@ pub struct Answer {
     tally: QueryWarnings,
 }
 
-impl Answer {
+impl ResultSet {
     /// Marks a query outside of transactions. The entries of `warnings` are emitted as warnings.
     pub fn for_query(self, is_embedded: bool, warnings: QueryWarnings) -> Self {
-        Answer { is_embedded: Some(is_embedded), tally: warnings, ..self }
+        ResultSet { is_embedded: Some(is_embedded), tally: warnings, ..self }
     }
 
     /// Emits the entries of `warnings` as warnings.
     pub fn with_warnings(self, warnings: QueryWarnings) -> Self {
-        Answer { tally: warnings, ..self }
+        ResultSet { tally: warnings, ..self }
     }
 
     /// Sets the limit of the query. If it is small, the first page tries to read one more record, and so finds the
     /// end.
     pub fn with_limit(self, limit: Option<u64>) -> Self {
-        Answer { limit, ..self }
+        ResultSet { limit, ..self }
     }
 
     fn new(mode: CallMode, start_scan: StartScanFn) -> Self {
-        Answer {
+        ResultSet {
             begin: ProcessLocal::new(start_scan),
             collection: None,
             fields: Vec::new(),
@@ -73,7 +73,7 @@ impl Answer {
 
     /// Sets the collection of the records. `fields` are those that the documents have; all if there are none.
     pub fn with_collection(self, collection: &Collection, fields: Vec<String>) -> Self {
-        Answer { collection: Some(ProcessLocal::new(collection.clone())), fields, ..self }
+        ResultSet { collection: Some(ProcessLocal::new(collection.clone())), fields, ..self }
     }
 
     /// `open_records` returns the records. Its argument is an upper limit for their number.
@@ -89,10 +89,10 @@ impl Answer {
             Ok(Box::new(records.map(move |record| record.map(|it| model.wrap_record(it))))
                 as RecordIter)
         };
-        Answer::new(mode, Box::new(start_scan))
+        ResultSet::new(mode, Box::new(start_scan))
     }
 
-    /// Like [`Answer::from_records`], but for feeds of many collections.
+    /// Like [`ResultSet::from_records`], but for feeds of many collections.
     pub fn from_events(
         mode: CallMode,
         open_events: impl Fn() -> Result<Events> + Send + Sync + 'static,
@@ -104,7 +104,7 @@ impl Answer {
                     events.map(|event| event.map(|it| DocumentModel::default().wrap_event(it))),
                 ) as RecordIter)
             };
-        Answer::new(mode, Box::new(start_scan))
+        ResultSet::new(mode, Box::new(start_scan))
     }
 }
 
@@ -114,7 +114,7 @@ pub fn min_limit(a: Option<u64>, b: Option<u64>) -> Option<u64> {
 }
 
 #[pymethods]
-impl Answer {
+impl ResultSet {
     /// Starts reading from the beginning. The query runs when the first page is requested.
     fn pages(&self, py: Python<'_>, limit: Arg<Option<u64>>) -> PyResult<Pages> {
         let start_scan = self.begin.get().or_raise(py)?.clone();
@@ -174,7 +174,7 @@ impl Answer {
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Pages {
     source: ProcessLocal<Mutex<Pager>>,
-    /// [`Answer::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
+    /// [`ResultSet::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
     is_embedded: Option<bool>,
     tally: QueryWarnings,
     style: CallMode,

@@ -14,7 +14,7 @@ use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json};
 use crate::fork::{ProcessLocal, call_pool};
 use crate::record::DocumentModel;
-use crate::scan::{Answer, min_limit};
+use crate::scan::{ResultSet, min_limit};
 use crate::timeout::{Effect, TransactionTimeout};
 use crate::value;
 use crate::wait::{CallOutput, CallResult, NoneResult};
@@ -259,10 +259,10 @@ impl Transaction {
         limit: Arg<Option<u64>>,
         reverse: Arg<bool>,
         model: Option<Py<PyAny>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let txn = self.0.get().or_raise(py)?.clone();
         let range = KeyRange::between(prefix.0.unwrap_or_default(), start.0, end.0, reverse.0);
-        Ok(Answer::from_records(
+        Ok(ResultSet::from_records(
             txn.database.call_mode,
             &DocumentModel::new(model),
             move |read_limit| {
@@ -283,11 +283,11 @@ impl Transaction {
         skip: Arg<u64>,
         limit: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
-    ) -> PyResult<Answer> {
+    ) -> PyResult<ResultSet> {
         let model = DocumentModel::new(model).for_fields(&fields.0);
         let txn = self.0.get().or_raise(py)?.clone();
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        Ok(Answer::from_records(txn.database.call_mode, &model, move |read_limit| {
+        Ok(ResultSet::from_records(txn.database.call_mode, &model, move |read_limit| {
             let find = txn.transaction.collection(&collection.0).find_as(query.clone());
             min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))

@@ -6,7 +6,6 @@ use blockdb::Db;
 use blockdb_test_support::postgres::PostgresServer as Postgres;
 use blockdb_test_support::process::Signal;
 use blockdb_test_support::server::ServerProcess;
-use blockdb_test_support::wait;
 use serde_json::Value;
 
 use crate::shell::Shell;
@@ -15,15 +14,6 @@ use crate::shell::cluster::Cluster;
 const CREATE_TABLES_SQL: &str =
     "CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE payments (id int PRIMARY KEY);
     INSERT INTO orders VALUES (0); INSERT INTO payments VALUES (0)";
-
-/// Waits until the answer to a request contains `text`, and returns it.
-#[track_caller]
-fn wait_for_response(shell: &Shell, url: &str, text: &str) -> String {
-    wait::until_ok(&format!("{url} has {text}"), || {
-        let response = shell.run(&format!("curl -s {url}")).stdout;
-        if response.contains(text) { Ok(response) } else { Err(response) }
-    })
-}
 
 #[test]
 fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
@@ -66,7 +56,7 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
     configure("ordres");
     let server = ServerProcess::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
     let wait_for_text =
-        |path: &str, text: &str| wait_for_response(&shell, &format!("{}{path}", server.url), text);
+        |path: &str, text: &str| shell.wait_for_response(&format!("{}{path}", server.url), text);
     assert!(
         wait_for_text("/health/ready", r#""alert":"source""#).contains("ordres does not exist")
     );
@@ -95,9 +85,9 @@ fn a_monitor_accepts_the_follower_and_reports_a_record_of_another_writer() {
     let url = &server.url;
     let follow = format!("--db {url} follow {} --tables orders", postgres.url());
     let follower = ServerProcess::spawn(shell.blockdb_command(&follow));
-    wait_for_response(&shell, &format!("{url}/v1/collections/orders/records/0"), "_change");
+    shell.wait_for_response(&format!("{url}/v1/collections/orders/records/0"), "_change");
     postgres.psql("INSERT INTO orders VALUES (1)");
-    wait_for_response(&shell, &format!("{url}/v1/collections/orders/records/1"), "_change");
+    shell.wait_for_response(&format!("{url}/v1/collections/orders/records/1"), "_change");
     assert!(follower.terminate().success());
     let db = Db::connect(url).unwrap();
     shell.write("log.key", db.verifier_key().unwrap());
@@ -143,20 +133,12 @@ fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     };
     let wait_until_stored = |cluster: &Cluster, id: u32| {
         let url = cluster.url(cluster.leader());
-        wait_for_response(
-            &shell,
-            &format!("{url}/v1/collections/payments/records/{id}"),
-            "_change",
-        );
+        shell.wait_for_response(&format!("{url}/v1/collections/payments/records/{id}"), "_change");
     };
     wait_until_stored(&cluster, 0);
 
     let leader = cluster.leader();
-    wait_for_response(
-        &shell,
-        &format!("{}/health/sources", cluster.url(leader % 3 + 1)),
-        "standby",
-    );
+    shell.wait_for_response(&format!("{}/health/sources", cluster.url(leader % 3 + 1)), "standby");
     write(1);
     cluster.kill(leader);
     write(2);
@@ -175,7 +157,7 @@ fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     write(5);
     postgres.psql("ALTER TABLE payments ADD currency text DEFAULT 'EUR'");
     let url = cluster.url(cluster.leader());
-    wait_for_response(&shell, &format!("{url}/v1/collections/payments/records/5"), "EUR");
+    shell.wait_for_response(&format!("{url}/v1/collections/payments/records/5"), "EUR");
     cluster.start_node(leader);
 
     let db = Db::connect(&cluster.urls()).unwrap();
@@ -193,7 +175,7 @@ fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     assert!(payments.warnings_between(None, None).unwrap().iter().any(|it| it.code == "migration"));
     let future_read_url =
         format!("{url}/v1/collections/payments/records/0?as_of=2100-01-01T00:00:00Z -i");
-    wait_for_response(&shell, &future_read_url, r#""code":"follower_behind""#);
+    shell.wait_for_response(&future_read_url, r#""code":"follower_behind""#);
     shell.run_ok(&format!(
         "{blockdb_command} evidence payments --since 2020-01-01 -o payments.html && {blockdb_command} verify"
     ));

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use blockdb_test_support::server::ServerProcess;
-use blockdb_test_support::{ports, process};
+use blockdb_test_support::{ports, process, wait};
 use serde_json::Value;
 
 /// The environment variables that a shell sets.
@@ -122,6 +122,15 @@ impl Shell {
         let output = self.run(&format!("blockdb --output json {arguments}"));
         assert_eq!(output.status, expected_status, "{arguments}: {output:?}");
         parse_json_lines(&output.stdout)
+    }
+
+    /// Waits until the response for `url` contains `text`, and returns it.
+    #[track_caller]
+    pub fn wait_for_response(&self, url: &str, text: &str) -> String {
+        wait::until_ok(&format!("{url} has {text}"), || {
+            let response = self.run(&format!("curl -s {url}")).stdout;
+            if response.contains(text) { Ok(response) } else { Err(response) }
+        })
     }
 
     /// The path and the content of every file of the database.

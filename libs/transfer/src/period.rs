@@ -1,6 +1,6 @@
 //! The options `since` and `until`, which limit an export or a command to the records of a period.
 //!
-//! Both ends are inclusive. A day or a month stands for all its moments, so `since` takes its first one and `until` its last one.
+//! Both ends are inclusive. A day or a month covers all its moments, so `since` takes its first one and `until` its last one.
 
 use std::sync::{Arc, OnceLock};
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import in_steps, remaining_ms, then
-from blockdb._native import Record, flag, mapping, operands, text, texts, whole
+from blockdb._native import Record, flag, mapping, operands, text, texts, unsigned
 from blockdb._types import D, Key
 from blockdb._update import Update
 from blockdb.errors import AlreadyCommitted, DuplicateKey, Erased, NotFound
@@ -512,7 +512,7 @@ class Collection(Generic[D]):
 
     def block(self, id: int) -> results.BlockInfo:
         """Returns the header of a block."""
-        return results.read(results.BlockInfo, self._perform("block", block=whole("id", id)))
+        return results.read(results.BlockInfo, self._perform("block", block=unsigned("id", id)))
 
     def checkpoint(self, *, timeout_ms: int | None = None) -> str:
         """Signs the current log and returns the C2SP checkpoint, for comparison with later ones."""
@@ -540,7 +540,7 @@ class Collection(Generic[D]):
 
     def consistency(self, from_size: int, to_size: int) -> results.ConsistencyProof:
         """Returns the proof that the log of `to_size` leaves continues the one of `from_size`."""
-        held_size, to_size = whole("from_size", from_size), whole("to_size", to_size)
+        held_size, to_size = unsigned("from_size", from_size), unsigned("to_size", to_size)
         answer = self._perform("consistency", from_size=held_size, to_size=to_size)
         path = read_field(list[str], "path", answer)
         return then(path, lambda path: results.ConsistencyProof(held_size=held_size, path=path))
@@ -807,7 +807,7 @@ class Collection(Generic[D]):
 
         They will be older than the setting `retain_max_days`.
         """
-        return results.read(results.DueRecords, self._perform("due", days=whole("days", days)))
+        return results.read(results.DueRecords, self._perform("due", days=unsigned("days", days)))
 
     def prove_period(
         self,

@@ -95,7 +95,7 @@ class Records(Generic[D]):
     __slots__ = ("__weakref__", "_answer", "_loop", "_warned", "_words")
 
     def __init__(
-        self, answer: _native.Answer, words: str, warned: Callable[[Any], Any] = lambda read: read
+        self, answer: _native.ResultSet, words: str, warned: Callable[[Any], Any] = lambda read: read
     ) -> None:
         self._answer = answer
         self._words = words
@@ -247,7 +247,7 @@ class Query(Records[D]):
     __slots__ = ("_find", "_is_page", "_is_slice", "_page", "_window")
 
     def __init__(
-        self, find: Callable[[Window], _native.Answer], window: Window, words: str
+        self, find: Callable[[Window], _native.ResultSet], window: Window, words: str
     ) -> None:
         super().__init__(find(window), words)
         self._find = find
@@ -340,7 +340,7 @@ class Find(Query[D]):
         # The engine rejects a filter that is not a mapping.
         own: Any = dict(filter) if isinstance(filter, Mapping) else filter
 
-        def find(part: Window) -> _native.Answer:
+        def find(part: Window) -> _native.ResultSet:
             return collection.find(own, sort, fields, part.limit, as_of, all_revisions, part.skip)
 
         super().__init__(find, Window(skip, limit), f"find in {name}: {own or {}}")

@@ -402,7 +402,7 @@ class TransactionCollection(Generic[D]):
         keys = order(self._kind, sort)
         chosen = names("fields", fields)
 
-        def find(part: Window) -> _native.Answer:
+        def find(part: Window) -> _native.ResultSet:
             return self._native.find(
                 self.name, filter, keys, chosen, part.skip, part.limit, self._model
             )

@@ -85,8 +85,7 @@ impl Dispatcher {
     fn new(server: Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
         let app = &server.app;
         let cluster_and_groups = server.cluster.clone().zip(groups.clone());
-        let admin =
-            cluster_and_groups.map(|(cluster, groups)| ClusterAdminService(cluster, groups));
+        let admin = cluster_and_groups.map(|(node, groups)| ClusterAdminService { node, groups });
         let other_services = grpc::routes(app.clone(), &server.grpc_health, admin);
         let grpc = grpc::GrpcServices::new(app.clone(), other_services);
         let http = http::router(app.clone()).merge(health::routes::router(server.clone()));

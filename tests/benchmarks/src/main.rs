@@ -27,7 +27,7 @@ use workload::{BenchmarkRun, Workload};
 #[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(subcommand)]
-    errand: Option<HiddenCommand>,
+    hidden_command: Option<HiddenCommand>,
     /// Engines to measure (default: all)
     #[arg(long, value_enum, value_delimiter = ',')]
     engines: Vec<EngineKind>,
@@ -65,13 +65,13 @@ struct Arguments {
 enum HiddenCommand {
     /// One run in a separate process
     #[command(hide = true)]
-    Child { errand: String },
+    Child { task_json: String },
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(HiddenCommand::Child { errand }) = &arguments.errand {
-        return match serde_json::from_str(errand)? {
+    if let Some(HiddenCommand::Child { task_json }) = &arguments.hidden_command {
+        return match serde_json::from_str(task_json)? {
             ChildTask::Prepare(run) => run.prepare(),
             ChildTask::Measure(run) => {
                 println!("{}", serde_json::to_string(&run.measure()?)?);

@@ -21,7 +21,7 @@ Example:
   blockdb index drop packages by_section")]
 pub struct IndexCommand {
     #[command(subcommand)]
-    act: IndexOp,
+    operation: IndexOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -78,11 +78,11 @@ amount in the field of --sum.")]
 impl IndexCommand {
     #[cfg(feature = "server")]
     pub fn only_reads(&self) -> bool {
-        matches!(self.act, IndexOp::List { .. })
+        matches!(self.operation, IndexOp::List { .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             IndexOp::Create { name, index, fields, unique, sparse, provable, sum } => {
                 let options = IndexOptions {
                     unique: *unique,

@@ -22,7 +22,7 @@ Schemas are written in JSON Schema 2020-12. Schemas of pydantic and zod models a
 unsupported keyword is refused by name. docs/guides/schema.md lists all supported ones.")]
 pub struct SchemaCommand {
     #[command(subcommand)]
-    act: SchemaOp,
+    operation: SchemaOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -51,11 +51,11 @@ The schema is rejected if the newest revision of an existing record violates it.
 impl SchemaCommand {
     #[cfg(feature = "server")]
     pub fn only_reads(&self) -> bool {
-        matches!(self.act, SchemaOp::Show { .. })
+        matches!(self.operation, SchemaOp::Show { .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             SchemaOp::Set { name, file } => {
                 let schema = read_schema(file)?;
                 let (version, info) = cli.run_with_write_access(|db| {

@@ -34,7 +34,7 @@ a journal of all findings and checks. verify, monitor and check use it
 without further options. Keep it where the operator cannot change it.")]
 pub struct AuditorCommand {
     #[command(subcommand)]
-    act: AuditorOp,
+    operation: AuditorOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -134,7 +134,7 @@ impl AuditorFolderArg {
 
 impl AuditorCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             AuditorOp::Init(init) => init.run(cli, output),
             AuditorOp::Accept { findings, reason, by, folder } => {
                 let mut options = parse_findings(findings)?;

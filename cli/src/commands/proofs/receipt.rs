@@ -22,7 +22,7 @@ Example:
 Neither command verifies the receipt; use blockdb check for that.")]
 pub struct ReceiptCommand {
     #[command(subcommand)]
-    act: ReceiptOp,
+    operation: ReceiptOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -57,7 +57,7 @@ third-party tools check these files. Existing files are not overwritten.")]
 
 impl ReceiptCommand {
     pub fn run(&self, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             ReceiptOp::Show { receipt } => {
                 let (_, receipt) = read(receipt)?;
                 Ok(output.write_line(&receipt.to_json())?)

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::Host;
-use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
+use blockdb::proof::{KeyKind, VerifierKey, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
@@ -75,7 +75,8 @@ impl VerifierKeyCommand {
         if !self.pem {
             return print_keys(output, &keys);
         }
-        let keys: Vec<Line> = keys.into_iter().filter(|key| key.kind() == KeyKind::Cose).collect();
+        let keys: Vec<VerifierKey> =
+            keys.into_iter().filter(|key| key.kind() == KeyKind::Cose).collect();
         if keys.is_empty() {
             let detail = "the database has no key for COSE receipts";
             return Err(Error::new(Code::NotFound, detail).into());
@@ -120,13 +121,13 @@ pub fn load_trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<
 }
 
 /// Returns all verifier keys of a database.
-pub fn all_keys(db: &Db) -> Result<Vec<Line>> {
+pub fn all_keys(db: &Db) -> Result<Vec<VerifierKey>> {
     Ok(VerifierKeys::parse(&db.verifier_key()?)?.iter().cloned().collect())
 }
 
 /// Returns the keys for checkpoints of the collection `name` under its origin. `*` means all collections, also the reserved
 /// ones, whose checkpoints a server sends to its witnesses too.
-fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
+fn log_keys(db: &Db, name: &str) -> Result<Vec<VerifierKey>> {
     let keys = VerifierKeys::parse(&db.verifier_key()?)?;
     let names = match name {
         "*" => {
@@ -143,7 +144,7 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
 }
 
 /// Prints one key per line.
-pub fn print_keys(output: &mut Output, keys: &[Line]) -> CommandResult {
+pub fn print_keys(output: &mut Output, keys: &[VerifierKey]) -> CommandResult {
     for key in keys {
         match (output.is_json(), key.until()) {
             (true, _) => output.write_object(&key_json(key))?,
@@ -154,7 +155,7 @@ pub fn print_keys(output: &mut Output, keys: &[Line]) -> CommandResult {
     Ok(())
 }
 
-fn key_json(key: &Line) -> KeyJson<'_> {
+fn key_json(key: &VerifierKey) -> KeyJson<'_> {
     KeyJson {
         kind: match key.kind() {
             KeyKind::Log => "log",

@@ -29,7 +29,7 @@ tlog-witness). With its signature, clients that hold nothing else notice a rewri
 server asks the witnesses in the section [witness] of its configuration.")]
 pub struct WitnessCommand {
     #[command(subcommand)]
-    act: WitnessOp,
+    operation: WitnessOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -92,7 +92,7 @@ struct WitnessAskArgs {
 
 impl WitnessCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             WitnessOp::Serve(serve) => serve.run(output),
             WitnessOp::Ask(ask_args) => ask_args.run(cli, output),
         }

@@ -29,7 +29,7 @@ connect(url, token=…). With a URL in --db, this command needs the token of an 
 folder it needs no token, even while a server runs on this folder. `blockdb role list` shows the roles.")]
 pub struct TokenCommand {
     #[command(subcommand)]
-    act: TokenOp,
+    operation: TokenOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -79,7 +79,7 @@ Example:
 A grant is a list of permissions, followed by @ and the collections to which they apply.")]
 pub struct RoleCommand {
     #[command(subcommand)]
-    act: RoleOp,
+    operation: RoleOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -119,7 +119,7 @@ Example:
 A tenant owns the collections whose names begin with its prefix. Its tokens cannot access others.")]
 pub struct TenantCommand {
     #[command(subcommand)]
-    act: TenantOp,
+    operation: TenantOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -195,7 +195,7 @@ fn comma_separated<T: ToString>(items: &[T]) -> String {
 
 impl TokenCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        let request = match &self.act {
+        let request = match &self.operation {
             TokenOp::Create { name, role, on, tenant, expires } => {
                 AccessRequest::CreateToken(NewToken {
                     name: name.clone(),
@@ -236,7 +236,7 @@ fn token_row(token: &TokenInfo) -> Vec<String> {
 
 impl RoleCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        let request = match &self.act {
+        let request = match &self.operation {
             RoleOp::Set { name, grants } => {
                 let grants = grants.iter().map(|text| parse_grant(text)).collect::<Result<_>>()?;
                 AccessRequest::SetRole { name: name.clone(), grants }
@@ -248,7 +248,7 @@ impl RoleCommand {
             return Err(unexpected_response_error().into());
         };
         output.write_list(&roles, &ROLE_HEADINGS, role_row)?;
-        if output.is_terminal() && matches!(self.act, RoleOp::List) {
+        if output.is_terminal() && matches!(self.operation, RoleOp::List) {
             output.write_line("")?;
             for (name, description, _) in BUILT_IN_ROLES {
                 output.write_line(&format!("{name}: {description}"))?;
@@ -270,7 +270,7 @@ fn role_row(role: &RoleInfo) -> Vec<String> {
 
 impl TenantCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        let request = match &self.act {
+        let request = match &self.operation {
             TenantOp::Set { name, prefix, records, bytes, requests, feeds } => {
                 AccessRequest::SetTenant(NewTenant {
                     name: name.clone(),

@@ -32,7 +32,7 @@ are hidden from users who may not read the collection. The settings retain_min_d
 retain_max_days set how long all records are kept: see `blockdb configure`.")]
 pub struct HoldCommand {
     #[command(subcommand)]
-    act: HoldOp,
+    operation: HoldOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -81,7 +81,7 @@ enum HoldOp {
 
 impl HoldCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             HoldOp::Set { name, hold, keys, filter } => {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;

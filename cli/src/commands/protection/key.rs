@@ -47,7 +47,7 @@ Signing keys are managed with a folder in --db, not with a URL. To rotate or rev
 processes that have the database open.")]
 pub struct KeyCommand {
     #[command(subcommand)]
-    act: KeyOp,
+    operation: KeyOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -154,11 +154,11 @@ impl KeyCommand {
     /// Whether a running server can do this.
     #[cfg(feature = "server")]
     pub fn can_run_on_server(&self) -> bool {
-        matches!(self.act, KeyOp::Rotate { master: true, new_master_key: None, .. })
+        matches!(self.operation, KeyOp::Rotate { master: true, new_master_key: None, .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             KeyOp::List => {
                 let pairs = cli.open_read_only_or_connect()?.key_pairs()?;
                 let now_us = Host::real().clock.wall_us();

@@ -26,15 +26,6 @@ fn start_server(shell: &Shell, settings: &str) -> ServerProcess {
     ServerProcess::start_with(&shell.path(""), &["--config", "blockdb.toml"])
 }
 
-/// Waits until the response for `url` contains `text`, and returns it.
-#[track_caller]
-fn await_response(shell: &Shell, url: &str, text: &str) -> String {
-    wait::until_ok(&format!("{url} has {text}"), || {
-        let response = shell.run(&format!("curl -s {url}")).stdout;
-        if response.contains(text) { Ok(response) } else { Err(response) }
-    })
-}
-
 #[test]
 fn a_wrong_section_is_refused_with_its_setting() {
     let shell = Shell::new();
@@ -65,15 +56,15 @@ fn records_wait_with_an_alert_until_the_token_in_the_file_of_headers_is_right() 
     receiver.inbox().required_header = Some("authorization: bearer right".to_owned());
     shell.write("headers", "Authorization: Bearer wrong\n");
     let server = start_server(&shell, &format!("{}headers = 'headers'", settings_for(&receiver)));
-    let health = await_response(&shell, &format!("{}/health/ready", server.url), "s behind");
+    let health = shell.wait_for_response(&format!("{}/health/ready", server.url), "s behind");
     assert!(health.contains(r#""alert":"forward""#) && health.contains("status 401"), "{health}");
 
     shell.write("headers", "Authorization: Bearer right\n");
     receiver.await_keys("events", 1);
     let metrics_url = format!("{}/metrics", server.url);
-    let metrics = await_response(&shell, &metrics_url, "blockdb_forward_lag_seconds 0");
+    let metrics = shell.wait_for_response(&metrics_url, "blockdb_forward_lag_seconds 0");
     assert!(metrics.contains(r#"blockdb_forward_undelivered_total{reason="refused"} 0"#));
-    await_response(&shell, &format!("{}/health/ready", server.url), r#""alerts":[]"#);
+    shell.wait_for_response(&format!("{}/health/ready", server.url), r#""alerts":[]"#);
     assert!(!server.log().contains("secret-path") && !server.log().contains("Bearer"));
 
     // A server that was stopped repeats nothing.
@@ -116,7 +107,7 @@ fn an_erasure_does_not_wait_for_the_destination_and_its_report_names_it() {
     let server = start_server(&shell, "");
     let request = r#"-H 'content-type: application/json' -d '{"keys": ["eve-1"], "reason": "r"}'"#;
     let url = format!("{request} {}/v1/collections/events/erase", server.url);
-    await_response(&shell, &url, &format!(r#""forwarded_to":["{}"]"#, receiver.url));
+    shell.wait_for_response(&url, &format!(r#""forwarded_to":["{}"]"#, receiver.url));
     let purge = shell.run(&format!("blockdb --db {} drop events --purge --yes", server.url));
     assert!(purge.stderr.contains(&note), "{purge:?}");
 }
@@ -170,7 +161,7 @@ fn a_trial_restore_with_the_settings_of_its_original_forwards_nothing() {
     let receiver = Receiver::start();
     let server = start_server(&shell, &settings_for(&receiver));
     let url = format!("{}/health/ready", server.url);
-    await_response(&shell, &url, "nothing is forwarded: this is a trial restore");
+    shell.wait_for_response(&url, "nothing is forwarded: this is a trial restore");
     assert_eq!(receiver.inbox().request_count, 0);
 }
 
@@ -187,7 +178,7 @@ fn another_server_stores_the_logs_that_it_gets_over_tls() {
         target.port
     );
     let server = start_server(&shell, &format!("[alerts]\nforward_seconds_max = 1\n{settings}"));
-    await_response(&shell, &format!("{}/health/ready", server.url), "invalid peer certificate");
+    shell.wait_for_response(&format!("{}/health/ready", server.url), "invalid peer certificate");
 
     settings += &format!("authority = '{}'\n", target.shell.path("safe/ca.crt").display());
     shell.write("blockdb.toml", format!("{FAST_SETTINGS}{settings}"));

@@ -20,9 +20,12 @@ use crate::requests::access::Caller;
 use crate::tasks::spawn_blocking;
 
 /// The service for operators.
-/// The fields are this node in group 0, and the manager of its further groups.
 #[derive(Debug)]
-pub struct ClusterAdminService(pub Arc<ClusterNode>, pub(crate) Arc<GroupManager>);
+pub struct ClusterAdminService {
+    /// This node in group 0.
+    pub node: Arc<ClusterNode>,
+    pub(crate) groups: Arc<GroupManager>,
+}
 
 fn error_to_status(error: &Error) -> Status {
     let detail = error.detail().to_owned();
@@ -75,71 +78,71 @@ type StatusResult = Result<Response<StatusResponse>, Status>;
 #[tonic::async_trait]
 impl ClusterService for ClusterAdminService {
     async fn status(&self, _: Request<Empty>) -> StatusResult {
-        Ok(Response::new(self.0.status()))
+        Ok(Response::new(self.node.status()))
     }
 
     async fn transfer_lead(&self, request: Request<NodeRequest>) -> StatusResult {
         let node_id = request.get_ref().node;
-        let transfer = self.0.transfer_leadership(node_id);
+        let transfer = self.node.transfer_leadership(node_id);
         run_audited(&request, "transfer_lead", node_name(node_id), transfer).await?;
-        Ok(Response::new(self.0.status()))
+        Ok(Response::new(self.node.status()))
     }
 
     async fn drain(&self, request: Request<Empty>) -> StatusResult {
         let drain = async {
-            self.0.drain().await?;
-            self.1.drain().await?;
-            self.1.announce_maintenance().await
+            self.node.drain().await?;
+            self.groups.drain().await?;
+            self.groups.announce_maintenance().await
         };
-        run_audited(&request, "drain", node_name(self.0.identity().node_id), drain).await?;
-        Ok(Response::new(self.0.status()))
+        run_audited(&request, "drain", node_name(self.node.identity().node_id), drain).await?;
+        Ok(Response::new(self.node.status()))
     }
 
     async fn remove(&self, request: Request<NodeRequest>) -> StatusResult {
         let node_id = request.get_ref().node;
-        let ClusterNode { identity, raft_node: node, database, .. } = &*self.0;
+        let ClusterNode { identity, raft_node: node, database, .. } = &*self.node;
         if members::find_member_addresses(node, node_id).is_some() {
             // A removal that is refused must not have moved replicas.
-            self.0.check_remaining_voters(node_id).map_err(|error| error_to_status(&error))?;
+            self.node.check_remaining_voters(node_id).map_err(|error| error_to_status(&error))?;
             members::check_removal(node, node_id).await.map_err(|error| error_to_status(&error))?;
-            self.1.decommission(node_id).await.map_err(|error| error_to_status(&error))?;
+            self.groups.decommission(node_id).await.map_err(|error| error_to_status(&error))?;
         }
         if node_id == identity.node_id {
             // Another leader has to remove this one. `forward.rs` sends the request to it after this refusal.
-            run_audited(&request, "drain", node_name(node_id), self.0.drain()).await?;
+            run_audited(&request, "drain", node_name(node_id), self.node.drain()).await?;
             let detail = format!("node {node_id} has handed over the lead: run the command again");
             return Err(Status::unavailable(detail));
         }
         let remove = members::remove(node, database, node_id);
         run_audited(&request, "remove_node", node_name(node_id), remove).await?;
-        Ok(Response::new(self.0.status()))
+        Ok(Response::new(self.node.status()))
     }
 
     async fn groups(&self, request: Request<GroupsRequest>) -> GroupsResult {
-        groups_response(self.1.status(request.into_inner().collection).await)
+        groups_response(self.groups.status(request.into_inner().collection).await)
     }
 
     async fn add_groups(&self, request: Request<AddGroupsRequest>) -> GroupsResult {
         let object = request.get_ref().count.to_string();
-        let action = self.1.add_groups(request.get_ref().clone());
+        let action = self.groups.add_groups(request.get_ref().clone());
         run_audited(&request, "add_groups", object, action).await.map(Response::new)
     }
 
     async fn move_collection(&self, request: Request<MoveRequest>) -> GroupsResult {
         let object = request.get_ref().collection.clone();
-        let action = self.1.move_collection(request.get_ref().clone());
+        let action = self.groups.move_collection(request.get_ref().clone());
         run_audited(&request, "move_collection", object, action).await.map(Response::new)
     }
 
     async fn balance(&self, request: Request<SwitchRequest>) -> GroupsResult {
         let object = on_or_off(request.get_ref());
-        let action = self.1.set_balancing(request.get_ref().on);
+        let action = self.groups.set_balancing(request.get_ref().on);
         run_audited(&request, "balance", object, action).await.map(Response::new)
     }
 
     async fn spread(&self, request: Request<SwitchRequest>) -> GroupsResult {
         let object = on_or_off(request.get_ref());
-        let action = self.1.set_spreading(request.get_ref().on);
+        let action = self.groups.set_spreading(request.get_ref().on);
         run_audited(&request, "spread", object, action).await.map(Response::new)
     }
 
@@ -149,7 +152,7 @@ impl ClusterService for ClusterAdminService {
     ) -> Result<Response<RecoverGroupResponse>, Status> {
         let params = request.get_ref();
         let object = format!("group {}", params.group);
-        let action = self.1.recover_group(params.clone());
+        let action = self.groups.recover_group(params.clone());
         let response = match params.confirmed {
             true => run_audited(&request, "recover_group", object, action).await,
             false => action.await.map_err(|error| error_to_status(&error)),

@@ -343,7 +343,7 @@ impl ClusterNode {
         // A node that was removed must not offer its old data.
         self.membership_monitor.query_all_members().await;
         let database = &self.database;
-        let seen = self
+        let min_readable_index = self
             .database
             .restart_point_member_state()
             .map_or(0, |member| member.min_readable_index);
@@ -359,13 +359,17 @@ impl ClusterNode {
             }
             // The folder may be an older copy, from before the other nodes have joined.
             database.check_healthy()?;
-            if database.status().applied_index >= seen {
+            if database.status().applied_index >= min_readable_index {
                 break;
             }
             if logged_at.elapsed() > WAIT_LOG_INTERVAL {
                 logged_at = Instant::now();
                 let applied = database.status().applied_index;
-                tracing::warn!(applied, seen, "waiting for the other nodes: {NO_QUORUM_ADVICE}");
+                tracing::warn!(
+                    applied,
+                    seen = min_readable_index,
+                    "waiting for the other nodes: {NO_QUORUM_ADVICE}"
+                );
             }
         }
         let database = self.database.clone();

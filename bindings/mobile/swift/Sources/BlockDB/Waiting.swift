@@ -186,7 +186,7 @@ final class Calls: @unchecked Sendable {
         _ lane: Lane = .calls, writes: Bool = true, _ call: @escaping @Sendable () throws -> T
     ) async throws -> T {
         try Task.checkCancellation()
-        let (answer, transactions, number, turn) = (Answer<T>(), Inside.transactions, begin(), NativeTurn())
+        let (answer, transactions, number, turn) = (Answer<T>(), Inside.transactions, begin(), NativeResumableCall())
         do {
             // The call begins inside the handler, so that it knows of each cancellation when `cancel()` returns.
             return try await withTaskCancellationHandler {
@@ -235,7 +235,7 @@ final class Calls: @unchecked Sendable {
     }
 
     private func complete<T: Sendable>(
-        _ turn: NativeTurn, _ lane: Lane, of transactions: [NativeTransaction],
+        _ turn: NativeResumableCall, _ lane: Lane, of transactions: [NativeTransaction],
         _ call: @escaping @Sendable () throws -> T, _ done: @escaping @Sendable (Result<T, any Error>) -> Void
     ) {
         let once: @Sendable () throws -> T? = {

@@ -7,7 +7,7 @@ pub mod mongodb;
 use std::collections::BTreeMap;
 
 use blockdb::document::mistake::explain;
-use blockdb::{Error, Object, Result, Value as Field};
+use blockdb::{Error, Object, Result, Value as DocumentValue};
 use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -273,12 +273,14 @@ fn resource_key(value: &RawValue) -> Option<Option<String>> {
 
 /// The field of an object that probably contains the actual documents: its only array, with several objects.
 pub fn likely_records_field(object: &Object) -> Option<String> {
-    let mut nested =
-        object.iter().filter(|(_, value)| matches!(value, Field::Array(_) | Field::Object(_)));
-    let (Some((name, Field::Array(items))), None) = (nested.next(), nested.next()) else {
+    let mut nested = object
+        .iter()
+        .filter(|(_, value)| matches!(value, DocumentValue::Array(_) | DocumentValue::Object(_)));
+    let (Some((name, DocumentValue::Array(items))), None) = (nested.next(), nested.next()) else {
         return None;
     };
-    let has_objects = items.len() > 1 && items.iter().all(|item| matches!(item, Field::Object(_)));
+    let has_objects =
+        items.len() > 1 && items.iter().all(|item| matches!(item, DocumentValue::Object(_)));
     has_objects.then(|| name.to_owned())
 }
 

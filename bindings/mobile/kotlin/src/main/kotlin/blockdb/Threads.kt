@@ -1,6 +1,6 @@
 package blockdb
 
-import blockdb.ffi.NativeTurn
+import blockdb.ffi.NativeResumableCall
 import blockdb.ffi.StopSign
 import blockdb.ffi.leaveTurn
 import blockdb.sync.Records
@@ -130,7 +130,7 @@ internal class Calls {
      */
     suspend fun <T> waiting(on: CoroutineDispatcher = threads, writes: Boolean = true, call: () -> T): T {
         currentCoroutineContext().ensureActive()
-        val (inside, turn) = Inside.current() to NativeTurn()
+        val (inside, turn) = Inside.current() to NativeResumableCall()
         val work = note(scope.async(on) { complete(turn, inside, call) })
         try {
             return work.await().getOrThrow()
@@ -143,7 +143,7 @@ internal class Calls {
         }
     }
 
-    private suspend fun <T> complete(turn: NativeTurn, inside: Inside?, call: () -> T): Result<T> {
+    private suspend fun <T> complete(turn: NativeResumableCall, inside: Inside?, call: () -> T): Result<T> {
         while (true) {
             turn.enter()
             val result = runCatching { run(inside, call) }
