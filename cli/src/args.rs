@@ -166,10 +166,10 @@ fn without_empty_env_vars(command: clap::Command) -> clap::Command {
     let is_empty = |option: &Arg| {
         option.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
     };
-    let command = command.mut_args(|option| match is_empty(&option) {
-        true => option.env(None::<&'static str>),
-        false => option,
-    });
+    let command =
+        command.mut_args(
+            |option| if is_empty(&option) { option.env(None::<&'static str>) } else { option },
+        );
     command.mut_subcommands(without_empty_env_vars)
 }
 
@@ -399,9 +399,10 @@ mod tests {
     fn a_folder_in_an_advised_command_is_one_word() {
         let words = ["./data", "http://[::1]:7420,b", "$a", r"a b\"];
         assert_eq!(words.map(shell_quote), ["./data", "http://[::1]:7420,b", "'$a'", r"'a b\'"]);
-        let expected = match cfg!(windows) {
-            true => [r#""C:\my data""#, r#""it's""#],
-            false => [r"'C:\my data'", r"'it'\''s'"],
+        let expected = if cfg!(windows) {
+            [r#""C:\my data""#, r#""it's""#]
+        } else {
+            [r"'C:\my data'", r"'it'\''s'"]
         };
         assert_eq!([r"C:\my data", "it's"].map(shell_quote), expected);
     }

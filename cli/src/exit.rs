@@ -112,9 +112,10 @@ pub fn report_usage(error: &clap::Error) -> ExitCode {
     let text = redact_passwords(&rendered, arguments());
     if is_help || !is_json {
         // Help is written to stdout and errors to stderr. A closed pipe is not reported.
-        let _ = match is_help || text == rendered {
-            true => error.print(),
-            false => write!(std::io::stderr(), "{text}"),
+        let _ = if is_help || text == rendered {
+            error.print()
+        } else {
+            write!(std::io::stderr(), "{text}")
         };
         if let Some(tip) = usage_tip(error.kind(), arguments()) {
             let _ = writeln!(std::io::stderr(), "\n  {tip}");
@@ -233,10 +234,8 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
         {
             continue;
         }
-        let location = match path.is_empty() {
-            true => "at the top level".to_owned(),
-            false => format!("field {path}"),
-        };
+        let location =
+            if path.is_empty() { "at the top level".to_owned() } else { format!("field {path}") };
         writeln!(stderr, "  {}", escape_control_chars(&format!("{location}: {violation_text}")))?;
     }
     if let Some(advice) = advice { writeln!(stderr, "  {advice}") } else { Ok(()) }

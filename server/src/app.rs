@@ -458,12 +458,13 @@ impl App {
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local
     /// clients of a shared folder pass, because they can do that with its files anyway.
     fn require_authentication_enabled(&self) -> Result<()> {
-        match self.authenticator.is_required() || self.authenticator.clients_have_file_access {
-            true => Ok(()),
-            false => Err(Error::new(
+        if self.authenticator.is_required() || self.authenticator.clients_have_file_access {
+            Ok(())
+        } else {
+            Err(Error::new(
                 Code::PermissionDenied,
                 "this server does not authenticate; start it with --auth to manage tokens, roles and tenants",
-            )),
+            ))
         }
     }
 

@@ -227,9 +227,10 @@ fn write_table(
 fn csv_cell(text: &str, is_text: bool) -> String {
     let is_formula = is_text && text.trim_start_matches('\'').starts_with(FORMULA_STARTS);
     let text = format!("{}{text}", if is_formula { "'" } else { "" });
-    match text.is_empty() || text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
+    if text.is_empty() || text.contains([',', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
     }
 }
 

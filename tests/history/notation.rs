@@ -256,9 +256,10 @@ impl fmt::Display for RecordedTxn {
                 HistoryOp::ReadWhere { predicate, matched, unmatched } => {
                     let description = predicate.description();
                     write!(f, "q{id}({description}: {}", format_observed_list(matched))?;
-                    match unmatched.is_empty() {
-                        true => write!(f, ") ")?,
-                        false => write!(f, "; {}) ", format_observed_list(unmatched))?,
+                    if unmatched.is_empty() {
+                        write!(f, ") ")?
+                    } else {
+                        write!(f, "; {}) ", format_observed_list(unmatched))?
                     }
                 }
             }

@@ -69,9 +69,10 @@ fn check_encryption(db: &Db, history: &AckHistory) -> Result<(), String> {
     let may_be_plain = db.database().encryptor().accepts_plain_files();
     let has_lost_encryption = may_be_plain.map_err(|error| format!("encryption: {error}"))?
         || (status.files_left > 0 && !history.has_master_key_changed);
-    match history.is_encrypted && (!status.is_encrypted || has_lost_encryption) {
-        true => Err(format!("the database was encrypted, and now it is {status:?}")),
-        false => Ok(()),
+    if history.is_encrypted && (!status.is_encrypted || has_lost_encryption) {
+        Err(format!("the database was encrypted, and now it is {status:?}"))
+    } else {
+        Ok(())
     }
 }
 
@@ -257,9 +258,10 @@ impl CollectionCheck<'_> {
         let count = self.collection.count().map_err(|error| format!("count: {error}"))?;
         let actual = (count, self.info.keys, self.info.records);
         let expected = (keys, keys, self.expected.records.len() as u64);
-        match actual == expected {
-            true => Ok(()),
-            false => Err(format!("count, keys and records are {actual:?}, expected {expected:?}")),
+        if actual == expected {
+            Ok(())
+        } else {
+            Err(format!("count, keys and records are {actual:?}, expected {expected:?}"))
         }
     }
 
@@ -307,9 +309,10 @@ impl CollectionCheck<'_> {
             self.collection.get_revision(key, 1),
             self.expected.revision(key, 1),
         )?;
-        match first.as_ref() == from_history(1) {
-            true => Ok(()),
-            false => Err(format!("revision 1 is {first:?}, not the first of its history")),
+        if first.as_ref() == from_history(1) {
+            Ok(())
+        } else {
+            Err(format!("revision 1 is {first:?}, not the first of its history"))
         }
     }
 

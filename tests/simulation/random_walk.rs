@@ -35,9 +35,10 @@ pub fn run_random_walk(seed: u64, steps: u64) -> Result<(), String> {
         return Err(format!("it does not open: {error}"));
     }
     for number in 0..steps {
-        let step = match rng.chance(1, 80) {
-            true => next_encryption_step(&session.history),
-            false => random_step(&mut rng, &session.history.visible_state()),
+        let step = if rng.chance(1, 80) {
+            next_encryption_step(&session.history)
+        } else {
+            random_step(&mut rng, &session.history.visible_state())
         };
         let add_context = |failure: String| format!("{failure}\n  at step {number}: {step:.300?}");
         match rng.next_below(100) {
@@ -219,9 +220,10 @@ fn random_transaction_step(rng: &mut SeededRng, model: &DatabaseModel) -> Script
             }
         };
         let collection = model.collections.get(&name).map(|collection| &**collection);
-        let is_put = match collection.is_some_and(ModelCollection::allows_revisions) {
-            true => rng.chance(5, 6),
-            false => rng.chance(1, 60),
+        let is_put = if collection.is_some_and(ModelCollection::allows_revisions) {
+            rng.chance(5, 6)
+        } else {
+            rng.chance(1, 60)
         };
         let earlier_write = writes.iter().rev().find(|write| write.name == name && is_put);
         let key = match earlier_write {
@@ -285,9 +287,10 @@ impl ReadCheck<'_> {
                     db.collections(self.collection.name()).map_err(|error| error.to_string())?;
                 let key_count = self.expected.newest_by_key().count() as u64;
                 let expected = (key_count, self.expected.records.len() as u64);
-                match (count, stats.records) == expected && !listed.is_empty() {
-                    true => Ok(()),
-                    false => Err(format!("count {count} and {stats:?}, expected {expected:?}")),
+                if (count, stats.records) == expected && !listed.is_empty() {
+                    Ok(())
+                } else {
+                    Err(format!("count {count} and {stats:?}, expected {expected:?}"))
                 }
             }
         }
@@ -339,9 +342,10 @@ impl ReadCheck<'_> {
         let (lower, upper) = (bound(rng), bound(rng));
         let prefix = ["", "k", "k1", "p/", "é", "00", "\u{10ffff}"][rng.next_below(7) as usize];
         let by_prefix = rng.chance(1, 3);
-        let is_in_range = |key: &str| match by_prefix {
-            true => key.starts_with(prefix),
-            false => {
+        let is_in_range = |key: &str| {
+            if by_prefix {
+                key.starts_with(prefix)
+            } else {
                 (match &lower {
                     Bound::Unbounded => true,
                     Bound::Included(lower) => key >= lower.as_str(),
@@ -362,13 +366,14 @@ impl ReadCheck<'_> {
         }
         expected.truncate(limit.min(1 << 20) as usize);
         let bytes = |bound: &Bound<String>| bound.as_ref().map(|key| key.as_bytes().to_vec());
-        let scan = match by_prefix {
-            true => self.collection.scan_prefix(prefix),
-            false => self.collection.scan_range(KeyRange {
+        let scan = if by_prefix {
+            self.collection.scan_prefix(prefix)
+        } else {
+            self.collection.scan_range(KeyRange {
                 lower: bytes(&lower),
                 upper: bytes(&upper),
                 reverse: false,
-            }),
+            })
         };
         let scan = scan.reverse(reverse).limit(limit);
         check_records(scan.into_iter(), expected.into_iter()).map_err(|failure| {

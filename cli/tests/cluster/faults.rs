@@ -257,15 +257,14 @@ fn inject_fault(
     rng: &mut SeededRng,
     may_replace_node: bool,
 ) -> &'static str {
-    let machine = match rng.chance(1, 2) {
-        true => nodes.leader(),
-        false => rng.next_below(MACHINE_COUNT as u64) as usize,
+    let machine = if rng.chance(1, 2) {
+        nodes.leader()
+    } else {
+        rng.next_below(MACHINE_COUNT as u64) as usize
     };
     let others = [(machine + 1) % MACHINE_COUNT, (machine + 2) % MACHINE_COUNT];
-    let duration_ms = match rng.chance(1, 10) {
-        true => 1000 + rng.next_below(9000),
-        false => 200 + rng.next_below(1500),
-    };
+    let duration_ms =
+        if rng.chance(1, 10) { 1000 + rng.next_below(9000) } else { 200 + rng.next_below(1500) };
     let fault_kind_count = if nodes.machines.has_namespaces() { 10 } else { 6 };
     let name = match rng.next_below(fault_kind_count) {
         0 | 1 => {

@@ -207,15 +207,14 @@ fn kill_owners(
                     "writer {number}: {exit_status}"
                 );
                 let remaining_count = writer.target_count - writer.acknowledged_count;
-                match writer.is_killed && remaining_count > 0 {
-                    true => {
-                        let next_writer_number = writers.len() as u64 + 1;
-                        writers.insert(
-                            next_writer_number,
-                            spawn_writer(next_writer_number, remaining_count),
-                        );
-                    }
-                    false => running_writers -= 1,
+                if writer.is_killed && remaining_count > 0 {
+                    let next_writer_number = writers.len() as u64 + 1;
+                    writers.insert(
+                        next_writer_number,
+                        spawn_writer(next_writer_number, remaining_count),
+                    );
+                } else {
+                    running_writers -= 1
                 }
             }
         }

@@ -322,11 +322,9 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     new_cluster
         .await_groups(|status| status.problems.iter().filter(|it| is_waiting(it)).count() == 2);
     let url = new_cluster.url();
-    let check_refused =
-        |error: blockdb::Error| match error.detail().contains("as soon as 3 nodes run") {
-            true => Ok(()),
-            false => Err(error),
-        };
+    let check_refused = |error: blockdb::Error| {
+        if error.detail().contains("as soon as 3 nodes run") { Ok(()) } else { Err(error) }
+    };
     let short_timeout_db = wait::until_ok("the first node responds", || {
         ConnectOptions::new().timeout_ms(1000).connect(&url)
     });

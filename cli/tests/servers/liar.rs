@@ -67,9 +67,10 @@ fn run_lie(genuine: &GenuineDatabase, lie: Lie, rng: &mut SeededRng) -> Result<u
             );
         }
     }
-    match failures.is_empty() {
-        true => Ok(AuditKind::ALL.len() as u64),
-        false => Err(format!("{lie:?}, {behavior:?}{failures}")),
+    if failures.is_empty() {
+        Ok(AuditKind::ALL.len() as u64)
+    } else {
+        Err(format!("{lie:?}, {behavior:?}{failures}"))
     }
 }
 

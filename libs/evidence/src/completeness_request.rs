@@ -151,9 +151,10 @@ pub(crate) fn request_completeness(
         as_of_seq: query.as_of_seq,
         ..AnswerOptions::default()
     };
-    let proof = match request.period {
-        true => completeness_from_period(&db.collection(name), &bytes, keys, expected)?,
-        false => completeness_from_answer(&bytes, keys, expected)?,
+    let proof = if request.period {
+        completeness_from_period(&db.collection(name), &bytes, keys, expected)?
+    } else {
+        completeness_from_answer(&bytes, keys, expected)?
     };
     Ok(match proof.records.len() {
         count if selection.limit.is_some_and(|limit| count as u64 > limit) => {

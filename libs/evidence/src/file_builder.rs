@@ -168,9 +168,10 @@ pub(crate) fn build_evidence(
     // Request the completeness proof, and wait until the witnesses have cosigned its checkpoint.
     let mut had_proof = false;
     let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
-        let completeness = match matches.is_truncated {
-            true => Err(UnprovenReason::over_limit()),
-            false => request_completeness(db, name, selection, &keys, use_last_cosigned)?,
+        let completeness = if matches.is_truncated {
+            Err(UnprovenReason::over_limit())
+        } else {
+            request_completeness(db, name, selection, &keys, use_last_cosigned)?
         };
         let note = match (&completeness, matches.records.iter().max_by_key(|record| record.seq)) {
             (Ok(completeness), _) => completeness.head.checkpoint.clone(),
@@ -332,9 +333,10 @@ pub(crate) fn prove_all(
     let mut receipts = Vec::with_capacity(records.len());
     let mut bytes = 0;
     for record in records {
-        let mut receipt = match record.seq == last.seq {
-            true => anchor_receipt.clone(),
-            false => prove(collection, record, Some(&anchor.checkpoint))?,
+        let mut receipt = if record.seq == last.seq {
+            anchor_receipt.clone()
+        } else {
+            prove(collection, record, Some(&anchor.checkpoint))?
         };
         if tree_size(&TlogProof::parse(&receipt.proof)?)? == anchor_size {
             receipt.since = None;

@@ -89,9 +89,10 @@ pub fn store_batch(
         let result = collection.insert_many_with(items, INSERT_OPTIONS, &mut |_, _| {})?;
         let causes = result.causes.iter().filter(|it| it.cause != BulkCause::IDENTICAL);
         let causes: Vec<String> = causes.map(|it| it.cause.clone()).collect();
-        let refused_indexes = match causes.is_empty() {
-            true => Vec::new(),
-            false => find_missing(engine, name, &batch, &key_prefix)?,
+        let refused_indexes = if causes.is_empty() {
+            Vec::new()
+        } else {
+            find_missing(engine, name, &batch, &key_prefix)?
         };
         outcome.duplicates = result.rejected.saturating_sub(refused_indexes.len() as u64);
 

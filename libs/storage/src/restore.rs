@@ -100,12 +100,13 @@ fn restore_from(
             }
             fetch(&storage, &download_path).await.map(|()| false)
         });
-        let restore_result = is_direct.and_then(|is_direct| match is_direct {
-            true => {
+        let restore_result = is_direct.and_then(|is_direct| {
+            if is_direct {
                 let bucket = BlockingBucket::open(address, &options.place)?;
                 db_options.restore_direct(&bucket, &download_path, dir, options.blocks, options.at)
+            } else {
+                restore(&download_path)
             }
-            false => restore(&download_path),
         });
         let restore_result = restore_result
             .map_err(|error| replace_temp_path_in_error(address, &download_path, error));

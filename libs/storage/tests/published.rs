@@ -19,9 +19,10 @@ fn copy_dir(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        match from.is_dir() {
-            true => copy_dir(&from, &to),
-            false => assert!(std::fs::copy(&from, &to).is_ok()),
+        if from.is_dir() {
+            copy_dir(&from, &to)
+        } else {
+            assert!(std::fs::copy(&from, &to).is_ok())
         }
     }
 }

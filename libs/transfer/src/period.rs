@@ -254,9 +254,12 @@ impl Period {
         let zone = self.zone()?;
         let now_us = *self.now_us.get_or_init(|| Host::real().clock.wall_us());
         let local_to_us = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
-        let day_to_us = |day: Date| match is_end {
-            true => Some(local_to_us(day.tomorrow().ok()?.into())? - 1),
-            false => local_to_us(day.into()),
+        let day_to_us = |day: Date| {
+            if is_end {
+                Some(local_to_us(day.tomorrow().ok()?.into())? - 1)
+            } else {
+                local_to_us(day.into())
+            }
         };
         let micros = match when.0 {
             TimeSpec::Time(time) => Some(time.micros()),

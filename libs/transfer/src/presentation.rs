@@ -98,11 +98,10 @@ impl RecordPresentation {
             .filter(|_| !is_day || event_time.zone().is_some())
             .unwrap_or(TimeZone::UTC);
         let local = zone.to_datetime(moment);
-        Some(match is_day {
-            true => local.date().to_string(),
-            false => {
-                moment.display_with_offset(zone.to_offset(moment)).to_string().replace('T', " ")
-            }
+        Some(if is_day {
+            local.date().to_string()
+        } else {
+            moment.display_with_offset(zone.to_offset(moment)).to_string().replace('T', " ")
         })
     }
 

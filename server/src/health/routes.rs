@@ -63,15 +63,16 @@ async fn serve_readiness(
     if server.phase() > ServerPhase::Serving {
         report.add("serving", failed_check("the server is stopping".to_owned()));
     }
-    let (status, status_text) = match report.is_ready() {
-        true => (StatusCode::OK, "ready"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
+    let (status, status_text) = if report.is_ready() {
+        (StatusCode::OK, "ready")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not_ready")
     };
     let principal = extensions.get::<Caller>().map(|caller| &caller.access_guard.principal);
     let is_operator =
         principal.is_some_and(|principal| principal.has_permission_everywhere(Permission::Operate));
-    let body = match is_operator || !server.app.authenticator.is_required() {
-        true => json!({
+    let body = if is_operator || !server.app.authenticator.is_required() {
+        json!({
             "status": status_text,
             "version": env!("CARGO_PKG_VERSION"),
             "checks": report.checks,
@@ -79,9 +80,10 @@ async fn serve_readiness(
             "oldest_check": report.oldest_check,
             "backup": server.app.backups.summary(),
             "age_ms": age.as_millis() as u64,
-        }),
+        })
+    } else {
         // The details name collections and files.
-        false => json!({ "status": status_text }),
+        json!({ "status": status_text })
     };
     (status, [(CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }

@@ -198,11 +198,12 @@ fn bootstrap_first_node(
     options: &Options,
 ) -> Result<()> {
     // A node that cannot listen for the others does not start.
-    let bind_address = match Machine::parse(&addresses.peer)?.is_local()
+    let bind_address = if Machine::parse(&addresses.peer)?.is_local()
         || addresses.peer.parse::<SocketAddr>().is_ok()
     {
-        true => addresses.peer.replace("localhost", "127.0.0.1"),
-        false => wildcard_address::unspecified_socket_addr_for_host(&addresses.peer)?.to_string(),
+        addresses.peer.replace("localhost", "127.0.0.1")
+    } else {
+        wildcard_address::unspecified_socket_addr_for_host(&addresses.peer)?.to_string()
     };
     TcpListener::bind(&bind_address).map(drop).map_err(|error| {
         Error::new(

@@ -51,9 +51,10 @@ impl ServerReplacement {
         }
         let root = files::absolute(root)?;
         let has_settings = root.join(SETTINGS_FILE).exists();
-        let config = match has_settings {
-            true => ServerFolder::open(&root)?.settings()?,
-            false => settings_from_recovery(&recovery, &root)?,
+        let config = if has_settings {
+            ServerFolder::open(&root)?.settings()?
+        } else {
+            settings_from_recovery(&recovery, &root)?
         };
         Ok(ServerReplacement {
             root,
@@ -110,9 +111,10 @@ impl ServerReplacement {
         complete().and(db.close())?;
 
         // The settings come last, so that no server starts from an incomplete folder.
-        match self.has_settings {
-            true => ServerFolder::open(&self.root)?.append_settings(&self.config)?,
-            false => files::write(&self.root.join(SETTINGS_FILE), &settings_text(&self.config))?,
+        if self.has_settings {
+            ServerFolder::open(&self.root)?.append_settings(&self.config)?
+        } else {
+            files::write(&self.root.join(SETTINGS_FILE), &settings_text(&self.config))?
         }
         Ok(self.manual_steps)
     }

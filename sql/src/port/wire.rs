@@ -72,11 +72,10 @@ fn check_statement_utf8(message: &[u8]) -> SqlResult<()> {
         _ => 0,
     };
     let mut texts = message.get(5..).unwrap_or_default().split(|byte| *byte == 0).take(text_count);
-    match texts.all(|text| std::str::from_utf8(text).is_ok()) {
-        true => Ok(()),
-        false => {
+    if texts.all(|text| std::str::from_utf8(text).is_ok()) {
+        Ok(())
+    } else {
             Err(SqlError::new(sqlstate::INVALID_CHARACTER, "the statement is not valid UTF-8"))
-        }
     }
 }
 

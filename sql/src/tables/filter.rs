@@ -120,10 +120,11 @@ pub fn missing_field_filter(path: &str) -> Object {
 
 /// The filter for rows in which the column is null, or is not.
 pub fn null_filter(column: &TableColumn, is_null: bool) -> Option<Object> {
-    match is_null {
+    if is_null {
         // Unlike `$exists`, an equality selects a range of an index.
-        true => comparison_filter(column, "$eq", Value::Null),
-        false => comparison_filter(column, "$exists", Value::Bool(true)),
+        comparison_filter(column, "$eq", Value::Null)
+    } else {
+        comparison_filter(column, "$exists", Value::Bool(true))
     }
 }
 

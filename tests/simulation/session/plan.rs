@@ -46,18 +46,24 @@ impl StepPlan {
     /// Returns the predicted outcome of `step` on a database in the state `model`.
     pub fn predict(step: &ScriptStep, model: &DatabaseModel) -> StepPlan {
         match step {
-            ScriptStep::Create { name, settings } => match model.collections.contains_key(name) {
-                true => StepPlan::refused(Code::CollectionExists),
-                false => StepPlan::with_effect(ModelEffect::Create {
-                    name: name.clone(),
-                    settings: settings.clone(),
-                }),
-            },
+            ScriptStep::Create { name, settings } => {
+                if model.collections.contains_key(name) {
+                    StepPlan::refused(Code::CollectionExists)
+                } else {
+                    StepPlan::with_effect(ModelEffect::Create {
+                        name: name.clone(),
+                        settings: settings.clone(),
+                    })
+                }
+            }
             ScriptStep::Configure { name, settings } => plan_configure(name, settings, model),
-            ScriptStep::Drop { name, .. } => match model.collections.contains_key(name) {
-                true => StepPlan::with_effect(ModelEffect::Drop { name: name.clone() }),
-                false => StepPlan::refused(Code::CollectionNotFound),
-            },
+            ScriptStep::Drop { name, .. } => {
+                if model.collections.contains_key(name) {
+                    StepPlan::with_effect(ModelEffect::Drop { name: name.clone() })
+                } else {
+                    StepPlan::refused(Code::CollectionNotFound)
+                }
+            }
             ScriptStep::Insert { name, key, body } => {
                 plan_collection_write(name, model, |plan, collection| {
                     plan_insert(plan, name, collection, key, body)
@@ -104,9 +110,10 @@ impl StepPlan {
         let is_expected = erased.records == expected
             && erased.seq.is_some() == (expected > 0)
             && erased.is_removed != in_background;
-        match is_expected {
-            true => Ok(Ok(())),
-            false => Err(format!("the answer is {erased:?}, expected were {expected} records")),
+        if is_expected {
+            Ok(Ok(()))
+        } else {
+            Err(format!("the answer is {erased:?}, expected were {expected} records"))
         }
     }
 
@@ -237,9 +244,10 @@ fn plan_erase(
         let readable = selected.into_iter().filter(|entry| !entry.is_erased);
         records.extend(readable.map(|entry| (entry.key.clone(), entry.revision)));
     }
-    match records.is_empty() {
-        true => StepPlan::default(),
-        false => StepPlan::with_effect(ModelEffect::Erase { name: name.to_owned(), records }),
+    if records.is_empty() {
+        StepPlan::default()
+    } else {
+        StepPlan::with_effect(ModelEffect::Erase { name: name.to_owned(), records })
     }
 }
 

@@ -36,15 +36,14 @@ impl SimSession {
             }
             Ok(()) => {
                 self.check_own_writes(&tx, writes, &plan)?;
-                match should_roll_back || plan.refusal_code.is_some() {
-                    true => {
-                        tx.rollback();
-                        (Ok(()), 0)
-                    }
-                    false => match tx.commit_now() {
+                if should_roll_back || plan.refusal_code.is_some() {
+                    tx.rollback();
+                    (Ok(()), 0)
+                } else {
+                    match tx.commit_now() {
                         Ok(info) => (Ok(()), self.acknowledge_commit(&plan, writes, &info)?),
                         Err(error) => (Err(error), 0),
-                    },
+                    }
                 }
             }
         };
@@ -86,9 +85,10 @@ impl SimSession {
         let violation_error = |what: &str| Err(format!("{what}: {info:?}"));
         let mut effects = plan.effects.clone();
         let Some(ModelEffect::Transaction { parts }) = effects.last_mut() else {
-            return match info.timestamp.is_none() && info.records.is_empty() {
-                true => Ok(0),
-                false => violation_error("a commit of nothing wrote something"),
+            return if info.timestamp.is_none() && info.records.is_empty() {
+                Ok(0)
+            } else {
+                violation_error("a commit of nothing wrote something")
             };
         };
         let time = info.timestamp.as_deref().map(Timestamp::parse);
@@ -119,9 +119,10 @@ impl SimSession {
 fn write_all(tx: &Transaction, writes: &[TransactionWrite]) -> Result<(), Error> {
     for TransactionWrite { name, key, body, is_put } in writes {
         let collection = tx.collection(name);
-        match is_put {
-            true => collection.put(key, body.clone(), None)?,
-            false => collection.insert((key.clone(), body.clone()))?,
+        if is_put {
+            collection.put(key, body.clone(), None)?
+        } else {
+            collection.insert((key.clone(), body.clone()))?
         };
     }
     Ok(())

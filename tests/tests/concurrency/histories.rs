@@ -247,11 +247,10 @@ fn registers() {
     fixture.run("registers", 8, |client, rng, may_write| {
         for _ in 0..1 + rng.below(4) {
             let key = format!("k{:02}", rng.below(8));
-            match may_write && rng.below(2) == 0 {
-                true => {
-                    client.put(&key, |token| doc! { "token": token, "group": 0, "cents": 0 })?
-                }
-                false => drop(client.get(&key)?),
+            if may_write && rng.below(2) == 0 {
+                client.put(&key, |token| doc! { "token": token, "group": 0, "cents": 0 })?
+            } else {
+                drop(client.get(&key)?)
             }
         }
         Ok(())

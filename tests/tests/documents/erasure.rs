@@ -106,10 +106,7 @@ fn check_and_count_erased(db: &Db) -> Result<u64, String> {
         }
     }
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(error_text)?;
-    match report.is_clean() {
-        true => Ok(erased),
-        false => Err(format!("verify finds {:?}", report.faults)),
-    }
+    if report.is_clean() { Ok(erased) } else { Err(format!("verify finds {:?}", report.faults)) }
 }
 
 /// Checks a report after which nothing about the person is left.
@@ -118,9 +115,10 @@ fn check_report(report: &SubjectReport) -> Result<(), String> {
         .collections
         .iter()
         .all(|collection| collection.is_removed && collection.retained == 0);
-    match is_removed && report.records() == 2 * RECORDS_ABOUT_PERSON {
-        true => Ok(()),
-        false => Err(format!("an incomplete report: {report:?}")),
+    if is_removed && report.records() == 2 * RECORDS_ABOUT_PERSON {
+        Ok(())
+    } else {
+        Err(format!("an incomplete report: {report:?}"))
     }
 }
 

@@ -180,9 +180,10 @@ fn check_after_crash(machine: &SimMachine, acked: &AckedState) -> Result<(), Str
     let db = machine.open().map_err(to_message)?;
     check_indexes_match_scan(&db.collection("things")).map_err(to_message)?;
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).map_err(to_message)?;
-    match report.is_clean() {
-        true => Ok(()),
-        false => Err(format!("after a repair verify finds {:?}", report.faults)),
+    if report.is_clean() {
+        Ok(())
+    } else {
+        Err(format!("after a repair verify finds {:?}", report.faults))
     }
 }
 
@@ -198,11 +199,10 @@ fn check_indexes_match_scan(things: &Collection) -> Result<()> {
         }
         expected.sort();
         let found = sorted_keys(things.find(filter.clone())?)?;
-        match found == expected {
-            true => Ok(()),
-            false => {
-                Err(Error::new(Code::Internal, format!("{filter:?}: {found:?}, not {expected:?}")))
-            }
+        if found == expected {
+            Ok(())
+        } else {
+            Err(Error::new(Code::Internal, format!("{filter:?}: {found:?}, not {expected:?}")))
         }
     };
     for n in 0..9i64 {

@@ -383,9 +383,10 @@ impl Signer for ExternalSigner {
     }
 
     fn sign(&self, message: &[u8]) -> blockdb::Result<[u8; 64]> {
-        match self.1.load(std::sync::atomic::Ordering::SeqCst) {
-            true => Err(blockdb::Error::new(Code::Unavailable, "the device is away")),
-            false => Signer::sign(&self.0, message),
+        if self.1.load(std::sync::atomic::Ordering::SeqCst) {
+            Err(blockdb::Error::new(Code::Unavailable, "the device is away"))
+        } else {
+            Signer::sign(&self.0, message)
         }
     }
 }

@@ -103,11 +103,10 @@ impl ObservedProof {
             "totals" => proof.sum == Some(sum.to_string()),
             _ => proven_records.collect::<BTreeMap<_, _>>() == newest,
         };
-        match is_right && proof.count == newest.len() as u64 && proof.covered >= *known_leaf_count {
-            true => Ok(()),
-            false => {
-                Err(format!("after {known_leaf_count} leaves, {proof:?} stands for {newest:?}"))
-            }
+        if is_right && proof.count == newest.len() as u64 && proof.covered >= *known_leaf_count {
+            Ok(())
+        } else {
+            Err(format!("after {known_leaf_count} leaves, {proof:?} stands for {newest:?}"))
         }
     }
 }

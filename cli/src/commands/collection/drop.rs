@@ -74,9 +74,10 @@ impl DropCommand {
     }
 
     fn unconfirmed_error(&self, info: &CollectionInfo) -> Error {
-        let effect = match self.purge {
-            true => "remove their documents at once",
-            false => "remove their documents after 16 days",
+        let effect = if self.purge {
+            "remove their documents at once"
+        } else {
+            "remove their documents after 16 days"
         };
         Error::invalid(format!(
             "this would drop {:?} with {} records under {} keys and {effect}; nothing was changed. Repeat \

@@ -75,9 +75,10 @@ impl SchemaCommand {
                 let schema = info.schema.ok_or_else(|| {
                     Error::new(Code::NotFound, format!("collection {name:?} has no schema"))
                 })?;
-                match output.is_json() {
-                    true => Ok(output.write_object(&schema)?),
-                    false => Ok(output.write_line(&format!("{:#}", schema.source))?),
+                if output.is_json() {
+                    Ok(output.write_object(&schema)?)
+                } else {
+                    Ok(output.write_line(&format!("{:#}", schema.source))?)
                 }
             }
         }

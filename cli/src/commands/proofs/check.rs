@@ -237,9 +237,12 @@ impl CheckCommand {
         }
         let proof = input::open_proof(path)?;
         let since = self.checkpoint_file().map(|file| {
-            read_checkpoint(file).map_err(|error| match file.exists() {
-                true => error,
-                false => error.note("for a period, give a day such as 2026-03-01"),
+            read_checkpoint(file).map_err(|error| {
+                if file.exists() {
+                    error
+                } else {
+                    error.note("for a period, give a day such as 2026-03-01")
+                }
             })
         });
         let since = since.transpose()?;

@@ -165,12 +165,13 @@ impl EvidenceCommand {
         let collection = db.collection(&self.name);
         let (start_time, end_time) = self.period.bounds()?;
         let as_of = self.moment.to_bound()?;
-        let warnings = match self.period.is_unbounded() && !self.all_revisions {
-            true => collection.warnings_at(as_of)?,
-            false => collection.warnings_between(
+        let warnings = if self.period.is_unbounded() && !self.all_revisions {
+            collection.warnings_at(as_of)?
+        } else {
+            collection.warnings_between(
                 start_time.map_or(LogBound::Open, LogBound::from),
                 end_time.map_or(as_of, LogBound::from),
-            )?,
+            )?
         };
         print_warnings(cli.output, &warnings);
         Ok(())
@@ -281,17 +282,19 @@ impl EvidenceCommand {
         rows.extend(
             evidence.fingerprints.into_iter().map(|key| vec!["key fingerprint".to_owned(), key]),
         );
-        let witnesses = match evidence.witnesses.is_empty() {
-            true => "none has signed this file".to_owned(),
-            false => Vec::from_iter(evidence.witnesses).join(", "),
+        let witnesses = if evidence.witnesses.is_empty() {
+            "none has signed this file".to_owned()
+        } else {
+            Vec::from_iter(evidence.witnesses).join(", ")
         };
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
             // Source times are the commit times of PostgreSQL.
-            let contents = match period.uses_source_times() {
-                true => "change of the period that the history covers",
-                false => "revision and erasure of the period",
+            let contents = if period.uses_source_times() {
+                "change of the period that the history covers"
+            } else {
+                "revision and erasure of the period"
             };
             rows.push(vec![
                 "complete".to_owned(),

@@ -82,11 +82,10 @@ impl VerifierKeyCommand {
             return Err(Error::new(Code::NotFound, detail).into());
         }
         for key in &keys {
-            match output.is_json() {
-                true => {
-                    output.write_object(&KeyJson { pem: Some(key.to_pem()), ..key_json(key) })?
-                }
-                false => output.write_raw(key.to_pem().as_bytes())?,
+            if output.is_json() {
+                output.write_object(&KeyJson { pem: Some(key.to_pem()), ..key_json(key) })?
+            } else {
+                output.write_raw(key.to_pem().as_bytes())?
             }
         }
         Ok(())

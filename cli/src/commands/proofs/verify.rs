@@ -233,9 +233,10 @@ impl VerifyCommand {
                 format!("the comparison was not made: {collection}: {skipped_item}{advice}");
             return Err(Error::because(Reason::NotCompared, detail).into());
         }
-        match report.is_clean() {
-            true => Ok(()),
-            false => report.assessment.to_result().map_err(CommandFailure::Alarm),
+        if report.is_clean() {
+            Ok(())
+        } else {
+            report.assessment.to_result().map_err(CommandFailure::Alarm)
         }
     }
 
@@ -291,11 +292,12 @@ impl VerifyCommand {
         }
         let db = cli.open_read_only_or_connect().map_err(|error| {
             let is_unnamed = !cli.has_db_argument && cli.url().is_none();
-            match cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
-                true => error.note(
+            if cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
+                error.note(
                     "if you are an auditor, name your auditor's folder with --folder or BLOCKDB_AUDITOR",
-                ),
-                false => error,
+                )
+            } else {
+                error
             }
         })?;
         let user_keys = options.verifier_keys.clone();

@@ -45,13 +45,12 @@ pub fn erase(
     options: &SubjectOptions,
     output: &mut Output,
 ) -> CommandResult {
-    let report = match options.dry_run {
-        true => {
-            let db = cli.open_for_reading()?;
-            mark_renamed_personal_columns(&db, "", true, cli);
-            db.erase_subject_with(subject, reason, options)?
-        }
-        false => cli.run_with_write_access(|db| {
+    let report = if options.dry_run {
+        let db = cli.open_for_reading()?;
+        mark_renamed_personal_columns(&db, "", true, cli);
+        db.erase_subject_with(subject, reason, options)?
+    } else {
+        cli.run_with_write_access(|db| {
             mark_renamed_personal_columns(db, "", false, cli);
             let report = db.erase_subject_with(subject, reason, options)?;
             for name in report.collections.iter().map(|searched| &searched.collection) {
@@ -63,7 +62,7 @@ pub fn erase(
                 super::forwarded::warn_if_forwarded(db, &names, cli);
             }
             Ok(report)
-        })?,
+        })?
     };
     print_report(&report, output)?;
     explain_other_revisions(&report, cli, output);
@@ -171,11 +170,10 @@ fn explain_other_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
     for result in report.collections.iter().filter(|result| result.other_revisions > 0) {
         let collection_name = &result.collection;
         let count = result.other_revisions;
-        let advice = match report.is_dry_run {
-            true => format!("add --all-revisions --on {collection_name} for this collection"),
-            false => format!(
-                "run {program} erase {collection_name} KEY --all-revisions --reason TEXT --yes"
-            ),
+        let advice = if report.is_dry_run {
+            format!("add --all-revisions --on {collection_name} for this collection")
+        } else {
+            format!("run {program} erase {collection_name} KEY --all-revisions --reason TEXT --yes")
         };
         let message = format!(
             "revisions in {collection_name} that do not name the person stay ({count}); {program} history {collection_name} KEY shows \

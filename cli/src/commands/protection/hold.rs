@@ -133,9 +133,12 @@ impl HoldCommand {
                 )?)
             }
             HoldOp::Release { name, hold, yes } => {
-                cli.run_with_write_access(|db| match *yes {
-                    true => Ok(db.collection(name).release_confirmed(hold)?),
-                    false => Ok(db.collection(name).release(hold)?),
+                cli.run_with_write_access(|db| {
+                    if *yes {
+                        Ok(db.collection(name).release_confirmed(hold)?)
+                    } else {
+                        Ok(db.collection(name).release(hold)?)
+                    }
                 })?;
                 Ok(output.write_object(&json!({ "collection": name, "released": hold }))?)
             }

@@ -147,9 +147,10 @@ impl CountCommand {
         let warning_sink = QueryWarnings::default();
         let as_of = self.moment.to_bound()?;
         let count = find.as_of(as_of).tallying(&warning_sink).count()?;
-        match output.is_json() {
-            true => output.write_object(&json!({ "count": count }))?,
-            false => output.write_line(&count.to_string())?,
+        if output.is_json() {
+            output.write_object(&json!({ "count": count }))?
+        } else {
+            output.write_line(&count.to_string())?
         }
         output.flush()?;
         self.period.print_time_source(count == 0, output.format());
@@ -167,10 +168,11 @@ pub fn parse_filter(text: &str) -> Result<Object> {
     let parsed = Document::from_json(text).and_then(|document| document.try_to_object());
     parsed.map_err(|error| {
         let detail = format!("the filter is not a JSON object: {}", error.detail());
-        match text.starts_with('{') {
-            true => with_quoting_advice(Error::invalid(detail), text),
-            false => Error::invalid(detail)
-                .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'"),
+        if text.starts_with('{') {
+            with_quoting_advice(Error::invalid(detail), text)
+        } else {
+            Error::invalid(detail)
+                .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'")
         }
     })
 }

@@ -144,11 +144,10 @@ fn is_first_run(db: &Db, settings: &Settings) -> Result<bool> {
 }
 
 fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> CommandResult {
-    let removed = match cli.has_database() {
-        true => {
-            cli.run_with_write_access(|db| Ok(blockdb_postgres::remove(Some(db), settings)?))?
-        }
-        false => blockdb_postgres::remove(None, settings)?,
+    let removed = if cli.has_database() {
+        cli.run_with_write_access(|db| Ok(blockdb_postgres::remove(Some(db), settings)?))?
+    } else {
+        blockdb_postgres::remove(None, settings)?
     };
     let name = settings.slot_name();
     let removed_objects = match (removed.slot, removed.publication) {
@@ -166,9 +165,10 @@ fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> Co
                         in the one that has it, follow reports a gap";
         print_note(output.format(), message);
     }
-    match output.is_json() {
-        true => Ok(output.write_object(&removed)?),
-        false => Ok(output.write_line(&format!("removed {removed_objects} {name}"))?),
+    if output.is_json() {
+        Ok(output.write_object(&removed)?)
+    } else {
+        Ok(output.write_line(&format!("removed {removed_objects} {name}"))?)
     }
 }
 

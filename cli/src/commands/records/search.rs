@@ -116,21 +116,19 @@ impl SearchCommand {
         let condition = |argument: &String| {
             let words = Object::from_iter([(WORDS_OPERATOR, quote_phrase(argument))]);
             let in_field = |field: &String| Object::from_iter([(field.as_str(), words.clone())]);
-            match self.within.is_empty() {
-                true => {
-                    let mut alternatives = vec![query_syntax::search_all_fields_filter(
-                        &quote_phrase(argument),
-                        collection,
-                    )?];
-                    // `user=ada` can be a condition, and a text in a message. A malformed condition is only a text.
-                    if query_syntax::is_condition(argument, collection)? {
-                        alternatives.extend(
-                            query_syntax::parse(argument, collection).ok().map(|it| it.filter),
-                        );
-                    }
-                    Ok(join_filters("$or", alternatives))
+            if self.within.is_empty() {
+                let mut alternatives = vec![query_syntax::search_all_fields_filter(
+                    &quote_phrase(argument),
+                    collection,
+                )?];
+                // `user=ada` can be a condition, and a text in a message. A malformed condition is only a text.
+                if query_syntax::is_condition(argument, collection)? {
+                    alternatives
+                        .extend(query_syntax::parse(argument, collection).ok().map(|it| it.filter));
                 }
-                false => Ok(join_filters("$or", fields.iter().map(in_field).collect())),
+                Ok(join_filters("$or", alternatives))
+            } else {
+                Ok(join_filters("$or", fields.iter().map(in_field).collect()))
             }
         };
         self.words.iter().map(condition).collect()
@@ -139,8 +137,9 @@ impl SearchCommand {
 
 /// The shell has removed the quotes around a phrase, so they are added again. Quotes in the argument become spaces.
 fn quote_phrase(argument: &str) -> String {
-    match argument.contains(char::is_whitespace) {
-        true => format!("\"{}\"", argument.replace(QUOTES, " ")),
-        false => argument.to_owned(),
+    if argument.contains(char::is_whitespace) {
+        format!("\"{}\"", argument.replace(QUOTES, " "))
+    } else {
+        argument.to_owned()
     }
 }

@@ -23,9 +23,10 @@ pub fn run(request: &RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Com
         groups::await_recovery(cli, request.group, output.format())?;
         print_erasure_hint(request.erasures.is_some(), output);
     }
-    match output.is_json() {
-        true => Ok(output.write_object(&to_json(request, &recovery_report))?),
-        false => Ok(output.write_line(&next_step_advice(request, &recovery_report))?),
+    if output.is_json() {
+        Ok(output.write_object(&to_json(request, &recovery_report))?)
+    } else {
+        Ok(output.write_line(&next_step_advice(request, &recovery_report))?)
     }
 }
 

@@ -118,13 +118,10 @@ impl ArchiveCommand {
             Ok(collections.filter_map(row).collect::<Vec<_>>())
         })?;
         if rows.is_empty() {
-            let text = match self.back {
-                true => {
-                    "all segments are local. Their objects stay in the archive until `blockdb archive --clean --yes` deletes them"
-                }
-                false => {
-                    "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
-                }
+            let text = if self.back {
+                "all segments are local. Their objects stay in the archive until `blockdb archive --clean --yes` deletes them"
+            } else {
+                "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
             };
             print_note(cli.output, text);
         }
@@ -241,12 +238,10 @@ fn normalized_absolute_path(path: &str) -> CommandResult<String> {
     let mut normalized = PathBuf::new();
     for part in absolute.components() {
         // After a link, `..` leads elsewhere.
-        match part == Component::ParentDir
-            && !normalized.is_symlink()
-            && !normalized.ends_with("..")
-        {
-            true => _ = normalized.pop(),
-            false => normalized.push(part),
+        if part == Component::ParentDir && !normalized.is_symlink() && !normalized.ends_with("..") {
+            _ = normalized.pop()
+        } else {
+            normalized.push(part)
         }
     }
     Ok(normalized.to_string_lossy().into_owned())

@@ -65,11 +65,10 @@ impl BackupCommand {
         let dir = self.dir.clone().unwrap_or_default();
         let report = cli.run_with_write_access(|db| {
             // The node in this folder has another working directory.
-            let dir = match cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty()
-            {
-                true => std::path::absolute(&dir)
-                    .map_err(|error| Error::storage("find", &dir, error))?,
-                false => dir,
+            let dir = if cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty() {
+                std::path::absolute(&dir).map_err(|error| Error::storage("find", &dir, error))?
+            } else {
+                dir
             };
             let report = db.backup(&dir)?;
             #[cfg(feature = "server")]

@@ -103,9 +103,10 @@ impl RestoreCommand {
         #[cfg(feature = "server")]
         if let Some(recovery_path) = &self.recovery {
             let recovery = RecoveryFolder::open(recovery_path)?;
-            return match self.replace {
-                true => self.restore_as_replacement(&recovery, cli, output),
-                false => self.restore_as_trial(&recovery, recovery_path, cli, output),
+            return if self.replace {
+                self.restore_as_replacement(&recovery, cli, output)
+            } else {
+                self.restore_as_trial(&recovery, recovery_path, cli, output)
             };
         }
 

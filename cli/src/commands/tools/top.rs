@@ -74,12 +74,13 @@ impl TopCommand {
                 Ok(NextAction::Sample) => {}
                 Err(error) => break Err(error.into()),
             }
-            let sample_result = match db.is_beside_writer() {
-                true => cli.open_read_only_or_connect().and_then(|reopened_db| {
+            let sample_result = if db.is_beside_writer() {
+                cli.open_read_only_or_connect().and_then(|reopened_db| {
                     db = reopened_db;
                     StatsSample::collect(&db, stopwatch)
-                }),
-                false => StatsSample::collect(&db, stopwatch),
+                })
+            } else {
+                StatsSample::collect(&db, stopwatch)
             };
             match sample_result {
                 Ok(sample) => screen.push_sample(sample),

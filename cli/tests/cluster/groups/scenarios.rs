@@ -46,12 +46,11 @@ fn expected_responses(scenario: &Scenario) -> Vec<Vec<String>> {
 fn run_scenario(scenario: &Scenario, connects_to_replicas: bool) {
     let mut fixture = MultiGroupCluster::start(&[]);
     fixture.run_ok("cluster spread on");
-    let urls = match connects_to_replicas {
-        true => fixture.cluster.urls(),
-        false => {
-            let learner = fixture.cluster.join_new_node(&["--learner"]);
-            fixture.cluster.url(learner)
-        }
+    let urls = if connects_to_replicas {
+        fixture.cluster.urls()
+    } else {
+        let learner = fixture.cluster.join_new_node(&["--learner"]);
+        fixture.cluster.url(learner)
     };
     let folder = fixture.shell.path("");
     let mut options = ConnectOptions::new()

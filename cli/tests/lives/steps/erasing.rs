@@ -61,9 +61,10 @@ pub fn attempt_removal<T>(
     ensure!(life.database_may_doubt_clock, "no rule protects the records, but: {error}");
     life.confirm_clock()?;
     let has_live_target = life.model.collections[name].live_records().any(&is_target);
-    match has_live_target {
-        true => attempt_removal(life, name, is_target, is_under_legal_hold, operation),
-        false => Ok(None),
+    if has_live_target {
+        attempt_removal(life, name, is_target, is_under_legal_hold, operation)
+    } else {
+        Ok(None)
     }
 }
 

@@ -70,9 +70,10 @@ impl MonitorOptions {
 
     /// Connects to the server, or opens the folder of the database for reading.
     pub fn open_database(&self) -> Result<Db> {
-        match self.is_remote() {
-            true => self.connect.connect(&self.url),
-            false => self.open.clone().create(false).read_only(true).open(&self.url),
+        if self.is_remote() {
+            self.connect.connect(&self.url)
+        } else {
+            self.open.clone().create(false).read_only(true).open(&self.url)
         }
     }
 
@@ -82,11 +83,12 @@ impl MonitorOptions {
 
     pub(super) fn check_url(&self) -> Result<()> {
         let url = &self.url;
-        match ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
-            true => Ok(()),
-            false => Err(Error::invalid(format!(
+        if ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
+            Ok(())
+        } else {
+            Err(Error::invalid(format!(
                 "invalid URL of a server: {url:?}; it begins with http:// or https://"
-            ))),
+            )))
         }
     }
 

@@ -103,9 +103,10 @@ impl Monitor {
                     let old_size = state.logs.get(&origin).map_or(0, |log| log.size);
                     state.record_verified(&origin, &collection, size);
                     *new_leaf_count += size.saturating_sub(old_size);
-                    match is_up_to_checkpoint {
-                        true => round.record_verified(origin, collection),
-                        false => self.state_store.save()?,
+                    if is_up_to_checkpoint {
+                        round.record_verified(origin, collection)
+                    } else {
+                        self.state_store.save()?
                     }
                 }
                 Ok(RoundEvent::Failed { collection, error }) => {

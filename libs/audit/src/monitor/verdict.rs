@@ -233,9 +233,10 @@ impl Monitor {
     /// Logs something that the round has not proven. It prevents success if it `is_required`.
     pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
         self.log(MonitorLogLevel::Warning, &text);
-        match is_required {
-            true => self.round_verdict.add_required(topic, CheckStatus::Open, text),
-            false => self.round_verdict.add_notice(topic, CheckStatus::Open, text),
+        if is_required {
+            self.round_verdict.add_required(topic, CheckStatus::Open, text)
+        } else {
+            self.round_verdict.add_notice(topic, CheckStatus::Open, text)
         }
     }
 }

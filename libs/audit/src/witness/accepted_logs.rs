@@ -35,9 +35,10 @@ impl AcceptedLogs {
             })?;
         }
         let has_keys = logs.keys.iter().any(|key| key.kind() == KeyKind::Log);
-        match has_keys || !logs.keys_by_origin.is_empty() {
-            true => Ok(logs),
-            false => Err(Error::invalid("no log found; write the verifier key of a log per line")),
+        if has_keys || !logs.keys_by_origin.is_empty() {
+            Ok(logs)
+        } else {
+            Err(Error::invalid("no log found; write the verifier key of a log per line"))
         }
     }
 

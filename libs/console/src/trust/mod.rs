@@ -144,11 +144,10 @@ pub fn build_report(
     let inputs = TrustInputs {
         name: name.to_owned(),
         size: view.end_seq,
-        last_change_us: match view.is_sealed() {
-            true => {
-                prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
-            }
-            false => status.last_time_us,
+        last_change_us: if view.is_sealed() {
+            prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
+        } else {
+            status.last_time_us
         },
         is_serverless_folder: status.is_read_only,
         is_cluster_node: database.is_replica(),

@@ -71,12 +71,11 @@ impl Protection {
         risk: &str,
         setting: &'static str,
     ) -> Protection {
-        match job.is_local {
-            true => {
-                let detail = format!("{} {risk}", self.detail);
-                Protection { is_local: true, detail, ..self.with_setting(setting) }
-            }
-            false => self,
+        if job.is_local {
+            let detail = format!("{} {risk}", self.detail);
+            Protection { is_local: true, detail, ..self.with_setting(setting) }
+        } else {
+            self
         }
     }
 
@@ -148,13 +147,10 @@ fn describe_witnessing(inputs: &TrustInputs) -> Protection {
 fn describe_publishing(inputs: &TrustInputs) -> Protection {
     const NAME: &str = "published";
     let Some(job) = &inputs.jobs.publishing else {
-        let detail = match inputs.is_serverless_folder {
-            true => {
-                "A folder keeps no note of published checkpoints. A server can copy them to storage that you cannot change."
-            }
-            false => {
-                "This server publishes no checkpoints. Copies in storage that its operator cannot change reveal a rewritten history."
-            }
+        let detail = if inputs.is_serverless_folder {
+            "A folder keeps no note of published checkpoints. A server can copy them to storage that you cannot change."
+        } else {
+            "This server publishes no checkpoints. Copies in storage that its operator cannot change reveal a rewritten history."
         };
         return Protection::new(NAME, Unknown, detail).with_setting(PUBLISH_SETTING);
     };

@@ -169,11 +169,10 @@ fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheck
 
 /// Adds whether the HTML around the data is a page that BlockDB writes.
 pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
-    match is_known {
-        true => {
-            assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
-        }
-        false => assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE),
+    if is_known {
+        assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
+    } else {
+        assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE)
     }
 }
 

@@ -58,11 +58,12 @@ impl Completeness {
             invalid_completeness_error(&format!("{detail}: {}", error.detail()))
         })?;
         if let Some(seq) = proven_seqs.symmetric_difference(seqs).next() {
-            return Err(match proven_seqs.contains(seq) {
-                true => omitted_record_error(*seq),
-                false => invalid_completeness_error(&format!(
+            return Err(if proven_seqs.contains(seq) {
+                omitted_record_error(*seq)
+            } else {
+                invalid_completeness_error(&format!(
                     "it does not have leaf {seq}, which the file shows"
-                )),
+                ))
             });
         }
         Ok(completeness)

@@ -37,9 +37,10 @@ impl Layout {
                 "only CSV has {EVENT_TIME_COLUMN}; name the field with the time"
             )));
         }
-        let presentation = match is_table && selection.try_describe_collection(options)?.is_some() {
-            true => RecordPresentation::load(&selection.collection)?,
-            false => RecordPresentation::default(),
+        let presentation = if is_table && selection.try_describe_collection(options)?.is_some() {
+            RecordPresentation::load(&selection.collection)?
+        } else {
+            RecordPresentation::default()
         };
         Ok(match (options.format, selected_columns) {
             (FileFormat::Csv, Some(selected_columns)) => {

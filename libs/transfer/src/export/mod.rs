@@ -196,14 +196,15 @@ impl<'a> Export<'a> {
     ) -> TransferResult<ExportReport> {
         let selection = &self.selection;
         let messages = &self.messages;
-        let mut salvage = match self.options.skip_damaged {
-            true => Some(SalvageReader::new(
+        let mut salvage = if self.options.skip_damaged {
+            Some(SalvageReader::new(
                 &selection.collection,
                 selection.after,
                 selection.until,
                 messages,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         let records: Box<dyn Iterator<Item = Result<Record>> + '_> = match &mut salvage {
             Some(salvage) => Box::new(selection.filter_records(

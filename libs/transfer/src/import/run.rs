@@ -410,13 +410,14 @@ impl ImportRequest {
             .mark_missing
             .then(|| missing_records::prepare_soft_delete_field(&writer.collection))
             .transpose()?;
-        let mut missing_tracker = match options.mark_missing {
-            true => Some(MissingRecordTracker::new(
+        let mut missing_tracker = if options.mark_missing {
+            Some(MissingRecordTracker::new(
                 &writer.collection,
                 prepared.file_names,
                 options.missing_max,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         let setup = first_batch.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
         prepared.remaining_batches.yields_empty_batch_on_pause =

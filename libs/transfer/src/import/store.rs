@@ -122,9 +122,10 @@ impl BatchWriter {
         let mut skipped =
             RejectedLines { count: batch.rejected.len() as u64, rejections: batch.rejected };
         self.rounded_count += batch.rounded_count;
-        let write_result = match has_only_new_documents {
-            true => self.insert(batch.items, next_batch, &mut skipped),
-            false => self.write_items(batch.items, &mut skipped),
+        let write_result = if has_only_new_documents {
+            self.insert(batch.items, next_batch, &mut skipped)
+        } else {
+            self.write_items(batch.items, &mut skipped)
         };
         self.reporter.report(skipped.rejections, skipped.count);
         write_result
@@ -346,9 +347,10 @@ pub(super) fn add_line_range(error: Error, first: &InputLine, last: &InputLine) 
         Some(_) => error,
         None => error.without_bulk_stop(),
     };
-    match is_item_error(error.code()) {
-        true => error.within(format!("in {}", first.describe_range_to(last))),
-        false => error,
+    if is_item_error(error.code()) {
+        error.within(format!("in {}", first.describe_range_to(last)))
+    } else {
+        error
     }
 }
 

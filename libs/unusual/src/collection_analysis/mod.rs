@@ -304,9 +304,12 @@ impl HourlySeries {
                 let late_surplus: f64 =
                     (hour + 1..=hour + RECORD_DELAY_HOURS_MAX).map(surplus).sum();
                 let is_only_delayed = baseline(hour) > 0.0 && late_surplus > baseline(hour) / 2.0;
-                let is_ongoing = |it: &OpenEpisode| match it.is_rise {
-                    true => count > RISE_MULTIPLE * baseline(hour).max(2.0),
-                    false => count <= DROP_SHARE * baseline(hour) && !is_only_delayed,
+                let is_ongoing = |it: &OpenEpisode| {
+                    if it.is_rise {
+                        count > RISE_MULTIPLE * baseline(hour).max(2.0)
+                    } else {
+                        count <= DROP_SHARE * baseline(hour) && !is_only_delayed
+                    }
                 };
                 if !last.is_some_and(is_ongoing) {
                     continue;

@@ -132,11 +132,10 @@ impl Scrubber {
                 let oldest = self.oldest_verification.as_ref().map_or(String::new(), |oldest| {
                     let age = format_duration(i64::try_from(oldest.age_ms).unwrap_or(i64::MAX));
                     let name = &oldest.collection;
-                    match oldest.was_verified {
-                        true => format!("; {name} was verified completely {age} ago"),
-                        false => {
-                            format!("; {name} has waited {age} for its first complete verification")
-                        }
+                    if oldest.was_verified {
+                        format!("; {name} was verified completely {age} ago")
+                    } else {
+                        format!("; {name} has waited {age} for its first complete verification")
                     }
                 });
                 let blocked_by_archive =

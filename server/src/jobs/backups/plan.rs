@@ -462,11 +462,12 @@ fn read_or_create_copy_id(copy_dir: &Path) -> Result<String> {
 /// Removes the local copy if the last backup was stored from the copy `last_copy_id`, which belongs to another node. It would
 /// be replaced before the next use, and until then it would keep documents that were erased since.
 fn remove_stale_copy(copy_dir: &Path, last_copy_id: &str) -> Result<()> {
-    match read_or_create_copy_id(copy_dir)? == last_copy_id {
-        true => Ok(()),
-        false => [CURRENT_FOLDER, INCOMING_FOLDER]
+    if read_or_create_copy_id(copy_dir)? == last_copy_id {
+        Ok(())
+    } else {
+        [CURRENT_FOLDER, INCOMING_FOLDER]
             .iter()
-            .try_for_each(|name| remove_folder(&copy_dir.join(name))),
+            .try_for_each(|name| remove_folder(&copy_dir.join(name)))
     }
 }
 

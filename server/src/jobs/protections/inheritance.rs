@@ -160,11 +160,12 @@ impl ProtectionCheck<'_> {
             folder.parent().is_some_and(Path::is_dir)
                 && !is_on_same_device(&folder.to_string_lossy(), self.dir)
         };
-        match is_in_server_folder || folder.is_dir() || is_mounted() {
-            true => Ok(()),
-            false => Err(Error::invalid(format!(
+        if is_in_server_folder || folder.is_dir() || is_mounted() {
+            Ok(())
+        } else {
+            Err(Error::invalid(format!(
                 "the folder {destination} is missing on this machine; mount or create it"
-            ))),
+            )))
         }
     }
 }

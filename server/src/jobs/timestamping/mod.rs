@@ -214,9 +214,10 @@ async fn stamp_newest(
         if let Some(authority) = authority {
             migrate_legacy_stamp(&db, &collection, &authority)?;
         }
-        match db.database().timestamps().needs_timestamp(&collection)? {
-            true => db.collection(&collection).last_checkpoint(),
-            false => Ok(None),
+        if db.database().timestamps().needs_timestamp(&collection)? {
+            db.collection(&collection).last_checkpoint()
+        } else {
+            Ok(None)
         }
     });
     let Some(mut note) = checkpoint_to_stamp.await?.as_deref().map(Note::parse).transpose()? else {

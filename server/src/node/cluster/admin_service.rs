@@ -153,9 +153,10 @@ impl ClusterService for ClusterAdminService {
         let params = request.get_ref();
         let object = format!("group {}", params.group);
         let action = self.groups.recover_group(params.clone());
-        let response = match params.confirmed {
-            true => run_audited(&request, "recover_group", object, action).await,
-            false => action.await.map_err(|error| error_to_status(&error)),
+        let response = if params.confirmed {
+            run_audited(&request, "recover_group", object, action).await
+        } else {
+            action.await.map_err(|error| error_to_status(&error))
         };
         response.map(Response::new)
     }

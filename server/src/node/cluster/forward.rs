@@ -179,9 +179,10 @@ pub async fn serve_on_group_zero_leader<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
     handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    match request.uri().path() == REMOVE_NODE_PATH {
-        true => serve_node_removal(cluster_node, protocol, request, handler).await,
-        false => serve_on_leader(cluster_node, protocol, request, handler).await,
+    if request.uri().path() == REMOVE_NODE_PATH {
+        serve_node_removal(cluster_node, protocol, request, handler).await
+    } else {
+        serve_on_leader(cluster_node, protocol, request, handler).await
     }
 }
 
@@ -342,16 +343,17 @@ async fn forward_with_retries(
 ) -> Result<Response<Body>> {
     let (mut parts, body) = request.into_parts();
     let is_small_body = prepare_headers(cluster_node, &mut parts, &body);
-    let (buffered_body, mut streamed_body): (Option<Bytes>, Option<Body>) = match is_small_body {
-        true => (
+    let (buffered_body, mut streamed_body): (Option<Bytes>, Option<Body>) = if is_small_body {
+        (
             Some(
                 to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize)
                     .await
                     .map_err(body_incomplete_error)?,
             ),
             None,
-        ),
-        false => (None, Some(body)),
+        )
+    } else {
+        (None, Some(body))
     };
     // Send the request until a leader accepts it.
     for _ in 0..ATTEMPTS_MAX {

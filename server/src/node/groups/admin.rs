@@ -110,12 +110,13 @@ impl GroupManager {
     }
 
     fn require_secondary_groups_if(&self, is_needed: bool) -> Result<()> {
-        match is_needed && !self.has_secondary_groups() {
-            true => Err(Error::new(
+        if is_needed && !self.has_secondary_groups() {
+            Err(Error::new(
                 Code::PreconditionFailed,
                 "the cluster has only group 0; add others with `blockdb cluster add-groups`",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

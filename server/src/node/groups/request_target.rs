@@ -75,13 +75,14 @@ impl PeekedRequest {
                 .headers
                 .get(CONTENT_LENGTH)
                 .and_then(|value| value.to_str().ok()?.parse().ok());
-            let body = match body.is_end_stream()
+            let body = if body.is_end_stream()
                 || length.is_some_and(|bytes: u64| bytes <= BUFFERED_BODY_BYTES_MAX)
             {
-                true => Ok(to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize)
+                Ok(to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize)
                     .await
-                    .map_err(incomplete_error)?),
-                false => Err(Some(body)),
+                    .map_err(incomplete_error)?)
+            } else {
+                Err(Some(body))
             };
             return Ok((target, PeekedRequest { parts, body }));
         }
@@ -102,11 +103,10 @@ impl PeekedRequest {
             .filter(|end| *end <= buffer.len())
             .map(|end| buffer.slice(GRPC_HEADER_BYTES..end));
         let target = message.and_then(|message| target_of_message(method, message));
-        let body = match target.is_some() && method != "InsertMany" {
-            true => Ok(buffer),
-            false => {
-                Err(Some(Body::from_stream(tokio_stream::once(Ok(buffer)).chain(remaining_body))))
-            }
+        let body = if target.is_some() && method != "InsertMany" {
+            Ok(buffer)
+        } else {
+            Err(Some(Body::from_stream(tokio_stream::once(Ok(buffer)).chain(remaining_body))))
         };
         Ok((target.unwrap_or(RequestTarget::RootGroup), PeekedRequest { parts, body }))
     }

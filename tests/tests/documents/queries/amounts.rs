@@ -134,9 +134,10 @@ fn conditions_compare_amounts_of_all_types_as_numbers() {
     let db = Db::open(":memory:").expect("it opens");
     let bills = collection_with_values(&db, values);
     compare_conditions(&bills, &cents, &mut rng, |operator, cents, rng| {
-        match matches!(operator, "$eq" | "$ne") || rng.below(2) == 0 {
-            true => single_field_object("$decimal", cents_as_text(cents)),
-            false => cents_as_float(cents).into(),
+        if matches!(operator, "$eq" | "$ne") || rng.below(2) == 0 {
+            single_field_object("$decimal", cents_as_text(cents))
+        } else {
+            cents_as_float(cents).into()
         }
     });
     let as_text = |cents: Option<&i64>| cents_as_text(*cents.expect("amounts"));

@@ -118,12 +118,11 @@ impl ForgedLog {
         let seq = self.add_leaf(LeafKind::Record, &document);
         let draft = self.open_block.last_mut().unwrap();
         draft.prev_seq = self.newest_seq_by_key.insert(key.to_owned(), seq);
-        match self.has_personal_keys {
-            true => {
-                // The body is a CBOR array of the key and the document.
-                draft.body = [&[0x82, 0x60 + key.len() as u8], key.as_bytes(), &draft.body].concat()
-            }
-            false => draft.key = Some(key.to_owned()),
+        if self.has_personal_keys {
+            // The body is a CBOR array of the key and the document.
+            draft.body = [&[0x82, 0x60 + key.len() as u8], key.as_bytes(), &draft.body].concat()
+        } else {
+            draft.key = Some(key.to_owned())
         }
         seq
     }

@@ -148,9 +148,10 @@ impl ThreadedShards {
     fn balance_in_transaction(&self, shard: u32, uses_query: bool) -> i64 {
         let found = self.dbs[shard as usize].transaction(|tx| {
             let accounts = tx.collection("accounts");
-            match uses_query {
-                true => accounts.find(doc! { "$key": account_key(0) })?.first(),
-                false => accounts.scan_prefix(&account_key(0))?.next().transpose(),
+            if uses_query {
+                accounts.find(doc! { "$key": account_key(0) })?.first()
+            } else {
+                accounts.scan_prefix(&account_key(0))?.next().transpose()
             }
         });
         balance_of(&found.expect("in time").expect("an account"))

@@ -82,12 +82,13 @@ impl AnswerRequirements {
 
     /// Fails if any of these options is set. A receipt cannot satisfy them, and ignoring them would mislead the user.
     pub fn reject_for_receipt(&self, since: Option<PeriodBound>) -> blockdb::Result<()> {
-        match self.is_any_set(since) {
-            true => Err(Error::invalid(
+        if self.is_any_set(since) {
+            Err(Error::invalid(
                 "a period, --newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

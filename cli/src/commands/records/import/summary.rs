@@ -58,9 +58,10 @@ impl ImportCommand {
             "inserted {inserted}, {comparison_text}{soft_deleted_text}rejected {rejected}, {left_out_text}{rounded}in {seconds:.1} s"
         );
         // With --acks, stdout contains only line numbers.
-        match self.acks {
-            true => print_note(output.format(), &summary_line),
-            false => output.write_line(&summary_line)?,
+        if self.acks {
+            print_note(output.format(), &summary_line)
+        } else {
+            output.write_line(&summary_line)?
         }
         Ok(())
     }

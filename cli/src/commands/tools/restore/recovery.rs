@@ -120,11 +120,10 @@ impl RestoreCommand {
 
         result.iter().try_for_each(|report| self.print_report(report, cli, output))?;
         for step in &next_steps {
-            match output.is_json() {
-                true => print_note(cli.output, step),
-                false => step
-                    .lines()
-                    .try_for_each(|line| output.write_line(&escape_control_chars(line)))?,
+            if output.is_json() {
+                print_note(cli.output, step)
+            } else {
+                step.lines().try_for_each(|line| output.write_line(&escape_control_chars(line)))?
             }
         }
         output.flush()?;

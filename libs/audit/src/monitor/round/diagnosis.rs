@@ -27,12 +27,13 @@ impl RoundWorker<'_> {
         let is_hidden = self.task.has_auditor_folder
             && missing.iter().any(|it| LogName::of(it).collection() == SYSTEM_COLLECTION_NAME);
         for origin in missing {
-            self.emit(match is_hidden {
-                true => RoundEvent::Failed {
+            self.emit(if is_hidden {
+                RoundEvent::Failed {
                     collection: LogName::of(origin).collection().to_owned(),
                     error: Error::new(Code::PermissionDenied, HIDDEN_LOG_MESSAGE),
-                },
-                false => RoundEvent::LogMissing { origin: origin.clone() },
+                }
+            } else {
+                RoundEvent::LogMissing { origin: origin.clone() }
             })?;
         }
         if is_hidden { Ok(()) } else { self.report_vanished_unwitnessed() }

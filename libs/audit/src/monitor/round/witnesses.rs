@@ -126,11 +126,12 @@ impl RoundWorker<'_> {
 
     /// Waits until the witnesses have signed the log of a user's collection.
     pub(super) fn require_witnessed(&mut self, log: &SignedLog) -> Result<()> {
-        match self.task.options.keys.witnesses_min() == 0
+        if self.task.options.keys.witnesses_min() == 0
             || self.witnesses.witnessed.contains(&log.name)
         {
-            true => Ok(()),
-            false => self.await_witnesses(&log.name, log.checkpoint()),
+            Ok(())
+        } else {
+            self.await_witnesses(&log.name, log.checkpoint())
         }
     }
 

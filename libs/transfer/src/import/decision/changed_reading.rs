@@ -55,14 +55,15 @@ impl ImportRequest {
                 || options.expand_dots != profile.expand_dots
                 || unpacks_differently
                 || rounds_differently);
-        match leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
-            true => ReadingChanges {
+        if leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
+            ReadingChanges {
                 before_seq: leaf_count,
                 numbers: has_number_change,
                 letters: has_encoding_change,
                 nesting: has_nesting_change,
-            },
-            false => ReadingChanges { nesting: has_nesting_change, ..Default::default() },
+            }
+        } else {
+            ReadingChanges { nesting: has_nesting_change, ..Default::default() }
         }
     }
 }

@@ -211,9 +211,10 @@ impl Planner<'_> {
         } else {
             for (file_index, file) in continued {
                 let name = rows.file_name(file_index);
-                self.request.messages.note(&match file.was_complete && !file.is_resumed {
-                    true => format!("{name} was imported before, so only the rows that were left out are added"),
-                    false => format!("the unfinished import of {name} is continued, so its stored rows are left out"),
+                self.request.messages.note(&if file.was_complete && !file.is_resumed {
+                    format!("{name} was imported before, so only the rows that were left out are added")
+                } else {
+                    format!("the unfinished import of {name} is continued, so its stored rows are left out")
                 });
             }
         }

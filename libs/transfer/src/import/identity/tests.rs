@@ -88,9 +88,10 @@ proptest! {
         let attempts = attempts.into_iter().chain([final_attempt]).enumerate();
         let mut is_complete = false;
         for (number, (batch, batches_before_interrupt, [should_stop_on_error, is_amount_text, has_leading_blank_line])) in attempts {
-            let row = |(value, broken_until_attempt): &(u8, usize)| match number < *broken_until_attempt {
-                true => format!("t{value},{value}.50,broken\n"),
-                false => format!("t{value},{value}.50\n"),
+            let row = |(value, broken_until_attempt): &(u8, usize)| if number < *broken_until_attempt {
+                format!("t{value},{value}.50,broken\n")
+            } else {
+                format!("t{value},{value}.50\n")
             };
             let text = "\n".repeat(has_leading_blank_line.into()) + &rows.iter().map(row).collect::<String>();
             let options = ImportOptions {

@@ -160,9 +160,10 @@ impl DocumentReader {
             }
         }
         if !self.begin_table(None, is_certainly_table)? {
-            let refusal = match self.has_input_ended {
-                true => foreign_formats::lone_header_error(&self.buffer[self.unread_offset..]),
-                false => None,
+            let refusal = if self.has_input_ended {
+                foreign_formats::lone_header_error(&self.buffer[self.unread_offset..])
+            } else {
+                None
             };
             return refusal.map_or(Ok(()), Err);
         }
@@ -292,9 +293,10 @@ impl DocumentReader {
     ) -> Result<Option<(u64, Result<T>)>> {
         loop {
             let Some(mut table) = self.table.take() else {
-                match self.next_table()? {
-                    true => continue,
-                    false => return Ok(None),
+                if self.next_table()? {
+                    continue;
+                } else {
+                    return Ok(None);
                 }
             };
             let row = self.read_row(&mut table, read)?;

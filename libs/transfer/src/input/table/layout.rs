@@ -118,9 +118,12 @@ fn detect_layout(
     let start = is_header_unspecified
         .then(|| preamble::find_table_start(sample, default_dialect, separators))
         .flatten()
-        .filter(|start| match start.has_header {
-            true => is_certainly_table || start.column_count > 2,
-            false => is_certainly_table && can_use_default_names(options, start.column_count),
+        .filter(|start| {
+            if start.has_header {
+                is_certainly_table || start.column_count > 2
+            } else {
+                is_certainly_table && can_use_default_names(options, start.column_count)
+            }
         });
     // Lines above the table say nothing about its separator.
     let first_line = options.header.or(start.map(|start| start.line)).unwrap_or_default();

@@ -88,11 +88,13 @@ fn a_table_gives_the_same_documents_in_every_layout() {
         ("\t", "\r", false),
         ("|", "\n", true),
     ] {
-        let quote_if_needed =
-            |value: &str| match quotes_all || value.contains([',', ';', '\t', '|', '"']) {
-                true => format!("\"{}\"", value.replace('"', "\"\"")),
-                false => value.to_owned(),
-            };
+        let quote_if_needed = |value: &str| {
+            if quotes_all || value.contains([',', ';', '\t', '|', '"']) {
+                format!("\"{}\"", value.replace('"', "\"\""))
+            } else {
+                value.to_owned()
+            }
+        };
         let line = |fields: &[&str], between: &str| -> String {
             fields.iter().map(|value| quote_if_needed(value)).collect::<Vec<_>>().join(between)
         };
@@ -356,9 +358,10 @@ proptest! {
         let mut expected = Vec::new();
         for row in &rows {
             let fields: Vec<String> = row.iter().map(|value| {
-                match value.contains([',', ';', '"', '\n', '\r']) {
-                    true => format!("\"{}\"", value.replace('"', "\"\"")),
-                    false => value.clone(),
+                if value.contains([',', ';', '"', '\n', '\r']) {
+                    format!("\"{}\"", value.replace('"', "\"\""))
+                } else {
+                    value.clone()
                 }
             }).collect();
             text += &(fields.join(&separator.to_string()) + "\n");

@@ -237,9 +237,10 @@ impl Column {
         // A float would drop the leading zero of a code.
         let is_amount = number::strip_accounting_notation(value).parse(self.decimal).is_some();
         let float_advice =
-            match self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
-                true => format!("{} reads it, and ", format_type_option(name, ColumnType::Float)),
-                false => String::new(),
+            if self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
+                format!("{} reads it, and ", format_type_option(name, ColumnType::Float))
+            } else {
+                String::new()
             };
         Error::invalid(format!(
             "the column {name:?} has {expected}, but this value is {:?}; correct it, store it as text with {KEEP_ALL_OPTION}, or change the type for all later files: {float_advice}with {}, all values are text",
