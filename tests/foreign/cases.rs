@@ -5,6 +5,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use blockdb::internals::shard::entry::signed::TreeHead;
 use blockdb::proof::{
     Checkpoint, CoseClaims, CoseHeaders, CoseProof, CoseReceipt, Hash, Note, TlogProof,
     VerifierKey, consistency_path, hash_leaf, inclusion_path,
@@ -200,12 +201,10 @@ impl CaseBuilder {
             self.add_cose_inclusion(&receipt, &log.leaves[seq as usize], &log.root(size));
         }
         for (old, new) in [(1, 2), (3, 5), (13, 40), (40, 70)] {
-            let (old_size_and_root, new_size_and_root) =
-                ((old, log.root(old)), (new, log.root(new)));
             self.add_cose_consistency(
-                old_size_and_root,
-                new_size_and_root,
-                log.consistency_proof(old_size_and_root.0, new_size_and_root.0).path,
+                TreeHead { size: old, root: log.root(old) },
+                TreeHead { size: new, root: log.root(new) },
+                log.consistency_proof(old, new).path,
                 signers,
             );
         }
@@ -219,12 +218,18 @@ impl CaseBuilder {
             indexes_and_sizes.into_iter().chain([(65_535, 65_537), (69_999, 70_000)])
         {
             let path = inclusion_path(log, index, size).expect("all tiles are in memory");
-            self.add_inclusion(&log.leaves[index as usize], index, (size, log.root(size)), &path);
+            self.add_inclusion(
+                &log.leaves[index as usize],
+                index,
+                TreeHead { size, root: log.root(size) },
+                &path,
+            );
         }
         let size_pairs = [(1, 2), (2, 5), (3, 7), (255, 256), (256, 257), (257, 65_536)];
         for (old, new) in size_pairs.into_iter().chain([(65_535, 65_537), (65_537, 70_000)]) {
             let path = consistency_path(log, old, new).expect("all tiles are in memory");
-            self.add_consistency((old, log.root(old)), (new, log.root(new)), &path);
+            let tree_head = |size| TreeHead { size, root: log.root(size) };
+            self.add_consistency(tree_head(old), tree_head(new), &path);
         }
     }
 
@@ -277,7 +282,7 @@ impl CaseBuilder {
         &mut self,
         leaf: &[u8],
         index: u64,
-        (size, root): (u64, Hash),
+        TreeHead { size, root }: TreeHead,
         path: &[Hash],
     ) {
         let hash = hash_leaf(leaf);
@@ -310,8 +315,8 @@ impl CaseBuilder {
 
     pub fn add_consistency(
         &mut self,
-        (old, old_root): (u64, Hash),
-        (new, new_root): (u64, Hash),
+        TreeHead { size: old, root: old_root }: TreeHead,
+        TreeHead { size: new, root: new_root }: TreeHead,
         path: &[Hash],
     ) {
         let input = json!({
@@ -384,8 +389,8 @@ impl CaseBuilder {
 
     fn add_cose_consistency(
         &mut self,
-        (old, old_root): (u64, Hash),
-        (new, new_root): (u64, Hash),
+        TreeHead { size: old, root: old_root }: TreeHead,
+        TreeHead { size: new, root: new_root }: TreeHead,
         path: Vec<Hash>,
         signers: &VectorSigners,
     ) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
+use blockdb::internals::shard::entry::signed::TreeHead;
 use blockdb::proof::{
     CoseReceipt, KeyKind, Note, Receipt, SigningKey, TlogProof, VerifierKeys, verify_consistency,
 };
@@ -64,7 +65,11 @@ impl Corpus {
             let (old, new) = (parse_checkpoint(&pair[0]), parse_checkpoint(&pair[1]));
             let path = orders.consistency(old.size, new.size)?.path;
             verify_consistency(old.size, &old.root, new.size, &new.root, &path)?;
-            builder.add_consistency((old.size, old.root), (new.size, new.root), &path);
+            builder.add_consistency(
+                TreeHead { size: old.size, root: old.root },
+                TreeHead { size: new.size, root: new.root },
+                &path,
+            );
         }
 
         orders.export_tlog("/exported", &|_, _| {})?;
@@ -99,7 +104,7 @@ impl CaseBuilder {
         let checkpoint = parse_checkpoint(&proof.checkpoint);
         let cose = CoseReceipt::decode(receipt.cose.as_deref().expect("it was asked for"))?;
         self.add_proof(&receipt.proof, &receipt.leaf);
-        let tree = (checkpoint.size, checkpoint.root);
+        let tree = TreeHead { size: checkpoint.size, root: checkpoint.root };
         self.add_inclusion(&receipt.leaf, proof.index, tree, &proof.path);
         self.add_cose_inclusion(&cose, &receipt.leaf, &checkpoint.root);
         Ok(())

@@ -66,7 +66,8 @@ fn new_session(script: &WorkloadScript, seed: u64) -> SimSession {
 pub fn run_with_fault(
     script: &WorkloadScript,
     seed: u64,
-    (op_index, fault): (u64, DiskFault),
+    op_index: u64,
+    fault: DiskFault,
     can_reads_fail: bool,
     image_count: u64,
 ) -> Result<u64, String> {

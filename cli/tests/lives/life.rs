@@ -291,8 +291,8 @@ impl LifeSimulation {
     pub fn confirm_clock(&mut self) -> CheckResult {
         self.log_detail("the operator confirms the clock");
         self.count_event("clock confirmed");
-        // With `true`, the database trusts its clock again, and erases the records that have expired.
-        self.db().expire(true)?;
+        let is_clock_confirmed = true;
+        self.db().expire(is_clock_confirmed)?;
         self.database_may_doubt_clock = false;
         checks::check_records(self)
     }

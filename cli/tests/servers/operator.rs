@@ -29,8 +29,8 @@ pub fn open_with_clock_ahead(dir: &Path, days: i64) -> Db {
     let mut host = Host::real();
     host.clock = Arc::new(OffsetClock(host.clock.clone(), days * 86_400_000_000));
     let db = Options::new().host(host).open(dir).unwrap();
-    // `true` confirms the clock, and `None` means that no user is authenticated.
-    db.database().eraser().expire(true, &None).unwrap();
+    let is_clock_confirmed = true;
+    db.database().eraser().expire(is_clock_confirmed, &None).unwrap();
     db
 }
 

@@ -95,7 +95,10 @@ class Records(Generic[D]):
     __slots__ = ("__weakref__", "_answer", "_loop", "_warned", "_words")
 
     def __init__(
-        self, answer: _native.ResultSet, words: str, warned: Callable[[Any], Any] = lambda read: read
+        self,
+        answer: _native.ResultSet,
+        words: str,
+        warned: Callable[[Any], Any] = lambda read: read,
     ) -> None:
         self._answer = answer
         self._words = words

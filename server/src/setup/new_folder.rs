@@ -47,8 +47,8 @@ impl<'a> NewFolder<'a> {
             let create_result = vfs.create_private_dir(root);
             create_result.map_err(|error| refusal_error(&format!("cannot be created: {error}")))?;
         }
-        // `true` makes the file readable for its owner only.
-        let claim_result = vfs.create(&root.join(CLAIM_FILE), true);
+        let is_owner_only = true;
+        let claim_result = vfs.create(&root.join(CLAIM_FILE), is_owner_only);
         claim_result.map_err(|error| refusal_error(&format!("cannot be written: {error}")))?;
         let folder = NewFolder { vfs, root, is_preexisting };
         // Another run may have begun and ended since the first look. A failure must not remove its files.

@@ -71,7 +71,7 @@ impl StepPlan {
             }
             ScriptStep::Put { name, key, body, expected_revision } => {
                 plan_collection_write(name, model, |plan, collection| {
-                    plan_put(plan, name, collection, (key, body), *expected_revision);
+                    plan_put(plan, name, collection, key, body, *expected_revision);
                 })
             }
             ScriptStep::InsertMany { name, items, batch_size, should_skip_refused } => {
@@ -268,7 +268,8 @@ fn plan_put(
     plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
-    (key, body): (&str, &Document),
+    key: &str,
+    body: &Document,
     expected_revision: Option<u64>,
 ) {
     let newest = collection.newest(key).map_or(0, |entry| entry.revision);

@@ -288,7 +288,7 @@ fn run_with_faults(
     let sample_offset = mix_seeds(seed, op_index) as usize % stride;
     let mut count = 0;
     for fault in faults::faults_for(kind).into_iter().skip(sample_offset).step_by(stride) {
-        count += faults::run_with_fault(script, seed, (op_index, fault), includes_reads, 1)
+        count += faults::run_with_fault(script, seed, op_index, fault, includes_reads, 1)
             .map_err(|error| format!("{fault:?}: {error}"))?;
     }
     Ok(count)

@@ -102,7 +102,8 @@ fn parse_tree_head(note: &str) -> TreeHead {
 fn set_signature_traces(
     genuine: &GenuineDb,
     forger: &mut Forger,
-    (checkpoint, restart_point_head): (SignatureTrace, SignatureTrace),
+    checkpoint: SignatureTrace,
+    restart_point_head: SignatureTrace,
 ) {
     let collection_id = genuine.collection;
     forger.set_checkpoint(
@@ -140,13 +141,14 @@ fn a_rewritten_history_opens_but_contradicts_all_earlier_evidence() {
     for (number, (edit_name, change)) in (seed..).zip(EDITS) {
         let mut forger = genuine.forge_history(change);
         for (number, traces) in (number..).zip(TRACES) {
+            let (checkpoint_trace, head_trace) = traces;
             let required_clean_shutdown =
                 blockdb_tests::is_debug_build().then(|| number.is_multiple_of(2));
             let is_chosen = |is_clean_shutdown: &bool| {
                 required_clean_shutdown.is_none_or(|only_clean| only_clean == *is_clean_shutdown)
             };
             for clean in [true, false].into_iter().filter(is_chosen) {
-                set_signature_traces(&genuine, &mut forger, traces);
+                set_signature_traces(&genuine, &mut forger, checkpoint_trace, head_trace);
                 forger.restart_point.clean_shutdown = clean;
                 forger.store_restart_point().expect("stores");
                 let passing_checks = genuine.passing_checks(&forger.disk);
@@ -170,8 +172,8 @@ fn a_forgery_with_other_keys_is_detected_only_by_its_keys() {
         let disk = Arc::new(genuine.disk.process_crash_image());
         let mut forger = Forger::new(disk.clone(), DB_DIR).expect("it can be read");
         forger.rewrite(genuine.collection, change).expect("it can be written");
-        // `true` replaces the genuine key pair. With `false`, the attacker's pair claims to succeed it.
-        forger.install_own_keys(true).expect("it can be written");
+        let replaces_genuine_keys = true;
+        forger.install_own_keys(replaces_genuine_keys).expect("it can be written");
         for id in [genuine.collection, forger.database_id] {
             forger.set_checkpoint(id, None);
         }
@@ -236,7 +238,7 @@ fn the_signer_refuses_what_does_not_continue_its_last_checkpoint() {
     }
     // Without such a trace the signer cannot detect the forgery. Only parties that hold a checkpoint or a receipt can.
     let mut forger = genuine.forge_history(change_document);
-    set_signature_traces(&genuine, &mut forger, (SignatureTrace::Removed, SignatureTrace::Removed));
+    set_signature_traces(&genuine, &mut forger, SignatureTrace::Removed, SignatureTrace::Removed);
     let db = open(&forger.disk);
     write(&db);
     db.close().expect("it signs");
@@ -334,7 +336,7 @@ fn a_history_forged_within_a_minute_is_reported_as_unsigned_and_contradicts_evid
             block.leaves.iter_mut().for_each(|leaf| leaf.time_us = block.sealed_us);
         }
     });
-    set_signature_traces(&genuine, &mut forger, (SignatureTrace::Removed, SignatureTrace::Removed));
+    set_signature_traces(&genuine, &mut forger, SignatureTrace::Removed, SignatureTrace::Removed);
     assert_eq!(genuine.passing_checks(&forger.disk), [CHECK_VERIFY, CHECK_VERIFY_PINNED]);
     let db = options(&forger.disk, &genuine.clock).read_only(true).open(DB_DIR).expect("opens");
     let not_checked = run_verify(&db, &VerifyOptions::default()).not_checked;

@@ -10,13 +10,13 @@ use blockdb::{
     Result, Value, check_answer, doc,
 };
 
-use crate::Workload;
 use crate::clients::no_lock_wait_options;
 use crate::cluster_bootstrap::bootstrapped_image;
 use crate::observations::MOVING_COLLECTION;
 use crate::tasks::{CheckResult, lock_ignoring_poison};
 use crate::transfers::{Transfers, collection_records};
 use crate::world::{SimCluster, error_text};
+use crate::{RandomFaults, Workload};
 
 /// A proof with so many records has several pages, and their leaves fill several runs.
 const RECORD_COUNT: i64 = 40;
@@ -230,7 +230,7 @@ fn answers_during_transfers_and_moves_agree_with_the_log_despite_faults() {
     PROOF_WORKLOAD.run_with_random_faults(
         test,
         160,
-        (12, 600),
+        RandomFaults { count_max: 12, point_count: 600 },
         &["answer", "moved", "transfer committed"],
     );
 }

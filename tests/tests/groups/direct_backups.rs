@@ -17,7 +17,6 @@ use blockdb::internals::host::supervision;
 use blockdb::internals::shard::placement::move_steps::{MoveTarget, MoveToken};
 use blockdb::{BackupRetention, Code, Db, Options, Record, Result, Timestamp, VerifyOptions, doc};
 
-use crate::Workload;
 use crate::backups::ErasingSupervisor;
 use crate::clients::none_if_transient;
 use crate::cluster_bootstrap::bootstrapped_image;
@@ -25,6 +24,7 @@ use crate::observations::MOVING_COLLECTION;
 use crate::tasks::{CheckResult, lock_ignoring_poison};
 use crate::transfers::{COLLECTIONS, Transfers, check_total_balance, collection_records};
 use crate::world::{SimCluster, error_text, options};
+use crate::{RandomFaults, Workload};
 
 const BACKUP_WORKLOAD: Workload =
     Workload { name: "backups", faulty_tasks: &["backup"], run: run_backup_workload };
@@ -106,7 +106,7 @@ fn the_bucket_always_has_a_whole_backup_despite_faults_and_moves() {
     BACKUP_WORKLOAD.run_with_random_faults(
         test,
         300,
-        (4, 60),
+        RandomFaults { count_max: 4, point_count: 60 },
         &["crash", "backup made", "backup failed"],
     );
 }

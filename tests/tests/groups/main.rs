@@ -171,7 +171,8 @@ impl Workload {
     /// Runs `count` cases. `case` returns the seed and the faults of each. Each event of `required_events` must occur.
     fn run_cases(
         self,
-        (campaign, seed): (&TestCampaign, u64),
+        campaign: &TestCampaign,
+        seed: u64,
         count: u64,
         required_events: &[&str],
         case: impl Fn(u64) -> (u64, BTreeMap<u64, Fault>) + Sync,
@@ -223,7 +224,7 @@ impl Workload {
                     break;
                 }
             }
-            self.run_cases((campaign, seed), campaign.case_count, required_events, |number| {
+            self.run_cases(campaign, seed, campaign.case_count, required_events, |number| {
                 let (run_seed, point, fault) =
                     cases[(number * cases.len() as u64 / campaign.case_count) as usize];
                 (run_seed, BTreeMap::from([(point, fault)]))
@@ -231,21 +232,27 @@ impl Workload {
         });
     }
 
-    /// Runs with a new seed each, and with up to `fault_count_max` faults among the first `point_count`.
+    /// Runs each case with a new seed and new faults.
     fn run_with_random_faults(
         self,
         test: &'static str,
         case_count: u64,
-        (fault_count_max, point_count): (u64, u64),
+        faults: RandomFaults,
         required_events: &[&str],
     ) {
         TestCampaign::begin("groups", test, case_count).run_rounds(|campaign, seed| {
-            self.run_cases((campaign, seed), campaign.case_count, required_events, |number| {
+            self.run_cases(campaign, seed, campaign.case_count, required_events, |number| {
                 let seed = mix_seeds(seed, number);
-                (seed, random_faults(seed, fault_count_max, point_count))
+                (seed, random_faults(seed, faults.count_max, faults.point_count))
             });
         });
     }
+}
+
+/// Up to `count_max` faults among the first `point_count` points of a run.
+struct RandomFaults {
+    count_max: u64,
+    point_count: u64,
 }
 
 fn random_faults(seed: u64, fault_count_max: u64, point_count: u64) -> BTreeMap<u64, Fault> {
@@ -274,7 +281,7 @@ fn transfers_are_whole_or_absent_despite_faults() {
         |campaign, seed| {
             let clusters = campaign.case_count.div_ceil(SEEDS_PER_CLUSTER);
             let case = |number| (mix_seeds(seed, number), BTreeMap::new());
-            TRANSFERS.run_cases((campaign, seed), clusters, &required_events, case);
+            TRANSFERS.run_cases(campaign, seed, clusters, &required_events, case);
         },
     );
 }
@@ -308,7 +315,7 @@ fn a_collection_moves_three_times_despite_faults() {
     BUSY_ROUND_TRIP.run_with_random_faults(
         test,
         300,
-        (12, 800),
+        RandomFaults { count_max: 12, point_count: 800 },
         &["crash", "moved", "transfer committed"],
     );
 }
@@ -316,13 +323,23 @@ fn a_collection_moves_three_times_despite_faults() {
 #[test]
 fn transfers_feeds_and_moves_stay_right_with_wrong_clocks() {
     let test = "transfers_feeds_and_moves_stay_right_with_wrong_clocks";
-    WRONG_CLOCKS.run_with_random_faults(test, 100, (6, 800), &["moved", "transfer committed"]);
+    WRONG_CLOCKS.run_with_random_faults(
+        test,
+        100,
+        RandomFaults { count_max: 6, point_count: 800 },
+        &["moved", "transfer committed"],
+    );
 }
 
 #[test]
 fn a_cancelled_move_leaves_nothing_despite_faults() {
     let test = "a_cancelled_move_leaves_nothing_despite_faults";
-    CANCELLED_MOVE.run_with_random_faults(test, 600, (2, 12), &["crash", "move cancelled"]);
+    CANCELLED_MOVE.run_with_random_faults(
+        test,
+        600,
+        RandomFaults { count_max: 2, point_count: 12 },
+        &["crash", "move cancelled"],
+    );
 }
 
 #[test]

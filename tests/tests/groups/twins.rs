@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 
 use blockdb::{Db, Reason, RequestId, Result, Value, doc};
 
-use crate::Workload;
 use crate::clients::{no_lock_wait_options, none_if_transient};
 use crate::tasks::{CheckResult, lock_ignoring_poison};
 use crate::transfers::{COLLECTIONS, Transfers, collection_records};
 use crate::world::SimCluster;
+use crate::{RandomFaults, Workload};
 
 const TWINS: Workload = Workload { name: "twins", faulty_tasks: &["twin"], run: twins };
 const TWIN_COUNT: usize = 3;
@@ -137,5 +137,10 @@ fn transactions_with_the_same_name_commit_once_despite_faults() {
     let test = "transactions_with_the_same_name_commit_once_despite_faults";
     // Most unknown outcomes come from crashes. An error with an unknown outcome is too rare to occur with each seed.
     let required_events = ["twin refused by one group", "twin refused by two groups", "crash"];
-    TWINS.run_with_random_faults(test, 1_000, (6, 150), &required_events);
+    TWINS.run_with_random_faults(
+        test,
+        1_000,
+        RandomFaults { count_max: 6, point_count: 150 },
+        &required_events,
+    );
 }

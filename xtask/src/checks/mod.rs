@@ -93,8 +93,8 @@ fn print_summary(
     started: Instant,
 ) -> anyhow::Result<()> {
     table::print(results, &not_run, started.elapsed());
-    // `false` marks the row as failed.
-    failures::take().iter().for_each(|test| terminal::print_result_row(false, test));
+    let is_ok = false;
+    failures::take().iter().for_each(|test| terminal::print_result_row(is_ok, test));
     let failed = results.iter().filter(|result| result.outcome == PartOutcome::Failed);
     let failed: Vec<String> = failed.map(|result| result.part.name()).collect();
     anyhow::ensure!(failed.is_empty(), "{} failed; see the errors above", failed.join(", "));

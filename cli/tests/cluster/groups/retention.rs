@@ -13,6 +13,6 @@ fn a_dropped_collection_of_any_group_can_be_purged_and_all_groups_know_the_time(
     let second_purge = fixture.run("drop b --purge --yes");
     assert!(second_purge.stderr.contains("collection_not_found"), "{second_purge:?}");
     // A new replica needs a moment to ask the others for their clocks.
-    // With `true`, the caller confirms that the clock is right, and expired records are erased at once.
-    wait::until_ok("records can expire", || fixture.db.expire(true));
+    let is_clock_confirmed = true;
+    wait::until_ok("records can expire", || fixture.db.expire(is_clock_confirmed));
 }

@@ -222,8 +222,8 @@ impl Monitor {
             let seqs: Vec<u64> = unchecked.iter().map(|(seq, _)| *seq).collect();
             let detail = skipped.detail().to_owned();
             self.state_store.state.record_unchecked(collection, &seqs, detail, now_us);
-            // With `true`, the unproven statement prevents the success of the round.
-            self.report_unproven("completeness", skipped.text.clone(), true);
+            let is_required = true;
+            self.report_unproven("completeness", skipped.text.clone(), is_required);
         }
         self.record(invalid.into_iter().chain(skipped).collect())?;
         self.audit_signer.sign(&self.state_store.host, collection, &valid_commitments)?;

@@ -21,8 +21,8 @@ pub fn write_records<I: Iterator<Item = Result<Record>>>(
         FileFormat::Csv => {
             let mut fields = FieldCollector::default();
             read_records()?.try_for_each(|record| fields.add(&record?))?;
-            // `true` adds the attributes of the records as columns.
-            Layout::Csv(Box::new(fields.into_columns(true)))
+            let with_record_attributes = true;
+            Layout::Csv(Box::new(fields.into_columns(with_record_attributes)))
         }
         #[cfg(feature = "parquet")]
         FileFormat::Parquet => Layout::Parquet(Box::new(

@@ -24,8 +24,8 @@ pub fn write_table(
     let mut columns = if fields.is_empty() {
         let mut field_collector = FieldCollector::new(presentation);
         find.iter()?.try_for_each(|record| field_collector.add(&record?))?;
-        // `true` adds the attributes of the records as columns.
-        field_collector.into_columns(true)
+        let with_record_attributes = true;
+        field_collector.into_columns(with_record_attributes)
     } else {
         ExportColumns::from_user_selection(fields)?.with_presentation(presentation)
     };

@@ -314,8 +314,11 @@ impl InputParser {
                     Ok(None) => {
                         let error = self.key_extractor.record_missing(&document);
                         batch.rejected.push(Rejection::new(line, &error));
-                        // `false` means that the input has not ended yet.
-                        return self.key_extractor.missing_field_error(false).map_or(Ok(()), Err);
+                        let has_input_ended = false;
+                        return self
+                            .key_extractor
+                            .missing_field_error(has_input_ended)
+                            .map_or(Ok(()), Err);
                     }
                     Err(error) => {
                         self.key_extractor.mark_field_found();

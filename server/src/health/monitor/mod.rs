@@ -186,8 +186,8 @@ fn log_deletion_counts(server: &ServerContext) {
 pub async fn roll_back_abandoned_transactions(server: Arc<ServerContext>) {
     loop {
         sleep(LEASE_CHECK_INTERVAL).await;
-        // `false` means that the server is not shutting down.
-        server.app.authenticator.clone().audit_repeated_refusals(false).await;
+        let is_shutdown = false;
+        server.app.authenticator.clone().audit_repeated_refusals(is_shutdown).await;
         let transactions = server.app.transactions.clone();
         // Rolling back takes locks, so it may block. It fails only by a panic, which is logged.
         let _ = spawn_blocking(move || transactions.roll_back_abandoned()).await;

@@ -120,7 +120,7 @@ fn call_first_reachable<T>(
     let mut last_error = Error::invalid("no address of a server was given");
     let mut has_response = false;
     for url in split_addresses(urls) {
-        let status = match call_url(&url, (&security, &credentials), timeout, &call)? {
+        let status = match call_url(&url, &security, &credentials, timeout, &call)? {
             Ok(response) => return Ok(response),
             Err(status) => status,
         };
@@ -218,7 +218,8 @@ fn has_majority(status: &StatusResponse) -> bool {
 
 fn call_url<T>(
     url: &str,
-    (security, credentials): (&ClientSecurity, &Credentials),
+    security: &ClientSecurity,
+    credentials: &Credentials,
     timeout: Duration,
     call: &impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<Result<T, Status>> {

@@ -90,8 +90,8 @@ fn expiry_is_shown_with_its_end_apart_from_other_erasures() {
     let payments = db.collection("pay");
     let last = payments.get("c").unwrap().unwrap().timestamp;
     machine.clock.advance_us(2 * DAY_US);
-    // `true` confirms that the clock is right, so the expired records are erased and not only counted.
-    db.expire(true).unwrap();
+    let is_clock_confirmed = true;
+    db.expire(is_clock_confirmed).unwrap();
     payments.insert(("awkward", doc! {})).unwrap();
     let options = EraseOptions { reason: "asked".to_owned(), ..Default::default() };
     payments.erase(&["awkward"], &options).unwrap();

@@ -179,8 +179,8 @@ fn move_segments(life: &mut LifeSimulation) -> CheckResult {
 fn erase_two(life: &mut LifeSimulation) -> CheckResult {
     let before = archived_serial_numbers(life)?;
     let (name, key) = pick_archived(life)?;
-    // `true` erases in the background.
-    erasing::erase(life, &name, key, true)?;
+    let in_background = true;
+    erasing::erase(life, &name, key, in_background)?;
     // Each node notices the erasure, and begins its removal some seconds later.
     life.running_db.run_jobs()?;
     life.advance_time(6_000_000);

@@ -37,10 +37,10 @@ pub fn is_data_value(text: &str) -> bool {
     let is_number =
         |decimal_separator| number::parse_any_notation(&number_text, decimal_separator).is_some();
     let first_word = text.split(' ').next().unwrap_or_default();
-    // `false` accepts only "true" and "false", as in a column without a declared type.
+    let is_type_declared = false;
     is_number(DecimalSeparator::Point)
         || is_number(DecimalSeparator::Comma)
-        || parse_bool(text, false).is_some()
+        || parse_bool(text, is_type_declared).is_some()
         || begins_with_date(text)
         || (text.starts_with(|c: char| c.is_ascii_digit()) && has_time_of_day(first_word))
         || is_network_address(first_word)
