@@ -119,7 +119,7 @@ impl SimSession {
 fn write_all(tx: &Transaction, writes: &[TransactionWrite]) -> Result<(), Error> {
     for TransactionWrite { name, key, body, is_put } in writes {
         let collection = tx.collection(name);
-        if is_put {
+        if *is_put {
             collection.put(key, body.clone(), None)?
         } else {
             collection.insert((key.clone(), body.clone()))?
