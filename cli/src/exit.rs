@@ -22,7 +22,7 @@ pub enum CommandFailure {
     /// A receipt is invalid.
     InvalidProof(Error),
     /// A monitor has open alarms, a backup is damaged, or a time stamp or an answer is invalid. The error has its own advice.
-    Alarm(Error),
+    AlarmWithAdvice(Error),
     /// An input can be read in several ways. The text has the command for each.
     AmbiguousInput(Error, String),
     /// Standard output could not be written.
@@ -88,7 +88,7 @@ pub fn report_outcome(outcome: CommandResult, cli: &Cli) -> ExitCode {
         Err(CommandFailure::AmbiguousInput(error, commands)) => {
             report_error(&error, Some(&commands), format)
         }
-        Err(CommandFailure::Alarm(error)) => report_error(&error, None, format),
+        Err(CommandFailure::AlarmWithAdvice(error)) => report_error(&error, None, format),
         Err(CommandFailure::InvalidProof(error)) => {
             report_error(&error, Some(INVALID_PROOF_ADVICE), format)
         }

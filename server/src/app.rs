@@ -257,7 +257,7 @@ impl App {
         };
         let name = collection.to_owned();
         let access_guard =
-            Arc::new(self.call(move |_| guard.begin_download(operation, &name)).await?);
+            Arc::new(self.run_blocking(move |_| guard.begin_download(operation, &name)).await?);
         Ok(App {
             db: self.unchecked_db.with_access_guard(&access_guard),
             caller: Some(Caller { access_guard }),
@@ -388,7 +388,8 @@ impl App {
             return Ok(self.last_commit_time());
         };
         let prefix = prefix.to_owned();
-        self.call(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier()).await
+        self.run_blocking(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier())
+            .await
     }
 
     /// Whether [`App::db`] has the collections of several groups.

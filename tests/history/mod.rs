@@ -168,7 +168,7 @@ pub struct RecordedTxn {
     /// Its number in reports.
     pub id: u64,
     /// The client that ran it. A client runs one transaction at a time.
-    pub process: u64,
+    pub client: u64,
     /// Its operations, in order.
     pub ops: Vec<HistoryOp>,
     /// How it ended.

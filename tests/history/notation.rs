@@ -32,7 +32,7 @@ impl TxnHistory {
         for (tick, word) in (1..).zip(&words) {
             let transaction = open_transactions.entry(word.txn_id).or_insert_with(|| RecordedTxn {
                 id: word.txn_id,
-                process: word.txn_id,
+                client: word.txn_id,
                 ops: Vec::new(),
                 outcome: TxnOutcome::Unknown,
                 time_span: Some((tick, tick)),
@@ -61,7 +61,7 @@ impl TxnHistory {
                 let matching_transactions =
                     self.transactions.iter().filter(|transaction| transaction.id == *id);
                 for transaction in matching_transactions {
-                    text += &format!("\n    {transaction}    process {}", transaction.process);
+                    text += &format!("\n    {transaction}    process {}", transaction.client);
                     if let Some((began, ended)) = transaction.time_span {
                         text += &format!(", {began} to {ended}");
                     }

@@ -64,7 +64,7 @@ struct RecordedPredicate<D> {
 
 struct FinishedAttempt<D> {
     id: u64,
-    process: u64,
+    client: u64,
     steps: Vec<RawOp<D>>,
     /// Revisions of the writes, in order; 0 if unknown.
     revisions: Vec<u64>,
@@ -142,7 +142,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
         self.shared.open_recordings.fetch_add(1, Ordering::SeqCst);
         TxnRecording {
             id: self.shared.next_id.fetch_add(1, Ordering::Relaxed),
-            process,
+            client: process,
             began_tick: self.shared.tick(),
             steps: Vec::new(),
             shared: Some(self.shared.clone()),
@@ -172,7 +172,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
             }
             history.transactions.push(RecordedTxn {
                 id: attempt.id,
-                process: attempt.process,
+                client: attempt.client,
                 ops,
                 outcome: attempt.outcome,
                 time_span: Some(attempt.time_span),
@@ -185,7 +185,7 @@ impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
 /// One running attempt of a transaction. If it is dropped without an end, it counts as unanswered.
 pub struct TxnRecording<D: Clone + Send + Sync + 'static = ()> {
     id: u64,
-    process: u64,
+    client: u64,
     began_tick: u64,
     steps: Vec<RawOp<D>>,
     /// `None` after the end.
@@ -300,11 +300,11 @@ impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
         let revisions = revisions.to_vec();
         let steps = std::mem::take(&mut self.steps);
         let id = self.id;
-        let process = self.process;
+        let process = self.client;
         let time_span = (self.began_tick, shared.tick());
         lock(&shared.finished).push(FinishedAttempt {
             id,
-            process,
+            client: process,
             steps,
             revisions,
             outcome: end,

@@ -78,13 +78,23 @@ fn assess_data(
 ) -> Result<CheckedEvidence> {
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, required_query)?;
-    let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
+    let ReceiptFindings {
+        records,
+        records_checkpoint: anchor,
+        signer_fingerprints: fingerprints,
+        completeness,
+    } = findings;
     let signed_checkpoints =
         assessing::signed_checkpoints(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
-        findings: ReceiptFindings { records, anchor, fingerprints, completeness },
+        findings: ReceiptFindings {
+            records,
+            records_checkpoint: anchor,
+            signer_fingerprints: fingerprints,
+            completeness,
+        },
         is_page_known: pages::is_known_page(&file.page_hash),
         receipts: file.receipts,
         signed_checkpoints,

@@ -225,7 +225,7 @@ pub(crate) fn build_evidence(
         html: add_consistency_proof(html, &collection, recipient)?,
         period,
         records: records.len(),
-        fingerprints: findings.fingerprints,
+        fingerprints: findings.signer_fingerprints,
         unproven_reason: answer.err(),
         is_stale,
         lacks_witnesses: witnessed.lacks_witnesses,

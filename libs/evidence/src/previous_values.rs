@@ -45,7 +45,9 @@ pub fn with_previous_values(record: Record, previous: Option<&Document>) -> Resu
 impl CheckedEvidence {
     /// For a period of a followed table, the documents that its records replace, by the positions of these records. Erased ones are missing.
     pub fn previous_documents(&self) -> Result<Option<BTreeMap<u64, Document>>> {
-        let Completeness::Period(verdict) = &self.findings.completeness else { return Ok(None) };
+        let Completeness::ByLogPeriod(verdict) = &self.findings.completeness else {
+            return Ok(None);
+        };
         if !verdict.period.uses_source_times() {
             return Ok(None);
         }

@@ -229,5 +229,5 @@ fn during_a_rotation_the_old_key_and_the_new_one_prove_the_file() {
     let html = shop.evidence_for_all();
     let with_old = check(html.as_bytes(), &old, CheckOptions::default()).unwrap().findings;
     let with_both = shop.check(&html).unwrap().findings;
-    assert_eq!((with_old.fingerprints.len(), with_both.fingerprints.len()), (1, 2));
+    assert_eq!((with_old.signer_fingerprints.len(), with_both.signer_fingerprints.len()), (1, 2));
 }

@@ -68,7 +68,8 @@ pub struct BucketManifest {
     /// The time of the newest state in the backup, in microseconds since 1970.
     pub time_us: i64,
     /// The id of the local copy from which it was stored.
-    pub copy: String,
+    #[serde(rename = "copy")]
+    pub local_copy_id: String,
     /// The id of the database. Manifests of earlier builds have none.
     #[serde(default)]
     database: String,
@@ -76,8 +77,8 @@ pub struct BucketManifest {
     #[serde(default)]
     pub incarnation: Option<u64>,
     /// The groups that the newest state lacks.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lacks: Vec<u32>,
+    #[serde(rename = "lacks", default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_groups: Vec<u32>,
     files: Vec<StoredFile>,
     /// The head of a direct backup, which the engine has sent without a local copy, and which has no files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -285,10 +286,10 @@ pub async fn upload_backup_folder(
     let manifest = BucketManifest {
         format: FORMAT_FILES,
         time_us,
-        copy: copy_id.to_owned(),
+        local_copy_id: copy_id.to_owned(),
         database: database_id.to_owned(),
         incarnation: Some(generation),
-        lacks: missing_groups.to_vec(),
+        skipped_groups: missing_groups.to_vec(),
         files,
         direct: None,
         differs_from_checksum: false,

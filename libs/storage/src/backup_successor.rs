@@ -18,7 +18,8 @@ const LINKS_MAX: usize = 1000;
 #[derive(Debug, Serialize, Deserialize)]
 struct Link {
     /// The address of the next backup.
-    place: String,
+    #[serde(rename = "place")]
+    destination: String,
     /// The same address from the folder of this link, as `restore-7` or `../restore-7`. It stays valid if both backups
     /// are copied or moved together. Version 0.2 neither writes nor reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,7 +47,7 @@ impl Link {
         let detail = format!(
             "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {advice}",
             self.describe(),
-            self.place
+            self.destination
         );
         Error::new(Code::NotFound, detail)
     }
@@ -73,7 +74,7 @@ pub fn locate_backup(
     let links = read_links(first_address, at, options)?;
     let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
     let (begun_links, later_links) = links.split_at(links.iter().take_while(has_begun).count());
-    if let Some(link @ Link { place, .. }) = begun_links.last() {
+    if let Some(link @ Link { destination: place, .. }) = begun_links.last() {
         if !has_backup(place, options)? {
             return Err(link.missing_backup_error());
         }
@@ -83,7 +84,7 @@ pub fn locate_backup(
             link.describe()
         ));
     }
-    if let Some(link @ Link { place, .. }) = later_links.first() {
+    if let Some(link @ Link { destination: place, .. }) = later_links.first() {
         located.note = Some(format!(
             "warning: {}; later records, erasures and revocations can only be in {place}",
             link.describe()
@@ -98,7 +99,7 @@ pub fn last_successor(
     options: &ObjectStoreOptions,
 ) -> Result<Option<(String, Timestamp)>> {
     let last_link = read_links(first_address, None, options)?.pop();
-    Ok(last_link.map(|link| (link.place, Timestamp::from_micros(link.time_us))))
+    Ok(last_link.map(|link| (link.destination, Timestamp::from_micros(link.time_us))))
 }
 
 /// Reads the small file `name` in the folder or bucket at `address`. The folder may be missing.
@@ -121,7 +122,7 @@ pub fn write_link(
 ) -> Result<()> {
     let relative = relative_address(earlier, next_address);
     let link = Link {
-        place: next_address.to_owned(),
+        destination: next_address.to_owned(),
         relative,
         time_us: time.micros(),
         restored: restored_time,
@@ -176,7 +177,7 @@ fn read_links(
         if links.last().zip(until).is_some_and(|(link, until)| link.time_us > until.micros()) {
             return Ok(links);
         }
-        let address = links.last().map_or(first_address, |link| &link.place);
+        let address = links.last().map_or(first_address, |link| &link.destination);
         let Some(bytes) = read_file(address, SUCCESSOR_LINK_FILE, options)? else {
             return Ok(links);
         };
@@ -185,7 +186,7 @@ fn read_links(
             Error::corrupt(&Path::new(address).join(SUCCESSOR_LINK_FILE), 0, detail)
         })?;
         if let Some(relative) = &link.relative {
-            link.place = resolve_address(address, relative);
+            link.destination = resolve_address(address, relative);
         }
         links.push(link);
     }

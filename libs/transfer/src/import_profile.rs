@@ -19,12 +19,15 @@ const ATTEMPTS_MAX: usize = 100;
 #[serde(default)]
 pub struct Profile {
     /// Whether the collection had no records before it got this profile. Only then, JSON amounts and the columns of CSV follow it.
-    pub is_original: bool,
+    #[serde(rename = "is_original")]
+    pub was_collection_empty: bool,
     pub conversions: Conversions,
     /// The columns of each kind of table. Rows are compared by these, also if a later file has more.
-    pub compared: Vec<Vec<String>>,
+    #[serde(rename = "compared")]
+    pub compared_columns: Vec<Vec<String>>,
     /// The options with which earlier imports have read their files.
-    pub reading: RememberedReadOptions,
+    #[serde(rename = "reading")]
+    pub read_options: RememberedReadOptions,
     pub reading_changes: ReadingChanges,
     /// Whether the dates of the last table began with two short numbers, like `03/04/2026`.
     pub has_numeric_dates: Option<bool>,
@@ -49,9 +52,11 @@ pub struct Profile {
     /// Whether documents without a key are compared with the stored ones.
     pub derives_keys_from_rows: bool,
     /// The names of the top-level fields, in the order of the files.
-    pub order: Vec<String>,
+    #[serde(rename = "order")]
+    pub field_order: Vec<String>,
     /// The number of decimals with which the files have written each column.
-    pub decimals: BTreeMap<String, usize>,
+    #[serde(rename = "decimals")]
+    pub decimals_by_column: BTreeMap<String, usize>,
     /// The last files without keys, the oldest first.
     pub files: Vec<JournalFileEntry>,
 }

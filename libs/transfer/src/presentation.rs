@@ -52,8 +52,12 @@ impl RecordPresentation {
     pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
-        let Profile { is_original, order, mut decimals, .. } = match StoredProfile::read(collection)
-        {
+        let Profile {
+            was_collection_empty: is_original,
+            field_order: order,
+            decimals_by_column: mut decimals,
+            ..
+        } = match StoredProfile::read(collection) {
             Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
                 Profile::default()
             }

@@ -240,7 +240,8 @@ async fn read_on_threads<Q: Send + 'static, R: Message + Default + 'static>(
         let chunk: Vec<_> = requests.drain(..requests.len().min(reads_per_thread)).collect();
         let count = chunk.len();
         let bytes_read = bytes_read.clone();
-        let results = app.call(move |app| read_sequentially(app, &chunk, read, &bytes_read));
+        let results =
+            app.run_blocking(move |app| read_sequentially(app, &chunk, read, &bytes_read));
         tasks.push(async move {
             // If these reads fail together, their results are empty, as if each had failed.
             let mut results = results.await.unwrap_or_default();

@@ -58,7 +58,8 @@ pub async fn stream_feed(
         start_us = Some(last_commit_time.micros());
     }
     let commits = app.commit_notifier.subscribe().map_err(to_status)?;
-    let watch = app.call(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
+    let watch =
+        app.run_blocking(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
     let reader = EventReader::new(app, watch, encoder);
     let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
     let task = spawn(async move {

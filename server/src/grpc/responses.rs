@@ -113,7 +113,7 @@ pub async fn run_call<T: Send + 'static>(
     app: &App,
     work: impl FnOnce(&App) -> Result<T> + Send + 'static,
 ) -> GrpcResult<T> {
-    app.call(work).await.map(Response::new).map_err(|error| status_from_error(&error))
+    app.run_blocking(work).await.map(Response::new).map_err(|error| status_from_error(&error))
 }
 
 /// Like [`run_call`], for calls that end a transaction. They skip the queue, because the calls in it may wait for the
@@ -172,7 +172,7 @@ where
         Ok((first_messages, remaining_messages))
     };
     let (first_messages, remaining_messages) =
-        app.call(begin).await.map_err(|error| status_from_error(&error))?;
+        app.run_blocking(begin).await.map_err(|error| status_from_error(&error))?;
     if first_messages.len() < 2 {
         return Ok(Response::new(stream_from_vec(first_messages)));
     }

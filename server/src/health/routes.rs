@@ -56,7 +56,7 @@ async fn serve_readiness(
     if parameters.any(|parameter| parameter == "exclude=disk_space") {
         report.checks.remove("disk_space");
     }
-    let age = report.at.elapsed();
+    let age = report.checked_at.elapsed();
     if age > duration_from_ms(server.config.load().health.interval_ms) + ROUND_DURATION_MAX {
         report.add("monitor", failed_check(format!("the checks are {} s old", age.as_secs())));
     }

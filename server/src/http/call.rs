@@ -119,7 +119,7 @@ impl HttpCall {
             supervision::begin_json_conversion(body_bytes)?;
             work(app)
         };
-        self.app.call(work).await
+        self.app.run_blocking(work).await
     }
 
     /// Runs `work` on a thread for blocking work, and converts its result to JSON there.

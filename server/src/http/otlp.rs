@@ -182,7 +182,7 @@ async fn ingest_request(
     let bytes_max = message_bytes_max(&app, &limits);
     let body = read_body(request.into_body(), format.protocol, bytes_max).await;
     let body = body.inspect_err(|error| log_refusal(&name, error))?;
-    app.call(move |app| {
+    app.run_blocking(move |app| {
         let mut decompressed_bytes = 0;
         let reserve = |bytes: u64| {
             decompressed_bytes += bytes;

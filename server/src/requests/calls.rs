@@ -37,7 +37,7 @@ impl App {
     /// Runs `work` on a blocking thread. Fails with `rate_limited` if too many calls are waiting. If the client
     /// disconnects, long reads in `work` fail, and so do waits for locks and writes that have no locks yet. Other
     /// writes run to their end.
-    pub async fn call<T: Send + 'static>(
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
@@ -128,7 +128,7 @@ impl App {
         if let Some(result) = self.try_read_inline(collection, &work) {
             result
         } else {
-            self.call(work).await
+            self.run_blocking(work).await
         }
     }
 
@@ -288,9 +288,12 @@ mod tests {
     async fn a_long_read_leaves_its_permit_to_short_calls_and_ends_with_its_client() {
         let client = Arc::new(RequestClient::default());
         let (app, _dir, client_app) = test_app(&client);
-        let reading = tokio::spawn(async move { client_app.call(read_for_ever).await });
+        let reading = tokio::spawn(async move { client_app.run_blocking(read_for_ever).await });
         for _ in 0..3 {
-            assert_eq!(timeout(wait::TIMEOUT, app.call(|_| Ok(7))).await.unwrap().unwrap(), 7);
+            assert_eq!(
+                timeout(wait::TIMEOUT, app.run_blocking(|_| Ok(7))).await.unwrap().unwrap(),
+                7
+            );
         }
         assert!(!reading.is_finished());
         client.mark_client_gone();
@@ -303,7 +306,8 @@ mod tests {
         let (app, _dir, other) = test_app(&Arc::default());
         let (resume, resume_rx) = channel::<()>();
         // The call waits for something without telling the engine.
-        let busy = tokio::spawn(async move { other.call(move |_| Ok(resume_rx.recv())).await });
+        let busy =
+            tokio::spawn(async move { other.run_blocking(move |_| Ok(resume_rx.recv())).await });
         wait::until("the other call runs", || app.permit_pools.load().try_acquire_call().is_none());
         assert_eq!(timeout(wait::TIMEOUT, app.call_as_admin(|_| Ok(7))).await.unwrap().unwrap(), 7);
         drop(resume);

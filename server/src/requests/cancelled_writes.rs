@@ -151,7 +151,7 @@ mod tests {
         // The limit for lock waits would end the call with the same error, but not before this time.
         let lock_deadline = Instant::now()
             + Duration::from_millis(TransactionOptions::default().lock_timeout_ms - 1);
-        let waiting_task = tokio::spawn(async move { waiting_app.call(insert).await });
+        let waiting_task = tokio::spawn(async move { waiting_app.run_blocking(insert).await });
         wait::until("the insert waits for the lock", || {
             app.unchecked_engine.locks.stats().waiting_owner_count > 0
         });
@@ -169,7 +169,7 @@ mod tests {
         // This begins after the first check of an operation, like one that has waited for another operation.
         let changes = [("revisions".to_owned(), Value::from(true))];
         let configure = move |app: &App| app.unchecked_engine.configure("notes", &changes, &None);
-        let configure_result = configuring_app.call(configure).await;
+        let configure_result = configuring_app.run_blocking(configure).await;
         assert_eq!(configure_result.unwrap_err().code(), Code::PreconditionFailed);
     }
 }

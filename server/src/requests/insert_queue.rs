@@ -235,7 +235,7 @@ impl App {
             return check_result;
         }
         let name = collection.to_owned();
-        self.call(move |app| check(app, &name)).await
+        self.run_blocking(move |app| check(app, &name)).await
     }
 
     /// Executes inserts that the caller may make.
@@ -252,7 +252,7 @@ impl App {
                     supervision::check_caller_connected()
                 }))
             };
-            return self.call(insert).await;
+            return self.run_blocking(insert).await;
         }
         let (_, queue_permit) = self.reserve_queue_slots(count)?;
         let groups = if bytes > NON_BLOCKING_BYTES_MAX {
@@ -317,7 +317,7 @@ impl App {
                         None => collection.insert(item),
                     }
                 };
-                self.call(insert_alone).await
+                self.run_blocking(insert_alone).await
             }
         }
     }

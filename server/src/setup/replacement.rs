@@ -26,7 +26,7 @@ use crate::transport::tls::authority::CertificateSubject;
 #[derive(Debug)]
 pub struct ServerReplacement {
     root: PathBuf,
-    recovery: RecoveryFolder,
+    recovery_folder: RecoveryFolder,
     config: Config,
     /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the
     /// database.
@@ -58,7 +58,7 @@ impl ServerReplacement {
         };
         Ok(ServerReplacement {
             root,
-            recovery,
+            recovery_folder: recovery,
             config,
             has_settings,
             restored_time: None,
@@ -73,7 +73,7 @@ impl ServerReplacement {
 
     /// Where the restore finds the master key and the credentials.
     pub fn sources(&self) -> Result<RestoreSources> {
-        RestoreSources::new(&self.recovery, self.has_settings.then(|| self.config.clone()))
+        RestoreSources::new(&self.recovery_folder, self.has_settings.then(|| self.config.clone()))
     }
 
     /// Creates the folder for the new database, and returns it.
@@ -96,7 +96,7 @@ impl ServerReplacement {
         master_key: &MasterKey,
         full_backup: Option<&Path>,
     ) -> Result<Vec<String>> {
-        files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS_FOLDER))?;
+        files::copy_missing(&self.recovery_folder.path("keys"), &self.root.join(KEYS_FOLDER))?;
         let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
@@ -192,7 +192,7 @@ impl ServerReplacement {
                 let step = format!(
                     "No backups are made yet, because {place} lacks those of the original. Mount it, or set backup.place."
                 );
-                DestinationState { place, had_backups: true, ..Default::default() }
+                DestinationState { destination: place, had_backups: true, ..Default::default() }
                     .store(db.database())?;
                 step
             }
@@ -221,7 +221,7 @@ impl ServerReplacement {
                 "The server gets its master key from `{}`. Install this program. Or replace encryption.master_key_command by \
                  encryption.master_key, with a copy of {}.",
                 encryption.master_key_command,
-                self.recovery.path("master.key").display()
+                self.recovery_folder.path("master.key").display()
             ));
         }
         Ok(())
@@ -229,7 +229,7 @@ impl ServerReplacement {
 
     /// Puts back the files that the settings name. Those from outside of the server's folder get a path within it.
     fn add_named_files(&mut self) -> Result<()> {
-        let ServerReplacement { root, recovery, config, manual_steps, .. } = self;
+        let ServerReplacement { root, recovery_folder: recovery, config, manual_steps, .. } = self;
         for file in config.named_files() {
             if file.path.is_empty() || Path::new(file.path).exists() {
                 continue;
@@ -252,7 +252,7 @@ impl ServerReplacement {
     }
 
     fn add_certificates_and_tokens(&mut self) -> Result<()> {
-        let ServerReplacement { root, recovery, config, manual_steps, .. } = self;
+        let ServerReplacement { root, recovery_folder: recovery, config, manual_steps, .. } = self;
         let is_missing = |path: &str| !path.is_empty() && !Path::new(path).exists();
         let tls = &config.tls;
         if is_missing(&tls.authority) {

@@ -13,7 +13,7 @@ use crate::config::Config;
 /// The sources of one command.
 #[derive(Debug)]
 pub struct RestoreSources {
-    recovery: RecoveryFolder,
+    recovery_folder: RecoveryFolder,
     /// The settings of the server if its folder still exists, and otherwise those in the recovery folder.
     settings: Option<Config>,
     has_server_folder: bool,
@@ -24,7 +24,7 @@ impl RestoreSources {
     pub fn new(recovery: &RecoveryFolder, server_settings: Option<Config>) -> Result<Self> {
         let has_server_folder = server_settings.is_some();
         let settings = if has_server_folder { server_settings } else { recovery.settings()? };
-        Ok(RestoreSources { recovery: recovery.clone(), settings, has_server_folder })
+        Ok(RestoreSources { recovery_folder: recovery.clone(), settings, has_server_folder })
     }
 
     /// Calls `read` with one master key after the other, until the backup accepts one. Returns this key and the result.
@@ -36,7 +36,7 @@ impl RestoreSources {
         let server_file = server_file.filter(|file| self.has_server_folder && file.is_file());
         let keys = server_file.map(MasterKey::file).into_iter().chain(MasterKey::of_environment());
         let mut first_refusal = None;
-        for key in keys.chain([self.recovery.master_key()]) {
+        for key in keys.chain([self.recovery_folder.master_key()]) {
             match read(key.clone()) {
                 // A wrong key is refused before anything is written.
                 Err(error) if error.code() == Code::InvalidArgument => {
@@ -52,7 +52,7 @@ impl RestoreSources {
     pub fn compare_with_newest_backup(&self, first_address: &Path) -> Result<DrillFindings> {
         let options = self.store_options(first_address);
         let address = locate_backup(first_address, None, &options)?.address;
-        self.recovery.compare_with_backup(&address.to_string_lossy(), &options, None)
+        self.recovery_folder.compare_with_backup(&address.to_string_lossy(), &options, None)
     }
 
     /// How to reach the bucket of the backup at `address`.
@@ -74,7 +74,7 @@ impl RestoreSources {
             if path.is_empty() || (self.has_server_folder && Path::new(path).exists()) {
                 continue;
             }
-            let copy = self.recovery.named_file(setting);
+            let copy = self.recovery_folder.named_file(setting);
             if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
                 path.clear();
             } else if copy.exists() {

@@ -297,10 +297,11 @@ pub fn keys_for_database_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Optio
 
 /// Rewords a failed check for an auditor with a folder. The advice names `blockdb auditor`, not a file of keys.
 pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> CommandFailure {
-    let (CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &failure else {
+    let (CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) = &failure
+    else {
         return failure;
     };
-    CommandFailure::Alarm(match error.reason() {
+    CommandFailure::AlarmWithAdvice(match error.reason() {
         Some(Reason::UnknownSigner) => Error::new(
             Code::Unverified,
             "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",

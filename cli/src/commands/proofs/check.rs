@@ -98,7 +98,7 @@ pub struct CheckCommand {
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
-    of_answer: answer::AnswerRequirements,
+    answer_requirements: answer::AnswerRequirements,
     /// Write the records to this file if they are proven: JSON lines, or CSV or Parquet by its name
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
@@ -139,7 +139,8 @@ impl CheckCommand {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
         let result = self.check_file(path, output);
-        let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+        let Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) =
+            &result
         else {
             return result;
         };
@@ -249,7 +250,7 @@ impl CheckCommand {
         let reader = Reader {
             now_us: Some(Host::real().clock.wall_us()),
             collection: self.collection.as_deref(),
-            complete_until_us: self.of_answer.complete_until_us()?,
+            complete_until_us: self.answer_requirements.complete_until_us()?,
             ..reader
         };
         let options = CheckOptions {
@@ -291,7 +292,7 @@ impl CheckCommand {
     }
 
     fn check_receipt_file(&self, request: CheckRequest<'_>, output: &mut Output) -> CommandResult {
-        self.of_answer.reject_for_receipt(self.period_start())?;
+        self.answer_requirements.reject_for_receipt(self.period_start())?;
         let receipt = receipt::parse(request.bytes, request.path)?;
         let signed_note = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
         let state = self.open_state(request.checking_party.keys)?;
@@ -304,7 +305,7 @@ impl CheckCommand {
         let checked =
             assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
         let mut checked = checked.map_err(|error| match error.reason() {
-            Some(Reason::OtherQuestion) => CommandFailure::Alarm(error),
+            Some(Reason::OtherQuestion) => CommandFailure::AlarmWithAdvice(error),
             _ => CommandFailure::from_receipt_error(error),
         })?;
         let signed_note = signed_note?;
@@ -379,7 +380,7 @@ impl CheckCommand {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
         match TimestampAuthority::from_file(path)?.confirm(receipt) {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                Err(CommandFailure::Alarm(error))
+                Err(CommandFailure::AlarmWithAdvice(error))
             }
             result => Ok(Some(result?)),
         }

@@ -67,7 +67,7 @@ pub struct EvidenceCommand {
     #[command(flatten)]
     period: LogPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
     /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
     #[arg(long, value_name = "FILE")]
     verifier_key: Option<PathBuf>,
@@ -108,8 +108,8 @@ impl EvidenceCommand {
             },
             sort: self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default(),
             limit: self.limit,
-            as_of: self.moment.as_of.clone(),
-            as_of_seq: self.moment.as_of_seq,
+            as_of: self.as_of.as_of.clone(),
+            as_of_seq: self.as_of.as_of_seq,
             all_revisions: self.all_revisions || uses_source_time,
         };
         self.warn_of_coverage_gaps(cli)?;
@@ -164,7 +164,7 @@ impl EvidenceCommand {
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let (start_time, end_time) = self.period.bounds()?;
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let warnings = if self.period.is_unbounded() && !self.all_revisions {
             collection.warnings_at(as_of)?
         } else {

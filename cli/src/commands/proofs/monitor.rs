@@ -129,7 +129,7 @@ impl MonitorCommand {
             verdict::print_with_findings(output, &assessment, None, &findings)?;
         }
         // There is an error for an open alarm, and for something that could not be verified.
-        monitor.outcome_error().map_or(Ok(()), |error| Err(CommandFailure::Alarm(error)))
+        monitor.outcome_error().map_or(Ok(()), |error| Err(CommandFailure::AlarmWithAdvice(error)))
     }
 
     /// The database, the keys and the folder.

@@ -59,7 +59,7 @@ pub struct ProveCommand {
     #[arg(long)]
     cose: bool,
     #[command(flatten)]
-    question: answer::AnswerArgs,
+    query: answer::AnswerArgs,
     /// File to write instead of standard output; an existing file is overwritten
     #[arg(short, long = "out", value_name = "FILE|-")]
     out: Option<PathBuf>,
@@ -68,7 +68,7 @@ pub struct ProveCommand {
 impl ProveCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let output_path = self.out.as_deref().filter(|output_path| *output_path != Path::new("-"));
-        let Some(key) = self.key.as_deref().filter(|_| !self.question.wants_completeness_proof())
+        let Some(key) = self.key.as_deref().filter(|_| !self.query.wants_completeness_proof())
         else {
             return self.prove_completeness(cli, output_path, output);
         };

@@ -93,6 +93,6 @@ pub fn exit_outcome(output: &mut Output, assessment: &Assessment) -> CommandResu
     for warning in assessment.warnings().filter(|_| output.is_json() || !output.is_terminal()) {
         print_note(output.format(), &warning.text);
     }
-    assessment.to_result().map_err(CommandFailure::Alarm)?;
+    assessment.to_result().map_err(CommandFailure::AlarmWithAdvice)?;
     Ok(flush_result?)
 }

@@ -199,7 +199,7 @@ impl VerifyCommand {
             recorded => recorded?,
         }
         verification.db.map_err(|error| match error.code() {
-            Code::IntegrityViolation => CommandFailure::Alarm(error),
+            Code::IntegrityViolation => CommandFailure::AlarmWithAdvice(error),
             _ => error.into(),
         })?;
         // The most serious problem decides the exit status.
@@ -215,7 +215,7 @@ impl VerifyCommand {
         }
         match comparison {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                return Err(CommandFailure::Alarm(error));
+                return Err(CommandFailure::AlarmWithAdvice(error));
             }
             comparison => drop(comparison?),
         }
@@ -236,7 +236,7 @@ impl VerifyCommand {
         if report.is_clean() {
             Ok(())
         } else {
-            report.assessment.to_result().map_err(CommandFailure::Alarm)
+            report.assessment.to_result().map_err(CommandFailure::AlarmWithAdvice)
         }
     }
 
@@ -416,7 +416,7 @@ fn to_failure_with_advice(error: Error, report: &VerifyReport, has_keys: bool) -
         |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
     let is_from_server = |fault: &Fault| fault.file == Path::new("server");
     if report.faults.iter().all(is_key_mismatch) {
-        CommandFailure::Alarm(
+        CommandFailure::AlarmWithAdvice(
             error.note("first check that the verifier key is that of this database"),
         )
     } else if report
@@ -426,7 +426,7 @@ fn to_failure_with_advice(error: Error, report: &VerifyReport, has_keys: bool) -
     {
         // An error about a second history has its own advice.
         let has_advice = error.reason() == Some(Reason::OtherHistory);
-        CommandFailure::Alarm(if has_advice {
+        CommandFailure::AlarmWithAdvice(if has_advice {
             error
         } else {
             error.note("keep your files as evidence, and ask the operator")

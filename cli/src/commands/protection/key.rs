@@ -133,7 +133,8 @@ struct KeyPairRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     overlap_until: Option<String>,
     state: &'static str,
-    log: String,
+    #[serde(rename = "log")]
+    checkpoint_key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cose: Option<String>,
 }
@@ -286,7 +287,7 @@ impl KeyPairRow {
                 Some(next) if now_us < next.overlap_until_us => "signs too",
                 Some(_) => "rotated away",
             },
-            log: pair.log.to_string(),
+            checkpoint_key: pair.log.to_string(),
             cose: pair.cose.as_ref().map(ToString::to_string),
         }
     }

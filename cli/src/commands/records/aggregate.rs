@@ -72,7 +72,7 @@ pub struct AggregateCommand {
     #[command(flatten)]
     period: period::EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 /// The value of `--per`.
@@ -128,8 +128,8 @@ impl AggregateCommand {
             distinct: rejoin_field_paths(&self.distinct),
             sort: rejoin_field_paths(&self.sort),
             limit: self.limit,
-            as_of: self.moment.as_of.clone(),
-            as_of_seq: self.moment.as_of_seq,
+            as_of: self.as_of.as_of.clone(),
+            as_of_seq: self.as_of.as_of_seq,
             all_revisions: self.all_revisions,
         };
         // Run the query, and print notes about records that it may have missed.
@@ -263,7 +263,7 @@ mod tests {
             limit: None,
             all_revisions: false,
             period: period::EventPeriodArgs::default(),
-            moment: AsOfArgs::default(),
+            as_of: AsOfArgs::default(),
         };
         let columns = command.columns();
         let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();

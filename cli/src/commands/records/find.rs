@@ -66,7 +66,7 @@ pub struct FindCommand {
     #[command(flatten)]
     period: EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl FindCommand {
@@ -78,7 +78,7 @@ impl FindCommand {
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let find = collection.find(filter.clone())?.tallying(&warning_sink);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
@@ -132,7 +132,7 @@ pub struct CountCommand {
     #[command(flatten)]
     period: EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl CountCommand {
@@ -145,7 +145,7 @@ impl CountCommand {
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let warning_sink = QueryWarnings::default();
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let count = find.as_of(as_of).tallying(&warning_sink).count()?;
         if output.is_json() {
             output.write_object(&json!({ "count": count }))?

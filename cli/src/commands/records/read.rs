@@ -29,14 +29,14 @@ pub struct GetCommand {
     #[arg(long, value_name = "N", conflicts_with_all = ["as_of", "as_of_seq"])]
     revision: Option<u64>,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl GetCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let found = collection.get_given(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
@@ -221,7 +221,7 @@ pub struct ScanCommand {
     #[command(flatten)]
     period: LogPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl ScanCommand {
@@ -230,7 +230,7 @@ impl ScanCommand {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let collection = db.collection(&self.name);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
         let period_condition = self.period.filter_for(&collection, Default::default())?;
@@ -246,7 +246,7 @@ impl ScanCommand {
             scan.into_iter().filter_map(|record| record.and_then(keep_if_in_period).transpose());
         output
             .write_records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
-        let find = collection.find(period_condition)?.as_of(self.moment.to_bound()?);
+        let find = collection.find(period_condition)?.as_of(self.as_of.to_bound()?);
         crate::output::print_type_mismatch_notes(&find, output.format());
         Ok(())
     }

@@ -58,7 +58,7 @@ pub struct SearchCommand {
     #[command(flatten)]
     period: EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl SearchCommand {
@@ -74,7 +74,7 @@ impl SearchCommand {
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let warning_sink = blockdb::QueryWarnings::default();
         let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&warning_sink);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         find = self.listing.select_shown_fields(&collection, find)?;
         if let Some(limit) = self.limit {

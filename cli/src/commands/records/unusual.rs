@@ -91,8 +91,8 @@ impl UnusualCommand {
                 );
             }
         }
-        if report.coarse_groups > 0 {
-            let groups = pluralize(report.coarse_groups, "quiet group");
+        if report.groups_judged_by_day > 0 {
+            let groups = pluralize(report.groups_judged_by_day, "quiet group");
             let message = format!(
                 "in {groups}, only days with far more records were searched; a filter or a shorter period also finds \
                  drops and slight differences"

@@ -180,7 +180,7 @@ fn print_verification_report(
              destination"
         ),
     };
-    Err(CommandFailure::Alarm(Error::new(
+    Err(CommandFailure::AlarmWithAdvice(Error::new(
         Code::Corrupt,
         format!("the backup in {location} is damaged; {advice}"),
     )))

@@ -29,7 +29,7 @@ impl Monitor {
         new_alarms.extend(state.follow_journal(&self.journal, now_us));
         // An alarm that another command has raised waits for the webhook of the folder's monitor.
         if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
-            state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
+            state.alarms.iter_mut().for_each(|alarm| alarm.is_webhook_pending = false);
         }
         state.prune_resolved_alarms();
         // Stored before it is sent, so that a crash loses no alarm.
@@ -50,7 +50,8 @@ impl Monitor {
         let Some(webhook) = self.webhook.as_ref().filter(|_| !self.has_webhook_failed) else {
             return Ok(());
         };
-        while let Some(index) = self.state_store.state.alarms.iter().position(|alarm| alarm.is_due)
+        while let Some(index) =
+            self.state_store.state.alarms.iter().position(|alarm| alarm.is_webhook_pending)
         {
             let alarm = &mut self.state_store.state.alarms[index];
             if let Err(error) = webhook.post(alarm_json(&self.options.url, alarm)) {
@@ -61,7 +62,7 @@ impl Monitor {
                 );
                 break;
             }
-            alarm.is_due = false;
+            alarm.is_webhook_pending = false;
             // A crash repeats at most one message.
             self.state_store.save()?;
         }

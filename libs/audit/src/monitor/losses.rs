@@ -24,7 +24,7 @@ impl Monitor {
             let name = LogName::of(origin).collection();
             let missing =
                 Finding::of_missing_log(origin, format!("missing {}", self.journal.last_number()));
-            let watches = &self.state_store.state.watches;
+            let watches = &self.state_store.state.collection_audits;
             let Some((collection_id, watch)) = watches.iter().find(|(_, it)| it.origin == *origin)
             else {
                 findings.push(missing);

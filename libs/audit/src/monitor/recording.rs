@@ -112,7 +112,7 @@ impl Monitor {
     pub(super) fn record_log_beginnings(&mut self) -> Result<()> {
         let state = &self.state_store.state;
         let mut findings = Vec::new();
-        for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
+        for watch in state.collection_audits.values().filter(|it| state.is_verified(&it.origin)) {
             let log = LogName::of(&watch.origin);
             // A round of version 0.2 has stored only this sentence.
             let last_restore = watch.restored.clone().map(|text| RetentionEvent {
@@ -154,7 +154,7 @@ impl Monitor {
         let now_us = self.state_store.now_us();
         // First the findings, because no round sees these leaves again once the state has passed them.
         self.journal.record(findings, self.command, now_us)?;
-        self.state_store.state.watches.extend(audit_states);
+        self.state_store.state.collection_audits.extend(audit_states);
 
         let mut permitted_removals = BTreeMap::new();
         for (name, event) in &events {

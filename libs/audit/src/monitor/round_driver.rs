@@ -40,7 +40,7 @@ impl Monitor {
             self.options.erasure_delay.map_or(self.state_store.state.delay_us, duration_to_us);
         let now_us = self.state_store.now_us();
         self.state_store.state.delay_us = erasure_delay_us;
-        let watches = self.state_store.state.watches.values_mut();
+        let watches = self.state_store.state.collection_audits.values_mut();
         let released_count: usize =
             watches.map(|watch| watch.release_due_removals(erasure_delay_us, now_us)).sum();
         if released_count > 0 && self.options.backup_folder.is_some() {
@@ -73,7 +73,7 @@ impl Monitor {
                 .collect(),
             unwitnessed_notes: self.unwitnessed_notes.clone(),
 
-            audit_states: self.state_store.state.watches.clone(),
+            audit_states: self.state_store.state.collection_audits.clone(),
             removal_delay_us: erasure_delay_us,
             collections_listed_us: self.state_store.state.listed_us,
             started_us: now_us,
@@ -153,7 +153,7 @@ impl Monitor {
                     format!("{reason}, so the server can hide collections"),
                 ),
                 Ok(RoundEvent::CollectionsListed { new_audit_states: watches, time_us }) => {
-                    self.state_store.state.watches.extend(watches);
+                    self.state_store.state.collection_audits.extend(watches);
                     self.state_store.state.listed_us = time_us;
                 }
                 Ok(RoundEvent::RemovalsChecked { origin, removals }) => self.handle_removals(&origin, removals)?,

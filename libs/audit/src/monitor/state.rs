@@ -41,8 +41,8 @@ pub struct MonitorState {
     pub alarms: Vec<Alarm>,
     /// For each collection, its retention rules and the removals that the copy has not applied yet. If a collection is
     /// missing here, its log is read again.
-    #[serde(default)]
-    pub watches: CollectionAuditStates,
+    #[serde(rename = "watches", default)]
+    pub collection_audits: CollectionAuditStates,
     /// How long the copy keeps removed documents, as the user has last set it.
     #[serde(default)]
     pub delay_us: i64,
@@ -59,8 +59,8 @@ pub struct MonitoredLog {
     /// All leaves before this one were verified.
     pub size: u64,
     /// The sequence numbers of the newest map commitments that could not be audited.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unchecked: Vec<u64>,
+    #[serde(rename = "unchecked", default, skip_serializing_if = "Vec::is_empty")]
+    pub unaudited_commitments: Vec<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,8 @@ pub struct Alarm {
     pub raised_at: String,
     pub is_open: bool,
     /// Whether a webhook still has to receive it.
-    pub is_due: bool,
+    #[serde(rename = "is_due")]
+    pub is_webhook_pending: bool,
     /// The number of the last finding that it announces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<u64>,
@@ -124,7 +125,7 @@ impl Default for MonitorState {
             logs: BTreeMap::new(),
             failures: BTreeMap::new(),
             alarms: Vec::new(),
-            watches: CollectionAuditStates::default(),
+            collection_audits: CollectionAuditStates::default(),
             delay_us: 0,
             listed_us: 0,
         }
@@ -139,10 +140,15 @@ impl MonitorState {
             let name = LogName::of(origin).name;
             self.logs.retain(|other, _| LogName::of(other).name != name);
         }
-        let unchecked = self.logs.remove(origin).map(|log| log.unchecked).unwrap_or_default();
+        let unchecked =
+            self.logs.remove(origin).map(|log| log.unaudited_commitments).unwrap_or_default();
         self.logs.insert(
             origin.to_owned(),
-            MonitoredLog { collection: collection.to_owned(), size, unchecked },
+            MonitoredLog {
+                collection: collection.to_owned(),
+                size,
+                unaudited_commitments: unchecked,
+            },
         );
     }
 
@@ -185,7 +191,9 @@ impl MonitorState {
         now_us: i64,
     ) {
         let subject = self.failure_subject(collection);
-        if let Some(MonitoredLog { unchecked, .. }) = self.logs.get_mut(&subject) {
+        if let Some(MonitoredLog { unaudited_commitments: unchecked, .. }) =
+            self.logs.get_mut(&subject)
+        {
             unchecked.extend(seqs);
             unchecked.drain(..unchecked.len().saturating_sub(UNCHECKED_SEQS_MAX));
         }
@@ -263,7 +271,7 @@ impl MonitorState {
             matches!(it.kind, FindingKind::BrokenRule | FindingKind::SuspiciousRemoval)
         };
         if !journal.open().any(is_removal) {
-            let removals = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
+            let removals = self.collection_audits.values_mut().flat_map(|watch| &mut watch.waiting);
             removals.for_each(|removal| removal.has_alarm = false);
         }
         new_alarms
@@ -388,7 +396,7 @@ impl MonitorState {
             since,
             raised_at,
             is_open: true,
-            is_due: true,
+            is_webhook_pending: true,
             finding,
         };
         self.alarms.push(alarm.clone());
@@ -397,7 +405,7 @@ impl MonitorState {
 
     /// Removes the alarms that are closed and delivered.
     pub fn prune_resolved_alarms(&mut self) {
-        self.alarms.retain(|alarm| alarm.is_open || alarm.is_due);
+        self.alarms.retain(|alarm| alarm.is_open || alarm.is_webhook_pending);
     }
 
     /// Adds what could not be verified or delivered to `assessment`. `CheckStatus::Open` means neither proven nor refuted.
@@ -406,7 +414,7 @@ impl MonitorState {
             let text = format!("{}: {why}", LogName::of(subject).collection());
             assessment.add_required("history", CheckStatus::Open, text);
         }
-        if self.alarms.iter().any(|alarm| alarm.is_due) {
+        if self.alarms.iter().any(|alarm| alarm.is_webhook_pending) {
             assessment.add_required(
                 "alarms",
                 CheckStatus::Open,
@@ -439,7 +447,7 @@ impl MonitorState {
             let detail = format!("not everything was verified; {subject}: {}", failure.why);
             return Some(Error::new(Code::Unavailable, detail));
         }
-        let has_undelivered_alarms = self.alarms.iter().any(|alarm| alarm.is_due);
+        let has_undelivered_alarms = self.alarms.iter().any(|alarm| alarm.is_webhook_pending);
         has_undelivered_alarms
             .then(|| Error::new(Code::Unavailable, "the webhook has not received all alarms"))
     }

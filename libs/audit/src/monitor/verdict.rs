@@ -98,14 +98,20 @@ impl Monitor {
             _ => self.assess_witnesses(&mut verdict),
         }
         let delayed_count: usize =
-            self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
+            self.state_store.state.collection_audits.values().map(|it| it.waiting.len()).sum();
         if delayed_count > 0 && self.options.backup_folder.is_some() {
             let text = format!(
                 "{delayed_count} erasures or drops have not reached the copy, because of a rule or your delay"
             );
             verdict.add_caveat("erasures", CheckStatus::Proven, text);
         }
-        if self.state_store.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm)
+        if self
+            .state_store
+            .state
+            .collection_audits
+            .values()
+            .flat_map(|it| &it.waiting)
+            .any(|it| it.has_alarm)
         {
             let advice = if self.settings.is_some() {
                 "run `blockdb auditor accept`"

@@ -31,7 +31,7 @@ pub fn assess(
     let mut findings =
         check_proofs(&file.receipts, answer, &keys, log_options.of_record(), check_one)?;
     // The records are only complete if the map commitment matches the log.
-    if let (Completeness::Stated(verdict), Some(answer), Some(required_query)) =
+    if let (Completeness::ByMapCommitment(verdict), Some(answer), Some(required_query)) =
         (&mut findings.completeness, answer, required_query)
     {
         **verdict = check_answer(
@@ -40,7 +40,7 @@ pub fn assess(
             AnswerOptions { log: log_options.of_record(), ..required_query },
         )?;
     }
-    if let (Completeness::Period(_), Some(period), Some(required_query)) =
+    if let (Completeness::ByLogPeriod(_), Some(period), Some(required_query)) =
         (&findings.completeness, answer, required_query)
     {
         check_period(
@@ -74,10 +74,10 @@ pub fn assess(
     }
     assessment.add_proven_records(&findings.records);
     match (&findings.completeness, required_query) {
-        (Completeness::Stated(verdict), _) => {
+        (Completeness::ByMapCommitment(verdict), _) => {
             reader.assess_result(&mut assessment, verdict, required_query)?
         }
-        (Completeness::Period(verdict), _) => {
+        (Completeness::ByLogPeriod(verdict), _) => {
             reader.assess_period(&mut assessment, verdict, required_query.is_some());
             verdict
                 .period
@@ -134,10 +134,10 @@ pub fn signed_checkpoints(
         notes.insert(TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint);
     }
     notes.extend(match (completeness, file.answer.as_deref()) {
-        (Completeness::Stated(_), Some(answer)) => {
+        (Completeness::ByMapCommitment(_), Some(answer)) => {
             Some(AnswerDecoder(answer).read_header()?.checkpoint)
         }
-        (Completeness::Period(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
+        (Completeness::ByLogPeriod(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
         _ => None,
     });
     Ok(notes)
@@ -147,21 +147,22 @@ pub fn signed_checkpoints(
 pub fn largest_checkpoint(findings: &ReceiptFindings<Verdict>) -> PresentedCheckpoint<'_> {
     let last = findings.records.iter().max_by_key(|record| record.leaf.seq);
     let anchor = PresentedCheckpoint {
-        checkpoint: &findings.anchor,
+        checkpoint: &findings.records_checkpoint,
         witnesses: last.map_or(&[], |record| &record.witnesses),
         proof: None,
         replaces: last.and_then(|record| record.replaces.as_ref()),
     };
-    let is_larger =
-        |it: &PresentedCheckpoint<'_>| last.is_none() || it.checkpoint.size > findings.anchor.size;
+    let is_larger = |it: &PresentedCheckpoint<'_>| {
+        last.is_none() || it.checkpoint.size > findings.records_checkpoint.size
+    };
     completeness_checkpoint(&findings.completeness).filter(is_larger).unwrap_or(anchor)
 }
 
 /// The checkpoint of the proof of completeness.
 fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheckpoint<'_>> {
     let (checkpoint, witnesses, replaces) = match completeness {
-        Completeness::Stated(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
-        Completeness::Period(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::ByMapCommitment(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::ByLogPeriod(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
         Completeness::NotClaimed | Completeness::Unverified(_) => return None,
     };
     Some(PresentedCheckpoint { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })

@@ -20,9 +20,9 @@ pub enum Completeness {
     /// Its answer lacks signatures of witnesses, or its last pages. The text says which.
     Unverified(String),
     /// They are all records of this answer, provided that the operator's map commitment matches the log.
-    Stated(Box<AnswerVerdict>),
+    ByMapCommitment(Box<AnswerVerdict>),
     /// They are all records of this period. The log itself shows this.
-    Period(Box<PeriodVerdict>),
+    ByLogPeriod(Box<PeriodVerdict>),
 }
 
 /// An answer or the proof of a period, which is valid on its own.
@@ -105,7 +105,7 @@ fn check_proof(
         let verdict = period::check_period(answer, keys, options).map_err(to_error)?;
         let proven_seqs = verdict.period.records.clone();
         return Ok(ValidProof {
-            completeness: Completeness::Period(Box::new(verdict)),
+            completeness: Completeness::ByLogPeriod(Box::new(verdict)),
             header: period::decode(answer)?,
             proven_seqs,
         });
@@ -117,7 +117,7 @@ fn check_proof(
     let unerased = verdict.records.iter().filter(|record| record.content.is_ok());
     let proven_seqs = unerased.map(|record| record.leaf.seq).collect();
     Ok(ValidProof {
-        completeness: Completeness::Stated(Box::new(verdict)),
+        completeness: Completeness::ByMapCommitment(Box::new(verdict)),
         header: AnswerDecoder(answer).read_header()?,
         proven_seqs,
     })

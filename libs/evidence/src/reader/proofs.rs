@@ -22,9 +22,9 @@ pub struct ReceiptFindings<T> {
     /// The result for each receipt, in the order of the file.
     pub records: Vec<T>,
     /// The signed checkpoint that contains all records. In a file without records, it is that of the answer.
-    pub anchor: Checkpoint,
+    pub records_checkpoint: Checkpoint,
     /// The fingerprints of the caller's keys that have signed the anchor.
-    pub fingerprints: Vec<String>,
+    pub signer_fingerprints: Vec<String>,
     /// Whether no record was left out.
     pub completeness: Completeness,
 }
@@ -112,7 +112,12 @@ pub fn check_proofs<T>(
         return Err(error);
     }
     let fingerprints = fingerprints_of_signers(&anchor, keys);
-    Ok(ReceiptFindings { records, anchor: anchor.checkpoint().clone(), fingerprints, completeness })
+    Ok(ReceiptFindings {
+        records,
+        records_checkpoint: anchor.checkpoint().clone(),
+        signer_fingerprints: fingerprints,
+        completeness,
+    })
 }
 
 fn check_empty_result<T>(
@@ -124,8 +129,8 @@ fn check_empty_result<T>(
     let signed = VerifiedCheckpoint::verify(&note, keys)?;
     Ok(ReceiptFindings {
         records: Vec::new(),
-        anchor: signed.checkpoint().clone(),
-        fingerprints: fingerprints_of_signers(&signed, keys),
+        records_checkpoint: signed.checkpoint().clone(),
+        signer_fingerprints: fingerprints_of_signers(&signed, keys),
         completeness,
     })
 }

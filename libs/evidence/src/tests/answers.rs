@@ -24,7 +24,7 @@ impl OrdersFixture {
 
     fn verdict(&self, html: &str) -> AnswerVerdict {
         match self.check(html).unwrap().findings.completeness {
-            Completeness::Stated(verdict) => *verdict,
+            Completeness::ByMapCommitment(verdict) => *verdict,
             other => panic!("{other:?}"),
         }
     }

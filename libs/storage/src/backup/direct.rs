@@ -53,7 +53,8 @@ struct SavedProgress {
     /// The log generation of its database.
     incarnation: u64,
     /// The groups that it has skipped.
-    lacks: Vec<u32>,
+    #[serde(rename = "lacks")]
+    skipped_groups: Vec<u32>,
     /// The root of what it has sent so far, from which the next run continues.
     direct: BackupHead,
 }
@@ -137,7 +138,8 @@ impl BlockingBucket {
         let progress =
             progress.and_then(|text| serde_json::from_slice::<SavedProgress>(&text).ok());
         let progress = progress.filter(|it| {
-            (it.number, it.incarnation) == (number, generation) && it.lacks == skipped_groups
+            (it.number, it.incarnation) == (number, generation)
+                && it.skipped_groups == skipped_groups
         });
         let is_resumed = progress.is_some();
         let previous_head = progress
@@ -148,7 +150,7 @@ impl BlockingBucket {
             let text = to_json_bytes(&SavedProgress {
                 number,
                 incarnation: generation,
-                lacks: skipped_groups.to_vec(),
+                skipped_groups: skipped_groups.to_vec(),
                 direct: head,
             })?;
             self.runtime.block_on(|| storage.put(PROGRESS_OBJECT, text))
@@ -190,10 +192,10 @@ impl BlockingBucket {
         let manifest = BucketManifest {
             format: if has_archived_copies { FORMAT_ARCHIVE_COPIES } else { FORMAT_DIRECT },
             time_us,
-            copy: String::new(),
+            local_copy_id: String::new(),
             database: database_id,
             incarnation: Some(generation),
-            lacks: skipped_groups.to_vec(),
+            skipped_groups: skipped_groups.to_vec(),
             files: Vec::new(),
             direct: Some(head),
             differs_from_checksum: false,

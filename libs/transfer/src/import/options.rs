@@ -192,7 +192,7 @@ impl ImportOptions {
             types: self.types.clone(),
             separator: self.separator,
             decimal: self.decimal,
-            header: self.header,
+            header_line: self.header,
             columns: self.columns.clone(),
             no_quotes: self.no_quotes,
             is_plain: self.as_is,

@@ -265,7 +265,7 @@ impl ImportRequest {
     fn read_profile(&mut self, db: &Db) -> Result<StoredTypesRegistration> {
         let collection = db.collection(&self.collection_name);
         self.stored_import_profile = StoredProfile::read(&collection)?;
-        let mut types = self.stored_import_profile.profile.reading.inferred.clone();
+        let mut types = self.stored_import_profile.profile.read_options.inferred_types.clone();
         Ok(self.table_options.known.set_stored_types_loader(move || {
             types.extend(stored_field_types::stored_types(&collection));
             types
@@ -301,7 +301,7 @@ impl ImportRequest {
                 .map(Arc::new),
             date_rewrite: DateRewrite::from_options(options, info),
             derived_event_time: Arc::default(),
-            earlier_table_columns: self.stored_import_profile.profile.compared.clone(),
+            earlier_table_columns: self.stored_import_profile.profile.compared_columns.clone(),
             batch_size: options.batch,
             skips_unreadable_inputs: inputs.has_multiple_files && options.on_error == OnError::Skip,
             tracks_position: options.state.is_some(),

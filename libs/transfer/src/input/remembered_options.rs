@@ -16,9 +16,11 @@ pub struct RememberedReadOptions {
     /// The mark with which numbers such as `1.200` were read, if no file has proven a mark since then.
     pub unproven_decimal: Option<DecimalSeparator>,
     /// The types that the user has declared.
-    pub declared: TypesByField,
+    #[serde(rename = "declared")]
+    pub declared_types: TypesByField,
     /// The types that were determined from values.
-    pub inferred: TypesByField,
+    #[serde(rename = "inferred")]
+    pub inferred_types: TypesByField,
     /// The currency of each column of amounts.
     pub currencies: BTreeMap<String, String>,
     /// The columns that are named like codes, and have only got numbers that print the same again.
@@ -36,9 +38,11 @@ pub struct DeclaredTableLayout {
     pub format: Option<InputFormat>,
     pub separator: Option<u8>,
     /// The number of the line that has the header.
-    pub header: Option<u64>,
+    #[serde(rename = "header")]
+    pub header_line: Option<u64>,
     pub columns: Vec<String>,
     pub no_quotes: bool,
     /// The fields of the header. Empty if the table had none.
-    pub heading: Vec<String>,
+    #[serde(rename = "heading")]
+    pub header_fields: Vec<String>,
 }

@@ -157,9 +157,9 @@ impl TableReader {
             json_name_prefixes.push([name?.as_slice(), b":"].concat());
         }
         let splitter = RowSplitter::new(structure.dialect);
-        let header_matcher = structure.heading.as_deref().map(HeaderMatcher::new);
+        let header_matcher = structure.header_fields.as_deref().map(HeaderMatcher::new);
         let strips_formula_guard =
-            !options.is_plain && structure.dialect.notation != FieldNotation::Escaped;
+            !options.is_plain && structure.dialect.notation != FieldNotation::PostgresText;
         let document = Vec::new();
         Ok(Some(TableReader {
             splitter,
@@ -212,16 +212,16 @@ impl TableReader {
             return Ok(RowOutcome::Empty);
         }
         let notation = self.dialect().notation;
-        if notation == FieldNotation::Escaped && pg_copy::is_end_of_data(row) {
+        if notation == FieldNotation::PostgresText && pg_copy::is_end_of_data(row) {
             return Ok(RowOutcome::End);
         }
         // With `structure.escapes`, invalid bytes are stored as text such as `\xFC`.
-        let backslash = if notation == FieldNotation::Escaped { r"\\" } else { r"\" };
+        let backslash = if notation == FieldNotation::PostgresText { r"\\" } else { r"\" };
         let escaped = escape_invalid_utf8(row, backslash).filter(|_| self.structure.escapes);
         self.notes.extend(escaped.as_ref().map(|_| INVALID_BYTES_NOTE.to_owned()));
         let row = escaped.as_ref().map_or(row, String::as_bytes);
         // Each of several joined files can begin with a byte-order mark.
-        let may_have_bom = self.header_matcher.is_some() && notation != FieldNotation::Escaped;
+        let may_have_bom = self.header_matcher.is_some() && notation != FieldNotation::PostgresText;
         self.splitter.split(if may_have_bom { strip_bom(row) } else { row })?;
         for continuation in self.structure.continuations.get(&line).into_iter().flatten() {
             self.splitter.fields.append_to_field(continuation.column_index, &continuation.text);
@@ -278,7 +278,7 @@ impl TableReader {
         row: &[u8],
         fields: &RowFields,
     ) -> Result<Option<RowOutcome<'static>>> {
-        let TableStructure { columns, width, dialect, .. } = &self.structure;
+        let TableStructure { columns, header_width: width, dialect, .. } = &self.structure;
         match self.header_matcher.as_ref().map(|matcher| matcher.compare(fields)) {
             Some(HeaderMatch::Same) => return Ok(Some(RowOutcome::RepeatedHeader)),
             Some(HeaderMatch::Reordered) => return Ok(Some(RowOutcome::ReorderedHeader)),
@@ -286,14 +286,14 @@ impl TableReader {
         }
         // In a dump, such a row has missing values and empty texts.
         let is_dump_row =
-            dialect.notation == FieldNotation::Escaped && fields.len() == columns.len();
+            dialect.notation == FieldNotation::PostgresText && fields.len() == columns.len();
         if fields.len_without_trailing_blanks() == 0 && !is_dump_row {
             return Ok(Some(RowOutcome::Empty));
         }
         if self.structure.summaries.is_summary_row(row, fields) {
             return Ok(Some(RowOutcome::Summary));
         }
-        if !fields.fits_table(columns.len(), self.structure.optional, *width) {
+        if !fields.fits_table(columns.len(), self.structure.optional_field_count, *width) {
             if row.trim_ascii() == MARKDOWN_FENCE {
                 return Ok(Some(RowOutcome::Empty));
             }
@@ -312,7 +312,7 @@ impl TableReader {
         else {
             return Ok(None);
         };
-        if value == NULL_MARKER && dialect.notation != FieldNotation::Escaped {
+        if value == NULL_MARKER && dialect.notation != FieldNotation::PostgresText {
             if dialect.separator != b'\t' {
                 return Ok(None);
             }

@@ -30,11 +30,11 @@ impl QueryContext for Collection {
 
     fn columns(&self) -> Result<Vec<String>> {
         // The import profile lists the top-level fields in the order of the files.
-        Ok(StoredProfile::read(self)?.profile.order)
+        Ok(StoredProfile::read(self)?.profile.field_order)
     }
 
     fn has_decimal_comma(&self) -> Result<bool> {
-        Ok(StoredProfile::read(self)?.profile.reading.decimal == Some(DecimalSeparator::Comma))
+        Ok(StoredProfile::read(self)?.profile.read_options.decimal == Some(DecimalSeparator::Comma))
     }
 
     fn is_event_time(&self, path: &str) -> Result<bool> {

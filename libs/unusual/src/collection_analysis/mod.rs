@@ -84,7 +84,7 @@ pub struct AnomalyReport {
     pub groups: u64,
     /// The groups that were only searched for days with far more records, because there are too many groups. They are
     /// those with the fewest records in their busiest hour.
-    pub coarse_groups: u64,
+    pub groups_judged_by_day: u64,
     /// The episodes, ordered by their start.
     pub episodes: Vec<Episode>,
 }
@@ -171,7 +171,7 @@ pub fn find_anomalies(collection: &Collection, query: &AnomalyQuery) -> Result<A
         skipped,
         analyzed_hours: if groups.is_empty() { 0 } else { hours_from(first_reported) },
         groups: groups.len() as u64,
-        coarse_groups: 0,
+        groups_judged_by_day: 0,
         episodes: Vec::new(),
     };
     if report.analyzed_hours == 0 {
@@ -194,7 +194,7 @@ pub fn find_anomalies(collection: &Collection, query: &AnomalyQuery) -> Result<A
     let mut large_groups: Vec<(usize, &HourlySeries)> = large_groups.enumerate().collect();
     large_groups.sort_by_cached_key(|(_, series)| Reverse(counts(series).into_iter().max()));
     let replayed_groups_max = (REPLAYED_HOURS_MAX / replayed_hour_count) as usize;
-    report.coarse_groups = large_groups.len().saturating_sub(replayed_groups_max) as u64;
+    report.groups_judged_by_day = large_groups.len().saturating_sub(replayed_groups_max) as u64;
     let mut episodes = BTreeMap::new();
     for (rank, (index, series)) in large_groups.into_iter().enumerate() {
         episodes.insert(index, series.episodes(window, rank < replayed_groups_max)?);

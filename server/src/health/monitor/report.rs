@@ -26,10 +26,10 @@ pub struct HealthReport {
     /// Whether the server stays ready despite damage. It does if no other server could avoid the damage: this one
     /// belongs to no cluster, or only the shared archive is damaged.
     #[serde(skip)]
-    pub bears_damage: bool,
+    pub stays_ready_with_damage: bool,
     /// When the checks ended.
     #[serde(skip)]
-    pub at: Instant,
+    pub checked_at: Instant,
 }
 
 /// The result of a check.
@@ -50,8 +50,8 @@ impl Default for HealthReport {
             alerts: Vec::new(),
             oldest_check: None,
             repaired: None,
-            bears_damage: false,
-            at: Instant::now(),
+            stays_ready_with_damage: false,
+            checked_at: Instant::now(),
         }
     }
 }
@@ -78,7 +78,7 @@ impl HealthReport {
     /// the others would be unavailable too. A node of a cluster is not ready then, so that undamaged nodes answer.
     pub fn is_ready(&self) -> bool {
         let passes = |(name, check): (&&str, &CheckResult)| {
-            check.ok || (self.bears_damage && *name == VERIFICATION_CHECK)
+            check.ok || (self.stays_ready_with_damage && *name == VERIFICATION_CHECK)
         };
         !self.checks.is_empty() && self.checks.iter().all(passes)
     }

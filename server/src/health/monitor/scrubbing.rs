@@ -110,7 +110,7 @@ impl Scrubber {
         self.faults.refresh(&server.databases());
         let has_only_archived_faults = self.failure.is_none() && self.faults.are_all_archived();
         // The server stays ready despite damage if no other node could avoid it.
-        report.bears_damage = server.cluster.is_none() || has_only_archived_faults;
+        report.stays_ready_with_damage = server.cluster.is_none() || has_only_archived_faults;
         report.add(VERIFICATION_CHECK, self.check_result());
         report.repaired = self.faults.repair_alert();
         report.oldest_check = self.oldest_verification.clone();

@@ -200,7 +200,7 @@ impl SseFeed {
         let read = move |app: &App| {
             Ok(reader.lock().unwrap_or_else(PoisonError::into_inner).read_batch(app))
         };
-        self.app.call(read).await
+        self.app.run_blocking(read).await
     }
 }
 

@@ -37,7 +37,8 @@ fn mark_earlier_destination(
     options: &ObjectStoreOptions,
 ) -> Result<()> {
     let place = plan.first_destination.to_string();
-    let Some(earlier) = DestinationState::load_any(database)?.filter(|it| it.place != place) else {
+    let Some(earlier) = DestinationState::load_any(database)?.filter(|it| it.destination != place)
+    else {
         return Ok(());
     };
     let is_node = database.restart_point_member_state().is_some();
@@ -45,8 +46,8 @@ fn mark_earlier_destination(
     if !is_node && !earlier.is_in_recorded_folder(database)? {
         return Ok(());
     }
-    let own_backup_us = earlier.made_us;
-    let settings = BackupSettings { place: earlier.place, ..BackupSettings::default() };
+    let own_backup_us = earlier.last_backup_us;
+    let settings = BackupSettings { place: earlier.destination, ..BackupSettings::default() };
     let earlier = BackupDestination::with_options(&settings, options.clone())?;
     let Some(earlier) = ownership::owned_by(&earlier, database)? else { return Ok(()) };
     let address = earlier.to_string();

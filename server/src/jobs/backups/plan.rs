@@ -73,7 +73,8 @@ pub struct LocalCopyCache {
 #[derive(Debug, Serialize, Deserialize)]
 struct BackupClaim {
     // The id of the local copy of that node, or `node-N` for a backup without a local copy.
-    copy: String,
+    #[serde(rename = "copy")]
+    local_copy_id: String,
     until_us: i64,
 }
 
@@ -164,14 +165,14 @@ impl BackupPlan {
                     return Ok(None);
                 };
                 let local_copy = local_copy.clone();
-                let last_copy_id = manifest.copy;
+                let last_copy_id = manifest.local_copy_id;
                 run_blocking(move || remove_stale_copy(&local_copy, &last_copy_id)).await?;
-                Ok(Some((manifest.time_us, manifest.lacks)))
+                Ok(Some((manifest.time_us, manifest.skipped_groups)))
             }
             BackupDestination::DirectBucket { object_store, .. } => Ok(self
                 .checked_manifest(database, object_store)
                 .await?
-                .map(|manifest| (manifest.time_us, manifest.lacks))),
+                .map(|manifest| (manifest.time_us, manifest.skipped_groups))),
         }
     }
 
@@ -262,7 +263,7 @@ impl BackupPlan {
             let backup_number = last_backup.as_ref().map_or(0, |(backup_number, _)| *backup_number);
             // Without a backup in the bucket, a known copy still has the earlier states.
             let is_current = last_backup.as_ref().is_none_or(|(backup_number, manifest)| {
-                *backup_number == cache.backup_number && manifest.copy == copy_id
+                *backup_number == cache.backup_number && manifest.local_copy_id == copy_id
             });
             let cached_checksums = cache.checksums.take().filter(|_| is_current);
             let verified_checksums = sync_local_copy(
@@ -391,7 +392,8 @@ async fn with_claim<T>(
 
 /// Records for other nodes that this one makes a backup.
 async fn put_claim(object_store: &ObjectStorage, id: &str, now_us: i64) -> Result<()> {
-    let claim = BackupClaim { copy: id.to_owned(), until_us: now_us.saturating_add(CLAIM_TTL_US) };
+    let claim =
+        BackupClaim { local_copy_id: id.to_owned(), until_us: now_us.saturating_add(CLAIM_TTL_US) };
     let text = serde_json::to_vec(&claim)
         .map_err(|error| Error::new(Code::Internal, format!("cannot write the claim: {error}")))?;
     object_store.put(CLAIM_OBJECT, text.into()).await
@@ -414,7 +416,7 @@ async fn check_claim(object_store: &ObjectStorage, id: &str, now_us: i64) -> Res
     // backups.
     let claim = serde_json::from_slice::<BackupClaim>(&text).ok();
     let is_held_by_other_node = |claim: &BackupClaim| {
-        claim.copy != id
+        claim.local_copy_id != id
             && (now_us..=now_us.saturating_add(2 * CLAIM_TTL_US)).contains(&claim.until_us)
     };
     let Some(other) = claim.filter(is_held_by_other_node) else { return Ok(()) };

@@ -122,7 +122,8 @@ impl BackupScrubState {
         if self.persisted.is_none() || self.write_refusal_reason.is_some() && is_stored {
             self.load(plan, database).await?;
         }
-        let DestinationState { place: destination, folder, .. } = &self.state;
+        let DestinationState { destination: destination, database_folder: folder, .. } =
+            &self.state;
         let file = DestinationState::path(database);
         let file = file.display();
         self.write_refusal_reason = if self.state.is_copy {
@@ -179,7 +180,7 @@ impl BackupScrubState {
         self.repair_due_us = None;
         if backup_time_us.is_some() {
             self.state.had_backups = true;
-            self.state.made_us = backup_time_us;
+            self.state.last_backup_us = backup_time_us;
             if self.state.is_damaged
                 && let Err(error) = self.inspect_destination(plan, database).await
             {
@@ -191,7 +192,7 @@ impl BackupScrubState {
 
     /// Forgets what it knows about the backup, because another one has begun.
     pub fn forget_backup(&mut self) {
-        self.state.made_us = None;
+        self.state.last_backup_us = None;
         self.state.cursor = None;
         self.state.is_damaged = false;
         self.repair_due_us = None;
@@ -242,7 +243,7 @@ impl BackupScrubState {
 
     /// A message for operators if the backups are gone, damaged or unreadable. `failure` is that of the last backup.
     pub fn damage_or_failure_message(&self, failure: Option<&str>) -> Option<String> {
-        let destination = &self.state.place;
+        let destination = &self.state.destination;
         if self.write_refusal_reason.is_some() {
             return self.write_refusal_reason.clone();
         }
@@ -266,7 +267,7 @@ impl BackupScrubState {
         if let Some(problem) = self.damage_or_failure_message(failure) {
             return Some(problem);
         }
-        let destination = &self.state.place;
+        let destination = &self.state.destination;
         let repaired_us =
             self.state.repaired_us.filter(|it| is_recent(*it, now_us, REPAIR_ALERT_US))?;
         let time = Timestamp::from_micros(repaired_us);
@@ -282,7 +283,7 @@ fn next_slice_start(
     newest_backup_us: Option<i64>,
     now_us: i64,
 ) -> Option<ScrubCursor> {
-    if state.made_us.is_none() || state.made_us < newest_backup_us {
+    if state.last_backup_us.is_none() || state.last_backup_us < newest_backup_us {
         return None;
     }
     let is_pass_recent =
@@ -301,7 +302,7 @@ mod tests {
 
     #[test]
     fn the_node_of_the_last_backup_finishes_its_pass_and_begins_one_each_week() {
-        let mut state = DestinationState { made_us: Some(5), ..DestinationState::default() };
+        let mut state = DestinationState { last_backup_us: Some(5), ..DestinationState::default() };
         let first = Some(ScrubCursor::default());
         assert_eq!(next_slice_start(&state, Some(5), 0), first);
         assert_eq!(next_slice_start(&state, Some(6), 0), None);

@@ -17,15 +17,18 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 #[serde(default)]
 pub struct DestinationState {
     /// The destination. All other fields are reset if it changes.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub destination: String,
     /// Whether the destination has ever had a backup of this database.
     pub had_backups: bool,
     /// The folder of the database that has made them.
-    pub folder: String,
+    #[serde(rename = "folder")]
+    pub database_folder: String,
     /// Whether this database was found to be a copy of the one in `folder`.
     pub is_copy: bool,
     /// The time of the last state that this node has stored.
-    pub made_us: Option<i64>,
+    #[serde(rename = "made_us")]
+    pub last_backup_us: Option<i64>,
     /// When the last pass of the scrub began. The scrub reads the stored backups to find damage.
     pub pass_began_us: Option<i64>,
     /// Where this pass continues. `None` if it is complete.
@@ -45,9 +48,9 @@ impl DestinationState {
     /// Reads the state for the destination `place`.
     pub fn load(database: &Database, place: &str) -> Result<DestinationState> {
         let initial =
-            || DestinationState { place: place.to_owned(), ..DestinationState::default() };
+            || DestinationState { destination: place.to_owned(), ..DestinationState::default() };
         let stored = DestinationState::load_any(database)?;
-        Ok(stored.filter(|state| state.place == place).unwrap_or_else(initial))
+        Ok(stored.filter(|state| state.destination == place).unwrap_or_else(initial))
     }
 
     /// Reads the state, for whichever destination. A damaged file is logged and counts as missing, because it must not
@@ -78,7 +81,7 @@ impl DestinationState {
     pub fn is_in_recorded_folder(&self, database: &Database) -> Result<bool> {
         let own_dir = database.host().vfs.resolve_symlinks(database.dir());
         let own_dir = own_dir.map_err(|error| Error::storage("inspect", database.dir(), error))?;
-        Ok(self.folder.is_empty() || Path::new(&self.folder) == own_dir)
+        Ok(self.database_folder.is_empty() || Path::new(&self.database_folder) == own_dir)
     }
 
     /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
@@ -87,12 +90,12 @@ impl DestinationState {
         let vfs = &database.host().vfs;
         let storage_error = |error| Error::storage("inspect", database.dir(), error);
         let own_dir = vfs.resolve_symlinks(database.dir()).map_err(storage_error)?;
-        let recorded_dir = Path::new(&self.folder);
+        let recorded_dir = Path::new(&self.database_folder);
         // All nodes of a cluster have the same database.
         let is_cluster_node = database.restart_point_member_state().is_some();
         if !is_cluster_node
             && self.had_backups
-            && !self.folder.is_empty()
+            && !self.database_folder.is_empty()
             && recorded_dir != own_dir
         {
             // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
@@ -104,7 +107,7 @@ impl DestinationState {
                 && vfs.is_locked(&recorded_dir.join("LOCK")).is_ok_and(|is_locked| is_locked);
         }
         if !self.is_copy {
-            self.folder = own_dir.to_string_lossy().into_owned();
+            self.database_folder = own_dir.to_string_lossy().into_owned();
         }
         Ok(self)
     }

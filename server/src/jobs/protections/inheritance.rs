@@ -65,7 +65,7 @@ impl ProtectionCheck<'_> {
                 (_, Some(section)) => {
                     self.compare_job(protection, section, requirement, &mut verdict.inherited)
                 }
-                _ if self.declaration.wanted.contains_key(name) => Ok(()),
+                _ if self.declaration.enabled.contains_key(name) => Ok(()),
                 (Protection::Tokens, None) => Err(missing_protection_error(
                     protection,
                     "clients need no token here; set auth.required and restart",

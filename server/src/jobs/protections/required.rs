@@ -31,7 +31,8 @@ pub struct ProtectionDeclaration {
     /// The copy of the database that the server runs.
     pub site: DeploymentSite,
     /// The protections that are turned on, with their settings.
-    pub wanted: BTreeMap<String, ProtectionValues>,
+    #[serde(rename = "wanted")]
+    pub enabled: BTreeMap<String, ProtectionValues>,
     /// The tables that do not turn their protection on, such as one with only a schedule.
     pub adjusted: BTreeMap<String, ProtectionValues>,
     /// The protections that the operator has waived with `server.give_up`.
@@ -84,7 +85,7 @@ impl ProtectionDeclaration {
             } else if let Some(values) = values {
                 let is_public = !values.values().any(may_be_secret);
                 declaration
-                    .wanted
+                    .enabled
                     .insert(name, if is_public { values } else { ProtectionValues::new() });
             } else if let Some(values) =
                 protection.section().map(|section| section.non_default_values(config))
@@ -156,7 +157,7 @@ impl RequiredProtections {
         node: u64,
         declaration: &ProtectionDeclaration,
     ) -> Vec<ProtectionChange> {
-        let ProtectionDeclaration { site, wanted, given_up, .. } = declaration;
+        let ProtectionDeclaration { site, enabled: wanted, given_up, .. } = declaration;
         if self.nodes.is_empty() && wanted.is_empty() {
             return Vec::new();
         }
@@ -228,14 +229,14 @@ fn settings_after_edit(
     after: &ProtectionDeclaration,
 ) -> Option<ProtectionValues> {
     let name = protection.as_str();
-    let enabled = after.wanted.get(name);
+    let enabled = after.enabled.get(name);
     let cluster_requirement = current
         .filter(|it| it.site.is_cluster && after.site.is_cluster && it.applies_to(&after.site));
     let Some(before) = before else {
         // The file of a new node does not replace what its cluster has agreed on.
         return enabled.filter(|_| cluster_requirement.is_none()).cloned();
     };
-    let was_enabled = before.wanted.get(name);
+    let was_enabled = before.enabled.get(name);
     let old = was_enabled.or(before.adjusted.get(name)).cloned().unwrap_or_default();
     let new = enabled.or(after.adjusted.get(name)).cloned().unwrap_or_default();
     let is_deleted = was_enabled.is_some() && enabled.is_none();

@@ -178,7 +178,7 @@ fn one_sync_serves_all_writes_that_arrive_during_the_previous_one() {
     };
     let spawn_call = |work: fn(&App) -> Result<()>| {
         let app = app.clone();
-        tokio::spawn(async move { app.call(work).await.unwrap() })
+        tokio::spawn(async move { app.run_blocking(work).await.unwrap() })
     };
 
     // The first sync is that of the queue's thread, or that of another writer.

@@ -44,7 +44,8 @@ impl Fixture {
                 handler_active_reads.fetch_sub(1, Ordering::Relaxed);
                 Ok(())
             };
-            let result = reader_app.for_request(request.extensions()).unwrap().call(read).await;
+            let result =
+                reader_app.for_request(request.extensions()).unwrap().run_blocking(read).await;
             result.map_or(StatusCode::INTERNAL_SERVER_ERROR, |()| StatusCode::OK)
         };
         let feed = || async {

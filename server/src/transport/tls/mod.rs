@@ -64,7 +64,7 @@ struct PemFiles {
     /// The private key of `certificate`.
     key: Vec<u8>,
     /// The authority that signs the certificates of clients and nodes.
-    authority: Vec<u8>,
+    ca_certificates: Vec<u8>,
     /// The certificate with which this node accepts other nodes, and connects to them.
     node_certificate: Vec<u8>,
     /// The private key of `node_certificate`.
@@ -87,7 +87,7 @@ impl PemFiles {
         Ok(PemFiles {
             certificate: read("tls.certificate", &settings.certificate)?,
             key: read("tls.key", &settings.key)?,
-            authority: read("tls.authority", &settings.authority)?,
+            ca_certificates: read("tls.authority", &settings.authority)?,
             node_certificate: read("tls.node_certificate", &settings.node_certificate)?,
             node_key: read("tls.node_key", &settings.node_key)?,
             requires_client_certificates: settings.client_certificates,
@@ -154,9 +154,9 @@ fn build_listener_config(
 }
 
 fn forwarding_config(files: &PemFiles) -> Result<Arc<ClientConfig>> {
-    let mut roots = match files.authority.is_empty() {
+    let mut roots = match files.ca_certificates.is_empty() {
         true => RootCertStore::empty(),
-        false => parse_root_store("tls.authority", &files.authority)?,
+        false => parse_root_store("tls.authority", &files.ca_certificates)?,
     };
     if !files.node_certificate.is_empty() {
         // The certificates for clients may be from a public authority.
@@ -240,7 +240,7 @@ impl TlsConfigs {
                 Some(build_listener_config(
                     names,
                     identity,
-                    &files.authority,
+                    &files.ca_certificates,
                     files.requires_client_certificates,
                 )?)
             }
@@ -251,12 +251,12 @@ impl TlsConfigs {
                 let names = ["tls.node_certificate", "tls.node_key"];
                 let identity = [&files.node_certificate[..], &files.node_key];
                 let node_certificate = NodeCertificate {
-                    authority: files.authority.clone(),
+                    authority: files.ca_certificates.clone(),
                     certificate: files.node_certificate.clone(),
                     key: files.node_key.clone(),
                 };
                 (
-                    Some(build_listener_config(names, identity, &files.authority, true)?),
+                    Some(build_listener_config(names, identity, &files.ca_certificates, true)?),
                     Some(Arc::new(node_certificate)),
                 )
             }
@@ -265,7 +265,7 @@ impl TlsConfigs {
         for (name, pem) in [
             ("tls.certificate", &files.certificate),
             ("tls.node_certificate", &files.node_certificate),
-            ("tls.authority", &files.authority),
+            ("tls.authority", &files.ca_certificates),
         ] {
             if !pem.is_empty() {
                 let chain = parse_certificates(name, pem)?;

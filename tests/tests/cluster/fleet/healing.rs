@@ -26,9 +26,9 @@ impl MultiGroupCluster {
         let survey = self.run_until(|fleet| fleet.survey());
         let lost_node = self.pick(&voters(&survey));
         let calls_until_disconnect = self.rng.next_below(CALLS_OF_COMMIT);
-        self.switch.state().scheduled_disconnect = Some((lost_node, calls_until_disconnect));
+        self.network.state().scheduled_disconnect = Some((lost_node, calls_until_disconnect));
         self.run_client_request();
-        self.switch.state().scheduled_disconnect = None;
+        self.network.state().scheduled_disconnect = None;
         self.crash(lost_node);
         self.run_until(|fleet| {
             fleet.run_client_request();

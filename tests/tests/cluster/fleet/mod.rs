@@ -53,7 +53,7 @@ pub struct MultiGroupCluster {
     counter: CounterClient,
     /// The errors of the last round.
     errors: Vec<String>,
-    switch: Arc<SimNetworkSwitch>,
+    network: Arc<SimNetworkSwitch>,
     /// The last field, so that it is dropped after the databases.
     _runtime: ClusterRuntime,
 }
@@ -70,12 +70,12 @@ impl MultiGroupCluster {
             replace_silent_node_after: None,
             counter: CounterClient::default(),
             errors: Vec::new(),
-            switch: SimNetworkSwitch::new(runtime.handle()),
+            network: SimNetworkSwitch::new(runtime.handle()),
             _runtime: runtime,
         };
         let networks =
             (0..GROUPS_MAX).map(|group| (group, SimNetwork::new(mix_seeds(seed, group.into()))));
-        cluster.switch.state().networks = networks.collect();
+        cluster.network.state().networks = networks.collect();
         cluster.bootstrap_cluster(count).unwrap();
         (1..=count).for_each(|node| cluster.start_node(node));
         cluster.add_groups(2);
@@ -99,7 +99,7 @@ impl MultiGroupCluster {
         let members = Membership::new(vec![(1..=count).collect()], members).unwrap();
         for node in 1..=count {
             let clock = SimClock::new(START_US + self.rng.next_below(300_000) as i64);
-            self.switch.state().clocks.push(clock.clone());
+            self.network.state().clocks.push(clock.clone());
             self.machines
                 .insert(node, Machine { disk: template_disk.process_crash_image(), clock });
             bootstrap::bootstrap_node(
@@ -121,12 +121,12 @@ impl MultiGroupCluster {
 
     fn start_node(&mut self, node: u64) {
         let group_zero_db = self.options(node).share_resources().as_member().open(FOLDER).unwrap();
-        self.nodes.insert(node, SimNode::start(&self.switch, node, group_zero_db).unwrap());
+        self.nodes.insert(node, SimNode::start(&self.network, node, group_zero_db).unwrap());
     }
 
     /// Cuts the power of a node.
     fn crash(&mut self, node: u64) {
-        self.switch.state().disconnect(node);
+        self.network.state().disconnect(node);
         let mode = CrashMode::WITH_RELIABLE_SYNC[self.rng.next_below(4) as usize];
         let seed = self.rng.next_u64();
         let disk = &mut self.machines.get_mut(&node).unwrap().disk;
@@ -134,7 +134,7 @@ impl MultiGroupCluster {
         disk.crash_at_op(disk.op_count());
         *disk = crash_image;
         let crashed_node = self.nodes.remove(&node).unwrap();
-        crashed_node.replicas.values().for_each(|replica| replica.shutdown_raft(&self.switch));
+        crashed_node.replicas.values().for_each(|replica| replica.shutdown_raft(&self.network));
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -157,7 +157,7 @@ impl MultiGroupCluster {
 
     /// Runs the tasks of all nodes once.
     fn run_round(&mut self) {
-        self.switch.advance_time(ROUND_INTERVAL);
+        self.network.advance_time(ROUND_INTERVAL);
         let leaders = self.leaders();
         self.errors.clear();
         for (number, node) in &mut self.nodes {
@@ -170,18 +170,18 @@ impl MultiGroupCluster {
                 self.errors.push(format!("node {number}: {error}"));
             }
         }
-        self.switch.deliver_one_way_messages();
+        self.network.deliver_one_way_messages();
     }
 
     /// Runs rounds until `poll` returns a value.
     #[track_caller]
     fn run_until<T>(&mut self, mut poll: impl FnMut(&mut MultiGroupCluster) -> Option<T>) -> T {
-        let end_us = self.switch.state().now_us + WAIT_TIMEOUT_US;
+        let end_us = self.network.state().now_us + WAIT_TIMEOUT_US;
         loop {
             if let Some(found) = poll(self) {
                 return found;
             }
-            if self.switch.state().now_us > end_us {
+            if self.network.state().now_us > end_us {
                 let survey = self.group_zero_leader_router().map(|router| router.survey());
                 panic!("seed {}: no progress; {:#?}\n{survey:?}", self.seed, self.errors);
             }
@@ -249,7 +249,7 @@ impl MultiGroupCluster {
             assert!(is_transient(&error), "seed {}: {error}", self.seed);
             self.errors.push(format!("client: {error}"));
         }
-        self.switch.deliver_one_way_messages();
+        self.network.deliver_one_way_messages();
     }
 
     /// Makes requests until `count` further increments are acknowledged. Then all running replicas get them.

@@ -174,7 +174,7 @@ pub struct SimNode {
     pub replicas: BTreeMap<u32, Replica>,
     node_replacer: SilentNodeReplacer,
     mover: CollectionMover,
-    switch: Arc<SimNetworkSwitch>,
+    network: Arc<SimNetworkSwitch>,
 }
 
 impl SimNode {
@@ -191,7 +191,7 @@ impl SimNode {
             replicas,
             node_replacer: healer,
             mover,
-            switch: switch.clone(),
+            network: switch.clone(),
         })
     }
 
@@ -238,12 +238,15 @@ impl SimNode {
                 continue;
             }
             let node = self.node_id;
-            let switch = self.switch.clone();
-            let transport =
-                Arc::new(NodeTransport { node, root_database: Arc::downgrade(&database), switch });
+            let switch = self.network.clone();
+            let transport = Arc::new(NodeTransport {
+                node,
+                root_database: Arc::downgrade(&database),
+                network: switch,
+            });
             let router =
                 self.router.insert(GroupRouter::new(node, database, raft_group, transport));
-            self.switch.state().routers.insert(node, Arc::downgrade(router));
+            self.network.state().routers.insert(node, Arc::downgrade(router));
         }
         Ok(())
     }
@@ -269,7 +272,7 @@ impl SimNode {
             let running = self.replicas.remove(&group).expect("it runs");
             router.remove_replica(group);
             router.recovery_candidates.set_started_replica(group, None);
-            running.shutdown_raft(&self.switch);
+            running.shutdown_raft(&self.network);
             running.db.close()?;
             let Some(missing_entries) = missing_entries else { return Ok(()) };
             let folder = router.replica_folder(group)?;
@@ -288,7 +291,7 @@ impl SimNode {
             return copy_to(id, &receiving);
         }
         let db = folder.options.create(false).as_member().open(folder.dir)?;
-        let replica = Replica::start(&self.switch, db, id, Some(&self.replicas[&0].raft))?;
+        let replica = Replica::start(&self.network, db, id, Some(&self.replicas[&0].raft))?;
         let database = replica.db.database().clone();
         let log = replica.log.clone();
         router.recovery_candidates.set_started_replica(

@@ -80,7 +80,7 @@ impl MultiGroupCluster {
         let new_node = NewNode { addresses: member_addresses(node), ..NewNode::default() };
         let node_id = assign_node_id(root.database(), &[STALE_NODE].into(), &new_node).unwrap();
         let raft = &self.nodes[&STALE_NODE].replicas[&0].raft;
-        self.switch
+        self.network
             .runtime
             .block_on_future(raft.add_learner(node_id, new_node.addresses, false))
             .unwrap();

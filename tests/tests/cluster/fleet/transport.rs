@@ -101,7 +101,7 @@ impl SimNetworkSwitch {
 pub struct NodeTransport {
     pub node: u64,
     pub root_database: Weak<Database>,
-    pub switch: Arc<SimNetworkSwitch>,
+    pub network: Arc<SimNetworkSwitch>,
 }
 
 impl fmt::Debug for NodeTransport {
@@ -112,19 +112,19 @@ impl fmt::Debug for NodeTransport {
 
 impl GroupTransport for NodeTransport {
     fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
-        self.switch.advance_time(Duration::from_millis(1));
-        messages.iter().map(|message| self.switch.deliver(self.node, message)).collect()
+        self.network.advance_time(Duration::from_millis(1));
+        messages.iter().map(|message| self.network.deliver(self.node, message)).collect()
     }
 
     fn send_one_way(&self, message: GroupMessage) {
-        let mut state = self.switch.state();
+        let mut state = self.network.state();
         if state.routers.contains_key(&self.node) {
             state.one_way_messages.push(message);
         }
     }
 
     fn sleep(&self, time: Duration) {
-        self.switch.advance_time(time.max(PAUSE_MIN));
+        self.network.advance_time(time.max(PAUSE_MIN));
     }
 
     /// The members, each with whether it should host replicas.

@@ -167,7 +167,7 @@ fn simulate(level: IsolationLevel, seed: u64, count: usize) -> TxnHistory {
         let span = Some((start_tick, tick));
         history.transactions.push(RecordedTxn {
             id: txn as u64,
-            process: txn as u64,
+            client: txn as u64,
             ops,
             outcome,
             time_span: span,

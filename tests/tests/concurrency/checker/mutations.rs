@@ -104,7 +104,7 @@ fn serial_history(seed: u64) -> TxnHistory {
         ));
         history.transactions.push(RecordedTxn {
             id,
-            process: id % 4,
+            client: id % 4,
             ops,
             outcome,
             time_span: span,

@@ -172,7 +172,7 @@ fn random_history(rng: &mut SplitMix64) -> TxnHistory {
         let span = Some((began, began + rng.below(12) as u64));
         history.transactions.push(RecordedTxn {
             id: index as u64,
-            process: index as u64,
+            client: index as u64,
             ops,
             outcome: TxnOutcome::Committed,
             time_span: span,

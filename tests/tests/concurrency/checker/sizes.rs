@@ -44,7 +44,7 @@ fn push_transaction(history: &mut TxnHistory, concurrency: u64, ops: Vec<History
     let process = id % concurrency;
     history.transactions.push(RecordedTxn {
         id,
-        process,
+        client: process,
         ops,
         outcome: TxnOutcome::Committed,
         time_span: span,

@@ -204,7 +204,7 @@ impl CheckCommand {
         let state = self.open_state(verifier_trust.keys)?;
         let has_state =
             state.as_ref().is_some_and(|state| state.has_checkpoint_for(&head.checkpoint));
-        let (verdict, mut assessment) = self.of_answer.with_answer_options(
+        let (verdict, mut assessment) = self.answer_requirements.with_answer_options(
             verifier_trust.keys,
             self.period_start(),
             options,
@@ -228,7 +228,7 @@ impl CheckCommand {
             let stored_size = stored_checkpoint
                 .map_or(0, |stored_checkpoint| stored_checkpoint.checkpoint().size);
             if let Err(stale_error) =
-                verdict.claim.require_for(stored_size, self.of_answer.as_of_seq)
+                verdict.claim.require_for(stored_size, self.answer_requirements.as_of_seq)
             {
                 assessment.add_required("time", CheckStatus::Open, stale_error.detail());
             }
@@ -259,7 +259,7 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
     if error.code() != Code::IntegrityViolation || is_checkpoint_error {
         return CommandFailure::from_receipt_error(error);
     }
-    CommandFailure::Alarm(error)
+    CommandFailure::AlarmWithAdvice(error)
 }
 
 /// The rows that are printed below the verdict of an answer: its query and its result.

@@ -30,13 +30,15 @@ impl CheckCommand {
         self.reject_checkpoint_options()?;
         let CheckRequest { bytes, checking_party: verifying_party, options, .. } = request;
         // Check the proofs and the time stamps, and print the verdict.
-        let mut evidence = self.of_answer.with_answer_options(
+        let mut evidence = self.answer_requirements.with_answer_options(
             verifying_party.keys,
             self.period_start(),
             options,
             |answer_options| {
-                let answer_options =
-                    self.of_answer.is_any_set(self.period_start()).then_some(answer_options);
+                let answer_options = self
+                    .answer_requirements
+                    .is_any_set(self.period_start())
+                    .then_some(answer_options);
                 blockdb_evidence::assess(bytes, &verifying_party, options, answer_options)
                     .map_err(to_command_failure)
             },
@@ -58,7 +60,7 @@ impl CheckCommand {
         let previous_documents = evidence.previous_documents()?;
         let previous_document = |seq: u64| previous_documents.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
-        if let Completeness::Period(verdict) = &findings.completeness
+        if let Completeness::ByLogPeriod(verdict) = &findings.completeness
             && verdict.period.count == 0
         {
             self.suggest_time_field(&verdict.period, output);
@@ -79,8 +81,8 @@ impl CheckCommand {
         if output.is_json() {
             let completeness_json = match &findings.completeness {
                 // A period is proven by the log itself, and any other answer by the operator's map commitment.
-                Completeness::Stated(verdict) => Some(answer_json_field(verdict)),
-                Completeness::Period(verdict) => Some(period_json_field(verdict)),
+                Completeness::ByMapCommitment(verdict) => Some(answer_json_field(verdict)),
+                Completeness::ByLogPeriod(verdict) => Some(period_json_field(verdict)),
                 _ => None,
             };
             for (index, checked) in records.iter_mut().enumerate() {
@@ -143,7 +145,7 @@ impl CheckCommand {
         let authority = TimestampAuthority::from_file(path)?;
         let confirm = |receipt: &Vec<u8>| match authority.confirm(&Receipt::decode(receipt)?) {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                Err(CommandFailure::Alarm(error))
+                Err(CommandFailure::AlarmWithAdvice(error))
             }
             result => Ok(result?),
         };
@@ -219,7 +221,9 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
         (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => {
             CommandFailure::InvalidProof(error)
         }
-        (Code::IntegrityViolation, _) => CommandFailure::Alarm(error.note(FORGERY_ADVICE)),
+        (Code::IntegrityViolation, _) => {
+            CommandFailure::AlarmWithAdvice(error.note(FORGERY_ADVICE))
+        }
         _ => error.into(),
     }
 }
@@ -228,8 +232,8 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
 fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
     let mut rows = match &findings.completeness {
-        Completeness::Stated(verdict) => answer::detail_rows(verdict),
-        Completeness::Period(verdict) => verdict
+        Completeness::ByMapCommitment(verdict) => answer::detail_rows(verdict),
+        Completeness::ByLogPeriod(verdict) => verdict
             .replaces
             .iter()
             .map(|replacement| ("log replaces", replacement.to_string()))
@@ -242,10 +246,11 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
                 .collect()
         }
     };
-    if findings.records.is_empty() && matches!(findings.completeness, Completeness::Period(_)) {
+    if findings.records.is_empty() && matches!(findings.completeness, Completeness::ByLogPeriod(_))
+    {
         rows.push(("records", "the file has none".to_owned()));
     }
-    rows.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
+    rows.extend(findings.signer_fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
     rows
 }
 

@@ -35,7 +35,8 @@ impl CheckCommand {
         let keys = folder.trusted_keys()?;
         let mut result = check(&keys);
         // A restore can explain another history. A round names it, and follows a log that has lost no record.
-        if let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+        if let Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) =
+            &result
             && error.reason() == Some(Reason::OtherHistory)
         {
             folder.verify_new_entries()?;
@@ -51,7 +52,7 @@ impl CheckCommand {
         };
         let recorded = match &result {
             Ok(()) => headline.take().map_or(Ok(()), |it| record(&it)),
-            Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) => {
+            Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) => {
                 let is_failed = error.code() == Code::IntegrityViolation
                     && !matches!(
                         error.reason(),

@@ -35,7 +35,7 @@ impl CheckCommand {
         let file_bytes = path.metadata().map_or(0, |it| it.len());
         let new_bar = || progress_bar(file_bytes, "{bar:30} {bytes} of {total_bytes}, {eta} left");
         let bar = new_bar();
-        let checked = self.of_answer.with_answer_options(
+        let checked = self.answer_requirements.with_answer_options(
             reader.keys,
             self.period_start(),
             options,

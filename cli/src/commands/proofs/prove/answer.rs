@@ -58,8 +58,8 @@ impl ProveCommand {
         if output_path.is_none() && output.is_terminal() {
             return Err(Error::invalid("a completeness proof is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
         }
-        let AnswerArgs { history, totals, as_of_seq, last, .. } = self.question;
-        let filter = match &self.question.filter {
+        let AnswerArgs { history, totals, as_of_seq, last, .. } = self.query;
+        let filter = match &self.query.filter {
             Some(text) => Document::from_value(&parse_filter(text)?)?,
             None => doc! { "$key": self.key.clone() },
         };
@@ -72,7 +72,7 @@ impl ProveCommand {
         let options = ProveFindOptions {
             history,
             totals,
-            sum: self.question.sum.clone(),
+            sum: self.query.sum.clone(),
             as_of_seq,
             since,
             last,
@@ -96,7 +96,7 @@ impl ProveCommand {
                 &options,
             )?;
             // Warn if the filter misses records only because their values have another type.
-            if self.question.filter.is_some() && !filter.to_object().contains("$key") {
+            if self.query.filter.is_some() && !filter.to_object().contains("$key") {
                 print_type_mismatch_notes(&collection.find(filter.clone())?, cli.output);
             }
             Ok::<_, Error>(answer)

@@ -18,7 +18,7 @@ pub struct ExportSelectionArgs {
     #[arg(long, conflicts_with = "skip_damaged")]
     newest: bool,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
     /// Only records after this sequence number, time or SEQ@TIME
     #[arg(
         long,
@@ -37,7 +37,7 @@ impl ExportSelectionArgs {
         Ok(ExportOptions {
             filter: self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default(),
             newest: self.newest,
-            as_of: Some(self.moment.to_bound()?).filter(|moment| *moment != LogBound::Open),
+            as_of: Some(self.as_of.to_bound()?).filter(|moment| *moment != LogBound::Open),
             after: self.after,
             since: self.period.since,
             until: self.period.until,

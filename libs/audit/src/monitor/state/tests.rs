@@ -62,7 +62,7 @@ fn a_silent_server_is_an_alarm_after_the_chosen_time_until_it_answers() {
     assert_eq!(fixture.exit_status(), 4);
     assert!(fixture.verified_round(600).is_empty());
     assert_eq!(fixture.exit_status(), 1, "the webhook has not received it");
-    fixture.state.alarms[0].is_due = false;
+    fixture.state.alarms[0].is_webhook_pending = false;
     fixture.state.prune_resolved_alarms();
     assert_eq!((fixture.exit_status(), fixture.state.alarms.len()), (0, 0));
 }
@@ -125,7 +125,11 @@ fn two_logs_of_one_name_in_the_state_of_an_earlier_version_stay_an_alarm() {
     let later_origin = format!("{ORIGIN}~2");
     fixture.state.logs.insert(
         later_origin.clone(),
-        MonitoredLog { collection: "orders".to_owned(), size: 1, unchecked: Default::default() },
+        MonitoredLog {
+            collection: "orders".to_owned(),
+            size: 1,
+            unaudited_commitments: Default::default(),
+        },
     );
     for now_us in [10, 110] {
         let mut round = RoundResults::default();

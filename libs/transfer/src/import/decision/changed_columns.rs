@@ -24,7 +24,7 @@ impl ImportRequest {
     fn similar_table(&self, columns: &[String]) -> Option<&Vec<String>> {
         self.stored_import_profile
             .profile
-            .compared
+            .compared_columns
             .iter()
             .rev()
             .find(|it| names_missing_from(it, columns).len() * 2 <= it.len())
@@ -37,13 +37,13 @@ impl ImportRequest {
         table: &TableStructure,
         time_field: Option<&str>,
     ) -> Result<()> {
-        let Profile { is_original, order, decimals, reading, .. } =
+        let Profile { was_collection_empty, field_order, decimals_by_column, read_options, .. } =
             &self.stored_import_profile.profile;
         let columns = table.column_names();
-        let added_columns = names_missing_from(&columns, order);
+        let added_columns = names_missing_from(&columns, field_order);
         let is_amount = |name: &str| {
-            decimals.contains_key(name)
-                || (reading.inferred.get(name) == Some(&ColumnType::Number)
+            decimals_by_column.contains_key(name)
+                || (read_options.inferred_types.get(name) == Some(&ColumnType::Number)
                     && number::is_amount_field_name(name))
         };
         let removed_columns = self
@@ -55,8 +55,8 @@ impl ImportRequest {
             && self.options.time_field.is_none()
             && !self.options.as_is;
         let missing_time_field = time_field.filter(|field| {
-            *is_original
-                && order.iter().any(|it| it == field)
+            *was_collection_empty
+                && field_order.iter().any(|it| it == field)
                 && !columns.iter().any(|it| it == field)
         });
         let mut renamed = BTreeMap::new();
@@ -71,14 +71,12 @@ impl ImportRequest {
             let is_money_column = |name: &&str| number::is_money_field_name(name) && name != date;
             renamed.insert(*date, field);
             renamed.extend(
-                added_columns
-                    .iter()
-                    .copied()
-                    .find(is_money_column)
-                    .zip(names_missing_from(order, &columns).into_iter().find(is_money_column)),
+                added_columns.iter().copied().find(is_money_column).zip(
+                    names_missing_from(field_order, &columns).into_iter().find(is_money_column),
+                ),
             );
         }
-        if let Some(line) = table.header.filter(|_| may_ask && !renamed.is_empty()) {
+        if let Some(line) = table.header_line.filter(|_| may_ask && !renamed.is_empty()) {
             let current_names: Vec<&str> =
                 table.columns.iter().map(|it| it.name.as_deref().unwrap_or_default()).collect();
             let earlier_names: Vec<&str> =
@@ -110,7 +108,7 @@ impl ImportRequest {
         }
         if let Some((added_column, removed_column)) = added_columns
             .first()
-            .zip(names_missing_from(order, &columns).into_iter().find(|it| is_amount(it)))
+            .zip(names_missing_from(field_order, &columns).into_iter().find(|it| is_amount(it)))
         {
             self.messages.note(&format!("the column {added_column:?} is new and {removed_column:?} is missing, so sums of {removed_column:?} leave these rows out"));
         }
@@ -119,7 +117,8 @@ impl ImportRequest {
 
     /// Refuses to compare whole rows that lack a column, because none of them would be found.
     pub(super) fn check_has_compared_columns(&self, columns: &[String]) -> Result<()> {
-        if let Some(common) = common_columns(&self.stored_import_profile.profile.compared, columns)
+        if let Some(common) =
+            common_columns(&self.stored_import_profile.profile.compared_columns, columns)
         {
             if common.len() < columns.len() && self.options.expand_dots {
                 return Err(Error::invalid(format!(

@@ -31,9 +31,12 @@ impl ImportRequest {
     ) -> ReadingChanges {
         let options = &self.options;
         let profile = &self.stored_import_profile.profile;
-        let reading = &profile.reading;
+        let reading = &profile.read_options;
         let has_number_change = options.decimal.is_some_and(|it| Some(it) != reading.decimal)
-            || options.types.iter().any(|(name, kind)| reading.declared.get(name) != Some(kind));
+            || options
+                .types
+                .iter()
+                .any(|(name, kind)| reading.declared_types.get(name) != Some(kind));
         let has_encoding_change = options
             .encoding
             .map(|it| it.name())
@@ -57,13 +60,13 @@ impl ImportRequest {
                 || rounds_differently);
         if leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
             ReadingChanges {
-                before_seq: leaf_count,
-                numbers: has_number_change,
-                letters: has_encoding_change,
-                nesting: has_nesting_change,
+                log_size_at_last_change: leaf_count,
+                has_number_change: has_number_change,
+                has_encoding_change: has_encoding_change,
+                has_nesting_change: has_nesting_change,
             }
         } else {
-            ReadingChanges { nesting: has_nesting_change, ..Default::default() }
+            ReadingChanges { has_nesting_change: has_nesting_change, ..Default::default() }
         }
     }
 }

@@ -87,14 +87,15 @@ impl ImportRequest {
         for column in
             columns.filter(|it| it.findings.proves_decimal_mark && self.options.decimal.is_none())
         {
-            let Some(name) = column.name.as_ref().filter(|it| profile.order.contains(it)) else {
+            let Some(name) = column.name.as_ref().filter(|it| profile.field_order.contains(it))
+            else {
                 continue;
             };
             // The profiles of version 0.2 only show the number of decimals.
-            let has_assumed_point = profile.reading.decimal.is_none()
-                && profile.decimals.get(name) == Some(&AMBIGUOUS_DECIMALS);
+            let has_assumed_point = profile.read_options.decimal.is_none()
+                && profile.decimals_by_column.get(name) == Some(&AMBIGUOUS_DECIMALS);
             let unproven = profile
-                .reading
+                .read_options
                 .unproven_decimal
                 .or(has_assumed_point.then_some(DecimalSeparator::Point));
             if unproven == Some(column.decimal.other_mark()) {
@@ -163,7 +164,7 @@ impl ImportRequest {
         let profile = &self.stored_import_profile.profile;
         if input.table.is_some()
             || input.lookahead.is_none()
-            || !profile.is_original
+            || !profile.was_collection_empty
             || !input.values(field)?.is_empty()
         {
             return Ok(None);
@@ -172,7 +173,7 @@ impl ImportRequest {
             .likely_time_fields(&[], None)
             .next()
             .transpose()?;
-        let new_field = guess.map(|it| it.field).filter(|it| !profile.order.contains(it));
+        let new_field = guess.map(|it| it.field).filter(|it| !profile.field_order.contains(it));
         match new_field {
             Some(new_field) if self.options.time_field.is_none() && !self.options.as_is => {
                 let cause = format!(

@@ -113,8 +113,8 @@ impl ImportRequest {
             }
         }
         let declared = profile
-            .reading
-            .declared
+            .read_options
+            .declared_types
             .iter()
             .filter(|(name, _)| !options.types.iter().any(|it| it.0 == **name || it.0 == "*"));
         let types: Vec<String> =
@@ -131,7 +131,7 @@ impl ImportRequest {
             (location, _) => location,
         };
         inputs.table_options.keeps_all = options.keep_all;
-        inputs.table_options.remembered = Arc::new(profile.reading.clone());
+        inputs.table_options.remembered = Arc::new(profile.read_options.clone());
     }
 
     /// Looks at the first file of a collection, and finds the records if it has pages. Returns the names of their fields.
@@ -312,7 +312,7 @@ impl ImportRequest {
         if is_untyped
             && lookahead.is_some()
             && !self.options.as_is
-            && (is_first_import || profile.is_original)
+            && (is_first_import || profile.was_collection_empty)
         {
             conversions.amounts.clone_from(&profile.conversions.amounts);
             conversions.find_amounts(&documents, first_batch.key_field.as_deref());
@@ -399,11 +399,11 @@ impl ImportDecision {
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);
         }
-        profile.reading_changes.nesting |= self.reading_changes.nesting;
+        profile.reading_changes.has_nesting_change |= self.reading_changes.has_nesting_change;
         if !self.defines_profile {
             return;
         }
-        profile.is_original |= self.is_first_import;
+        profile.was_collection_empty |= self.is_first_import;
         if !self.conversions.amounts.is_empty() {
             profile.conversions.amounts.clone_from(&self.conversions.amounts);
         }
@@ -415,8 +415,8 @@ impl ImportDecision {
         profile.expand_dots = options.expand_dots;
         profile.unpack.clone_from(&options.unpack);
         for name in &self.field_order {
-            if profile.order.len() < FIELDS_MAX && !profile.order.contains(name) {
-                profile.order.push(name.clone());
+            if profile.field_order.len() < FIELDS_MAX && !profile.field_order.contains(name) {
+                profile.field_order.push(name.clone());
             }
         }
         profile.records_at.clone_from(&self.records_path);
@@ -424,7 +424,7 @@ impl ImportDecision {
         if let Some(accounts) = &self.accounts {
             profile.accounts.clone_from(accounts);
         }
-        let reading = &mut profile.reading;
+        let reading = &mut profile.read_options;
         if let Some(encoding) =
             options.encoding.map(|it| it.name()).filter(|it| !it.starts_with("utf-16"))
         {
@@ -437,22 +437,23 @@ impl ImportDecision {
         };
         profile.has_numeric_dates = self.has_numeric_dates.or(profile.has_numeric_dates);
         let changes = &mut profile.reading_changes;
-        changes.before_seq = changes.before_seq.max(self.reading_changes.before_seq);
-        changes.numbers |= self.reading_changes.numbers;
-        changes.letters |= self.reading_changes.letters;
+        changes.log_size_at_last_change =
+            changes.log_size_at_last_change.max(self.reading_changes.log_size_at_last_change);
+        changes.has_number_change |= self.reading_changes.has_number_change;
+        changes.has_encoding_change |= self.reading_changes.has_encoding_change;
         if self.is_first_import {
-            profile.compared.clear();
+            profile.compared_columns.clear();
         }
-        if profile.compared.len() < TABLES_MAX
+        if profile.compared_columns.len() < TABLES_MAX
             && table.columns.len() <= FIELDS_MAX
-            && common_columns(&profile.compared, &self.field_order).is_none()
+            && common_columns(&profile.compared_columns, &self.field_order).is_none()
         {
-            profile.compared.push(table.column_names());
+            profile.compared_columns.push(table.column_names());
         }
         if options.types.iter().any(|(name, _)| name == "*") {
-            reading.declared.clear();
+            reading.declared_types.clear();
         }
-        reading.declared.extend(options.types.iter().cloned());
+        reading.declared_types.extend(options.types.iter().cloned());
         let mut proven_decimal =
             table.columns.iter().filter(|it| it.findings.proves_decimal_mark).map(|it| it.decimal);
         let proven_decimal =
@@ -464,11 +465,12 @@ impl ImportDecision {
             .filter(|_| proven_decimal.is_none());
         reading.decimal = options.decimal.or(proven_decimal).or(reading.decimal);
         for column in table.columns.iter().take(FIELDS_MAX).filter(|it| it.findings.has_values) {
-            let Some(name) = column.name.as_ref().filter(|it| profile.order.contains(it)) else {
+            let Some(name) = column.name.as_ref().filter(|it| profile.field_order.contains(it))
+            else {
                 continue;
             };
             if !column.is_declared {
-                reading.inferred.insert(name.clone(), column.kind);
+                reading.inferred_types.insert(name.clone(), column.kind);
             }
             if column.findings.begins_codes {
                 reading.exact_codes.insert(name.clone());
@@ -480,7 +482,7 @@ impl ImportDecision {
                 .currencies
                 .extend(column.findings.currency.map(|it| (name.clone(), it.to_owned())));
             if let Some(decimals) = column.findings.fixed_decimal_places {
-                let known = profile.decimals.entry(name.clone()).or_default();
+                let known = profile.decimals_by_column.entry(name.clone()).or_default();
                 *known = decimals.max(*known);
             }
         }
@@ -488,14 +490,14 @@ impl ImportDecision {
         let user_layout = DeclaredTableLayout {
             format,
             separator,
-            header,
+            header_line: header,
             no_quotes,
             columns: options.columns.clone(),
-            heading: Vec::new(),
+            header_fields: Vec::new(),
         };
         if user_layout != DeclaredTableLayout::default() && table.columns.len() <= FIELDS_MAX {
             reading.layout = Some(DeclaredTableLayout {
-                heading: table.heading.clone().unwrap_or_default(),
+                header_fields: table.header_fields.clone().unwrap_or_default(),
                 ..user_layout
             });
         }

@@ -21,14 +21,17 @@ use crate::spreadsheet::value_to_text;
 #[serde(default)]
 pub struct ReadingChanges {
     /// The size of the log at the last change.
-    pub before_seq: u64,
+    #[serde(rename = "before_seq")]
+    pub log_size_at_last_change: u64,
     /// Whether an option has changed a type or the decimal mark.
-    pub numbers: bool,
+    #[serde(rename = "numbers")]
+    pub has_number_change: bool,
     /// Whether an option has changed the encoding.
-    pub letters: bool,
+    #[serde(rename = "letters")]
+    pub has_encoding_change: bool,
     /// Whether imports have differed in unpacking a field, expanding dots or rounding. This applies to JSON too, and to all records.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub nesting: bool,
+    #[serde(rename = "nesting", skip_serializing_if = "std::ops::Not::not")]
+    pub has_nesting_change: bool,
 }
 
 /// The hashes by which rows are compared.
@@ -65,7 +68,7 @@ impl Fingerprinter {
         if spans_change {
             self.keep_invariant_parts(document, &mut fields)?;
         }
-        if self.changes.nesting {
+        if self.changes.has_nesting_change {
             fields = unpack_fields(fields);
             // If the names conflict or are too deep, no import can have expanded them.
             fields = dotted_names::expand(fields.clone()).unwrap_or(fields);
@@ -76,7 +79,7 @@ impl Fingerprinter {
         bytes.extend(columns.map_or(0, <[String]>::len).to_le_bytes());
         // A spreadsheet rewrites the numbers of an edited file, and an encoding changes the signs of currencies.
         let can_texts_change = self.equivalence == ValueEquivalence::EditedRow
-            || (spans_change && self.changes.letters);
+            || (spans_change && self.changes.has_encoding_change);
         let texts = match can_texts_change {
             true => NumberTexts::default(),
             false => texts_before_change.unwrap_or_else(|| NumberTexts::of(&fields)),
@@ -93,7 +96,9 @@ impl Fingerprinter {
     /// Whether the top-level field `name` can have the values of a column.
     fn is_field_of(&self, column: &str, name: &[u8]) -> bool {
         let rest = column.as_bytes().strip_prefix(name);
-        rest.is_some_and(|it| it.is_empty() || (self.changes.nesting && it.starts_with(b".")))
+        rest.is_some_and(|it| {
+            it.is_empty() || (self.changes.has_nesting_change && it.starts_with(b"."))
+        })
     }
 
     fn keep_invariant_parts(&self, document: &Document, fields: &mut Object) -> Result<()> {
@@ -118,7 +123,7 @@ impl Fingerprinter {
     /// The part of a value that is the same before and after the changes. Returns `None` if that is all of it. Without an
     /// event time, too little would be left to distinguish rows, so only amounts can differ then.
     fn invariant_part(&self, name: &str, text: &str, has_event_time: bool) -> Option<String> {
-        if self.changes.numbers
+        if self.changes.has_number_change
             && (has_event_time || number::is_amount_field_name(name))
             && let Some(digits) = without_thousands_factors(text)
         {
@@ -132,7 +137,7 @@ impl Fingerprinter {
             numbers.sort_unstable();
             return Some(format!("{} {numbers:?} {:?}", time.date.year(), time.time_of_day));
         }
-        self.changes.letters.then(|| only_ascii(text))
+        self.changes.has_encoding_change.then(|| only_ascii(text))
     }
 }
 

@@ -274,8 +274,12 @@ impl<'r> ImportJournal<'r> {
     ) -> String {
         // The documents of another list or table in the same file are other documents. A table has an `end` only if its file
         // has several.
-        let header_line =
-            self.decision.table.as_ref().filter(|it| it.end.is_some()).and_then(|it| it.header);
+        let header_line = self
+            .decision
+            .table
+            .as_ref()
+            .filter(|it| it.end_offset.is_some())
+            .and_then(|it| it.header_line);
         let section = (self.rows.lookahead.records_path().into_iter())
             .chain(header_line.map(|it| it.to_string()))
             .reduce(|sheet, line| format!("{sheet} {line}"));

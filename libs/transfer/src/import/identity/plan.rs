@@ -257,16 +257,16 @@ impl Planner<'_> {
             plan.remove_known_entries(&stored_import_profile.profile);
             plan.entries.retain(|_| is_listed);
             if options.as_is && plan.files.iter().all(|it| it.was_complete) {
-                fingerprinter.changes.before_seq = self.end_seq;
-                fingerprinter.changes.numbers = true;
-                fingerprinter.changes.nesting = true;
+                fingerprinter.changes.log_size_at_last_change = self.end_seq;
+                fingerprinter.changes.has_number_change = true;
+                fingerprinter.changes.has_nesting_change = true;
             }
             deduplicator.journal = Some(plan);
         }
 
         let changes = fingerprinter.changes;
-        let has_changed_values =
-            changes.nesting || (changes.before_seq > 0 && self.decision.table.is_some());
+        let has_changed_values = changes.has_nesting_change
+            || (changes.log_size_at_last_change > 0 && self.decision.table.is_some());
         let (source, key_fields) = match key_source {
             KeySource::OneField => {
                 let field = &self.first_batch.key_field;
@@ -283,7 +283,9 @@ impl Planner<'_> {
         };
         let new_changes = self.decision.reading_changes;
         if matches!(source, RecordSource::All)
-            && (new_changes.nesting || new_changes.numbers || new_changes.letters)
+            && (new_changes.has_nesting_change
+                || new_changes.has_number_change
+                || new_changes.has_encoding_change)
         {
             messages.note(
                 "rows that were stored with other options are left out, and their records keep their values",

@@ -161,8 +161,8 @@ impl StoredRows {
                 let keys =
                     [previous_key.as_str(), &record.key, next.map_or("", |it| it.key.as_str())];
                 let neighbours = ErasedNeighbours::find(&self.erased_keys, keys);
-                let spans_change =
-                    index.table.is_some() && record.seq < self.fingerprinter.changes.before_seq;
+                let spans_change = index.table.is_some()
+                    && record.seq < self.fingerprinter.changes.log_size_at_last_change;
                 index.has_records_before_change |= spans_change;
                 for fingerprint in self.fingerprints(&record.document, comparison, spans_change)? {
                     let added = index.add(fingerprint);

@@ -101,7 +101,9 @@ impl<'e> UnfinishedImports<'e> {
 }
 
 fn fingerprint(fingerprinter: &Fingerprinter, document: &blockdb::Document) -> Result<u128> {
-    Ok(fingerprinter.of_row(document, None, fingerprinter.changes.before_seq > 0)?.values)
+    Ok(fingerprinter
+        .of_row(document, None, fingerprinter.changes.log_size_at_last_change > 0)?
+        .values)
 }
 
 impl Candidate<'_> {

@@ -79,7 +79,7 @@ fn csv_options() -> TableOptions {
         format: Some(InputFormat::Csv),
         separator: Some(b','),
         decimal: Some(DecimalSeparator::Point),
-        header: Some(1),
+        header_line: Some(1),
         ..TableOptions::default()
     }
 }

@@ -265,7 +265,7 @@ impl DocumentReader {
         }
         let begun = TableReader::begin(sample, &self.table_options, statement, is_certainly_table)?;
         let Some(mut table) = begun else { return Ok(false) };
-        let length = table.structure.start;
+        let length = table.structure.first_row_offset;
         self.notes.append(&mut table.notes);
         self.structure = Some(table.structure.clone());
         self.current_line += table.dialect().count_lines(&text[..length]);
@@ -273,9 +273,9 @@ impl DocumentReader {
             TableSample { text, is_whole_table: true, ..sample }.rows(table.dialect()).count()
                 as u64
         };
-        let has_header = table.structure.heading.as_ref().is_none_or(|it| !it.is_empty());
+        let has_header = table.structure.header_fields.as_ref().is_none_or(|it| !it.is_empty());
         self.left_out_count += count_rows(&text[..length]).saturating_sub(has_header.into());
-        if let Some(end) = table.structure.end.filter(|_| self.has_input_ended) {
+        if let Some(end) = table.structure.end_offset.filter(|_| self.has_input_ended) {
             self.left_out_count += count_rows(text.get(end.max(length)..).unwrap_or_default());
             self.buffer.truncate(self.unread_offset + end.max(length));
         }

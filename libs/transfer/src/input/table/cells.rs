@@ -46,7 +46,7 @@ impl TableReader {
             return None;
         }
         let TableStructure { columns, dialect, .. } = &self.structure;
-        let has_nulls = dialect.notation == FieldNotation::Escaped;
+        let has_nulls = dialect.notation == FieldNotation::PostgresText;
         let mut texts = Vec::with_capacity(columns.len());
         for (column_index, column) in columns.iter().enumerate() {
             let text = match self.splitter.fields.get(column_index) {
@@ -72,7 +72,7 @@ pub fn options_for_exported_table(
     sample: TableSample<'_>,
     options: &TableOptions,
 ) -> Option<TableOptions> {
-    if options.is_plain || options.header.is_some() || !options.columns.is_empty() {
+    if options.is_plain || options.header_line.is_some() || !options.columns.is_empty() {
         return None;
     }
     let (separator, line) = SEPARATORS.into_iter().find_map(|separator| {
@@ -90,7 +90,7 @@ pub fn options_for_exported_table(
     let decimal = options.decimal.or((separator == b',').then_some(DecimalSeparator::Point));
     Some(TableOptions {
         separator: Some(separator),
-        header: Some(line),
+        header_line: Some(line),
         decimal,
         is_export: true,
         remembered: Arc::default(),
@@ -118,26 +118,33 @@ pub fn find_exported_types(
         .map(|column| (!is_undetermined(column)).then_some(ColumnType::Text))
         .collect();
     let mut splitter = RowSplitter::new(dialect);
-    for_each_row_chunk(sample.skip_bytes(structure.start, dialect), dialect, options, |rows, _| {
-        for row in rows {
-            if row.quote_error.is_some() || splitter.split(row.text).is_err() {
-                continue;
-            }
-            for (column_index, kind) in column_types.iter_mut().enumerate() {
-                if let Some(cell) =
-                    splitter.fields.get(column_index).filter(|_| *kind != Some(ColumnType::Text))
-                {
-                    let cell_type = exported_type(&String::from_utf8_lossy(cell));
-                    *kind = Some(if kind.is_none_or(|kind| kind == cell_type) {
-                        cell_type
-                    } else {
-                        ColumnType::Text
-                    });
+    for_each_row_chunk(
+        sample.skip_bytes(structure.first_row_offset, dialect),
+        dialect,
+        options,
+        |rows, _| {
+            for row in rows {
+                if row.quote_error.is_some() || splitter.split(row.text).is_err() {
+                    continue;
+                }
+                for (column_index, kind) in column_types.iter_mut().enumerate() {
+                    if let Some(cell) = splitter
+                        .fields
+                        .get(column_index)
+                        .filter(|_| *kind != Some(ColumnType::Text))
+                    {
+                        let cell_type = exported_type(&String::from_utf8_lossy(cell));
+                        *kind = Some(if kind.is_none_or(|kind| kind == cell_type) {
+                            cell_type
+                        } else {
+                            ColumnType::Text
+                        });
+                    }
                 }
             }
-        }
-        ControlFlow::Continue(())
-    });
+            ControlFlow::Continue(())
+        },
+    );
     for (column, kind) in structure.columns.iter_mut().zip(column_types) {
         if let Some(kind) = kind.filter(|kind| *kind != ColumnType::Text) {
             column.kind = kind;

@@ -81,7 +81,7 @@ pub fn find_decimal_marks(
 ) -> Result<Vec<DecimalSeparator>> {
     // PostgreSQL and MySQL always write a point.
     if let Some(decimal) =
-        options.decimal.or((dialect.notation == FieldNotation::Escaped).then_some(Point))
+        options.decimal.or((dialect.notation == FieldNotation::PostgresText).then_some(Point))
     {
         return Ok(vec![decimal; columns.len()]);
     }

@@ -17,7 +17,7 @@ pub struct EarlierInputTables(Arc<Mutex<StructuresByPrefix>>);
 impl EarlierInputTables {
     /// Adds a structure. One of an earlier build is left out, because it does not identify its table.
     pub fn add(&self, structure: &TableStructure) {
-        let Some((length, hash)) = structure.first_row else { return };
+        let Some((length, hash)) = structure.first_row_fingerprint else { return };
         let mut tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let same_prefix_structures = tables.entry(length).or_default().entry(hash).or_default();
         if same_prefix_structures.iter().all(|other| other.options != structure.options) {

@@ -290,7 +290,7 @@ pub fn infer_column_types(
     notes: &mut Vec<String>,
 ) -> Result<Vec<Column>> {
     let known = options.known.types();
-    let is_dump = dialect.notation == FieldNotation::Escaped;
+    let is_dump = dialect.notation == FieldNotation::PostgresText;
     let reads_amounts = options.recognises_amounts() && !is_dump;
     let mut candidates = Vec::new();
     for (name, evidence) in names.iter().zip(evidence) {

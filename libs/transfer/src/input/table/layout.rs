@@ -64,7 +64,7 @@ fn remembered_layout(sample: TableSample<'_>, options: &TableOptions) -> Option<
     let options = TableOptions {
         format: options.format.or(earlier.format),
         separator: options.separator.or(earlier.separator),
-        header: options.header.or(earlier.header),
+        header_line: options.header_line.or(earlier.header_line),
         columns: earlier.columns.clone(),
         no_quotes: options.no_quotes || earlier.no_quotes,
         doubts: Default::default(),
@@ -79,7 +79,7 @@ fn remembered_layout(sample: TableSample<'_>, options: &TableOptions) -> Option<
             (layout.width..=layout.width + 1).contains(&row.cells.len())
                 && row.cells != earlier.columns
         });
-    (fits && layout.header_fields == earlier.heading).then_some(layout)
+    (fits && layout.header_fields == earlier.header_fields).then_some(layout)
 }
 
 /// Whether the columns of a file without a header can be numbered. They cannot if the stored fields have other names.
@@ -99,7 +99,7 @@ fn detect_layout(
 ) -> Result<Option<TableLayout>> {
     let is_copy = statement.is_some() || options.format == Some(InputFormat::Copy);
     let notation = match options.no_quotes {
-        _ if is_copy => FieldNotation::Escaped,
+        _ if is_copy => FieldNotation::PostgresText,
         true => FieldNotation::Plain,
         false => FieldNotation::Quoted,
     };
@@ -108,7 +108,8 @@ fn detect_layout(
     let excel_separator = parse_separator_line(line).filter(|_| !is_copy);
     let format_separator = (is_copy || options.format == Some(InputFormat::Tsv)).then_some(b'\t');
     let declared_separator = options.separator.or(excel_separator).or(format_separator);
-    let is_header_unspecified = !is_copy && options.header.is_none() && options.columns.is_empty();
+    let is_header_unspecified =
+        !is_copy && options.header_line.is_none() && options.columns.is_empty();
     let separators = if declared_separator.is_some() {
         declared_separator.as_slice()
     } else {
@@ -126,7 +127,7 @@ fn detect_layout(
             }
         });
     // Lines above the table say nothing about its separator.
-    let first_line = options.header.or(start.map(|start| start.line)).unwrap_or_default();
+    let first_line = options.header_line.or(start.map(|start| start.line)).unwrap_or_default();
     let last_preamble_line_end = memchr::memchr_iter(line_end, sample.text)
         .take(first_line.saturating_sub(sample.first_line) as usize)
         .last();
@@ -144,7 +145,7 @@ fn detect_layout(
     };
     let mut dialect = Dialect { separator, line_end, notation, skips_space: false };
     if notation == FieldNotation::Quoted && separator == b'\t' && has_null_marker(sample, dialect) {
-        dialect.notation = FieldNotation::Escaped;
+        dialect.notation = FieldNotation::PostgresText;
     }
     if let Some(start) = start.filter(|start| !start.has_header) {
         dialect.skips_space = table
@@ -179,20 +180,20 @@ fn detect_layout(
         let names = names.iter().map(|name| name.trim().to_owned());
         names.map(|name| Some(name).filter(|name| !name.is_empty())).collect::<Vec<_>>()
     });
-    if declared_names.is_none() && options.header == Some(0) {
+    if declared_names.is_none() && options.header_line == Some(0) {
         return Err(Error::invalid(format!(
             "{advice} is for a table without a header; name its columns with {COLUMNS_OPTION}",
             advice = HEADER_OPTION.with_value(0)
         )));
     }
-    if let (Some(names), None | Some(0)) = (&declared_names, options.header) {
+    if let (Some(names), None | Some(0)) = (&declared_names, options.header_line) {
         let mut rows = rest.rows(dialect).take(header::SAMPLE_ROW_COUNT).peekable();
-        dialect.skips_space = dialect.notation != FieldNotation::Escaped
+        dialect.skips_space = dialect.notation != FieldNotation::PostgresText
             && rows.peek().is_some()
             && rows.all(|row| has_space_after_separators(row.text, separator));
         let width = names.len();
         // The table may have a header nevertheless.
-        let may_have_header = statement.is_none() && options.header.is_none();
+        let may_have_header = statement.is_none() && options.header_line.is_none();
         let header =
             if may_have_header { find_row_with_names(names, rest, dialect)? } else { None };
         if may_have_header && header.is_none() {
@@ -211,12 +212,12 @@ fn detect_layout(
             table_end_offset: None,
         }));
     }
-    let section = if dialect.notation == FieldNotation::Escaped {
+    let section = if dialect.notation == FieldNotation::PostgresText {
         None
     } else {
         statement_sections::choose_section(sample, dialect, options)?
     };
-    let line = options.header.or(section.as_ref().map(|it| it.line)).or(start
+    let line = options.header_line.or(section.as_ref().map(|it| it.line)).or(start
         .filter(|start| start.has_preamble || start.column_count > 2)
         .map(|start| start.line));
     if line.is_none() && is_certainly_table && options.whole.is_some() {
@@ -224,7 +225,7 @@ fn detect_layout(
     }
     let mut found = header::find_header(rest, dialect, line)?;
     if found.as_ref().is_some_and(|header| header.has_space_after_separators)
-        && dialect.notation != FieldNotation::Escaped
+        && dialect.notation != FieldNotation::PostgresText
     {
         dialect.skips_space = true;
         found = header::find_header(rest, dialect, line)?;

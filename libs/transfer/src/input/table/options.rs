@@ -45,7 +45,7 @@ pub struct TableOptions {
     pub separator: Option<u8>,
     pub decimal: Option<DecimalSeparator>,
     /// The line of the header, if it is not the first row. 0 if there is none.
-    pub header: Option<u64>,
+    pub header_line: Option<u64>,
     pub columns: Vec<String>,
     pub no_quotes: bool,
     /// Types of columns in earlier files and in stored records.
@@ -76,7 +76,7 @@ impl TableOptions {
     /// The declared type of a column.
     pub fn declared_type_of(&self, name: &str) -> Option<ColumnType> {
         let find = |name: &str| self.types.iter().rev().find(|(field, _)| field == name);
-        let remembered_type = |name: &str| self.remembered.declared.get(name).copied();
+        let remembered_type = |name: &str| self.remembered.declared_types.get(name).copied();
         let named = find(name).or_else(|| find(ALL_OTHER_COLUMNS)).map(|(_, kind)| *kind);
         named.or_else(|| remembered_type(name)).or_else(|| remembered_type(ALL_OTHER_COLUMNS))
     }
@@ -104,14 +104,23 @@ impl TableOptions {
     /// Number of lines from which a table can begin. `None` if more rows are necessary to determine separator and types.
     pub fn lines_needed(&self) -> Option<usize> {
         let has_types = self.types.iter().any(|(field, _)| field == ALL_OTHER_COLUMNS);
-        let header = self.header.and_then(|line| usize::try_from(line).ok()).unwrap_or(1).max(1);
+        let header =
+            self.header_line.and_then(|line| usize::try_from(line).ok()).unwrap_or(1).max(1);
         (has_types && self.separator.is_some()).then_some(header)
     }
 
     /// The options as text, to find out whether an earlier import had the same.
     pub fn to_comparison_key(&self) -> String {
-        let TableOptions { format, types, separator, decimal, header, columns, no_quotes, .. } =
-            self;
+        let TableOptions {
+            format,
+            types,
+            separator,
+            decimal,
+            header_line: header,
+            columns,
+            no_quotes,
+            ..
+        } = self;
         format!("{:?}", (format, types, separator, decimal, header, columns, no_quotes))
     }
 
@@ -121,7 +130,7 @@ impl TableOptions {
             (!self.types.is_empty(), TYPES_OPTION),
             (self.separator.is_some(), SEPARATOR),
             (self.decimal.is_some(), DECIMAL),
-            (self.header.is_some(), HEADER_OPTION),
+            (self.header_line.is_some(), HEADER_OPTION),
             (!self.columns.is_empty(), COLUMNS_OPTION),
             (self.no_quotes, NO_QUOTES),
         ];

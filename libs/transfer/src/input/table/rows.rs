@@ -24,7 +24,8 @@ pub enum FieldNotation {
     /// Quotes are part of the values.
     Plain,
     /// The text format of PostgreSQL's `COPY`: a backslash begins a special character.
-    Escaped,
+    #[serde(rename = "Escaped")]
+    PostgresText,
 }
 
 /// The characters that separate rows and fields.
@@ -75,7 +76,7 @@ impl Dialect {
     /// Finds the end of the row at the beginning of `text`. After the end of the input, the last row needs no line end.
     pub fn find_row_boundary(self, text: &[u8], is_end_of_input: bool) -> RowBoundary {
         let line_end_offset = match self.notation {
-            FieldNotation::Escaped => pg_copy::unescaped_offsets(self.line_end, text).next(),
+            FieldNotation::PostgresText => pg_copy::unescaped_offsets(self.line_end, text).next(),
             FieldNotation::Quoted | FieldNotation::Plain => memchr(self.line_end, text),
         };
         let first_line = &text[..line_end_offset.unwrap_or(text.len())];
@@ -135,7 +136,7 @@ impl Dialect {
     /// The extent of a row whose line end is at `end`.
     fn complete_extent(self, text: &[u8], end: usize) -> RowBoundary {
         // MySQL does not escape a carriage return at the end of a value.
-        let padding_max = if self.notation == FieldNotation::Escaped { 1 } else { end };
+        let padding_max = if self.notation == FieldNotation::PostgresText { 1 } else { end };
         let last = text[..end].iter().rev().take(padding_max);
         let length = end - last.take_while(|byte| self.is_line_end_padding(**byte)).count();
         RowBoundary::Complete { length, next_offset: text.len().min(end + 1) }
@@ -300,7 +301,7 @@ impl RowSplitter {
 
     /// Splits a row, whose end was found with [`Dialect::find_row_boundary`].
     pub fn split(&mut self, row: &[u8]) -> Result<()> {
-        if self.dialect.notation == FieldNotation::Escaped {
+        if self.dialect.notation == FieldNotation::PostgresText {
             return pg_copy::split_row(row, self.dialect.separator, &mut self.fields);
         }
         let has_tab = self.dialect.is_blank_after_quote(b'\t') && memchr(b'\t', row).is_some();

@@ -124,14 +124,14 @@ pub fn choose_section(
     options: &TableOptions,
 ) -> Result<Option<TableSection>> {
     if !options.is_short_bank_statement(sample)
-        || (options.header.is_none() && !options.columns.is_empty())
+        || (options.header_line.is_none() && !options.columns.is_empty())
     {
         return Ok(None);
     }
     let mut sections = find_sections(sample, dialect);
     // The account and its period can be a small table above the records.
     if let [first, second] = &sections[..]
-        && options.header != Some(first.line)
+        && options.header_line != Some(first.line)
         && (first.row_count <= 1
             || (first.row_count <= PREAMBLE_ROWS_MAX && second.row_count > first.row_count))
         && (first.header_fields.len() < second.header_fields.len()
@@ -143,18 +143,25 @@ pub fn choose_section(
         && first.header_fields.iter().filter(|it| second.header_fields.contains(it)).count() * 2
             <= first.header_fields.len()
     {
-        return Ok(sections.pop().filter(|it| options.header.is_none_or(|line| line == it.line)));
+        return Ok(sections
+            .pop()
+            .filter(|it| options.header_line.is_none_or(|line| line == it.line)));
     }
     if sections.len() <= 1 {
         return Ok(sections.pop().filter(|it| {
-            it.end_offset < sample.text.len() && options.header.is_none_or(|line| line == it.line)
+            it.end_offset < sample.text.len()
+                && options.header_line.is_none_or(|line| line == it.line)
         }));
     }
-    if let Some(line) = options.header {
+    if let Some(line) = options.header_line {
         return Ok(sections.into_iter().find(|it| it.line == line));
     }
     let is_remembered = |it: &TableSection| {
-        options.remembered.layout.as_ref().is_some_and(|layout| layout.heading == it.header_fields)
+        options
+            .remembered
+            .layout
+            .as_ref()
+            .is_some_and(|layout| layout.header_fields == it.header_fields)
     };
     if sections.iter().filter(|it| is_remembered(it)).count() == 1 {
         return Ok(sections.into_iter().find(is_remembered));

@@ -30,32 +30,34 @@ pub struct TableStructure {
     pub dialect: Dialect,
     pub columns: Vec<Column>,
     /// Number of fields in the header, including empty ones at its end.
-    pub width: usize,
+    #[serde(rename = "width")]
+    pub header_width: usize,
     /// Length of the text before the first row.
-    pub start: usize,
+    #[serde(rename = "start")]
+    pub first_row_offset: usize,
     /// Hash of this text.
     beginning: u64,
     /// The number of fields that a row can lack at its end.
-    #[serde(default)]
-    pub(super) optional: usize,
+    #[serde(rename = "optional", default)]
+    pub(super) optional_field_count: usize,
     /// Length of the text up to the end of the table, if the file has other tables.
-    #[serde(default)]
-    pub end: Option<usize>,
+    #[serde(rename = "end", default)]
+    pub end_offset: Option<usize>,
     /// The line of the header.
     #[serde(skip)]
-    pub header: Option<u64>,
+    pub header_line: Option<u64>,
     /// Empty with a state file, because a growing file can continue a row that is stored already.
     #[serde(skip)]
     pub(super) continuations: BTreeMap<u64, Vec<ContinuationRow>>,
     /// The options for tables.
     pub(super) options: String,
     /// Length and hash of the text up to the end of the first row. They identify the table under any name.
-    #[serde(default)]
-    pub(super) first_row: Option<(usize, u64)>,
+    #[serde(rename = "first_row", default)]
+    pub(super) first_row_fingerprint: Option<(usize, u64)>,
     /// The fields of the header, to find it again in joined files. `None` in the state files of earlier builds, whose rows
     /// must be read as before.
-    #[serde(default)]
-    pub heading: Option<Vec<String>>,
+    #[serde(rename = "heading", default)]
+    pub header_fields: Option<Vec<String>>,
     #[serde(default)]
     pub(super) summaries: SummaryRows,
     /// Whether invalid bytes are stored as text. False in the state files of earlier builds.
@@ -91,9 +93,10 @@ impl TableStructure {
         let earlier: Vec<TableStructure> =
             by_file_name.cloned().into_iter().chain(by_content).collect();
         if let Some(same) = earlier.iter().find(|it| it.options == options.to_comparison_key()) {
-            let first_row = first_row_fingerprint(sample, same.start, same.dialect, statement);
+            let first_row =
+                first_row_fingerprint(sample, same.first_row_offset, same.dialect, statement);
             return Ok(Some(TableStructure {
-                first_row,
+                first_row_fingerprint: first_row,
                 has_other_options: false,
                 ..same.clone()
             }));
@@ -162,7 +165,7 @@ impl TableStructure {
                 names.join(", ")
             )));
         }
-        if let Some(line) = header_line.filter(|line| *line > 1 && options.header.is_none()) {
+        if let Some(line) = header_line.filter(|line| *line > 1 && options.header_line.is_none()) {
             notes.push(format!(
                 "the names of the columns are in line {line}, and everything above it is left out"
             ));
@@ -200,8 +203,8 @@ impl TableStructure {
         let columns =
             infer_column_types(names, &evidence, dialect, preamble_decimal, options, types, notes)?;
         let has_only_text_columns = columns.iter().all(|column| column.kind == ColumnType::Text);
-        if dialect.notation == FieldNotation::Escaped
-            && options.header.is_none()
+        if dialect.notation == FieldNotation::PostgresText
+            && options.header_line.is_none()
             && has_only_text_columns
         {
             // With a number in the first row, the header was refused before. Numbers below a name prove the header.
@@ -244,17 +247,17 @@ impl TableStructure {
         });
         Ok(Some(TableStructure {
             dialect,
-            optional: optional_field_count,
-            end,
-            header: header_line,
+            optional_field_count: optional_field_count,
+            end_offset: end,
+            header_line: header_line,
             continuations,
             columns,
-            width,
-            start,
+            header_width: width,
+            first_row_offset: start,
             beginning: hash_table_prefix(&sample.text[..start], statement),
             options: options.to_comparison_key(),
-            first_row: first_row_fingerprint(sample, start, dialect, statement),
-            heading: Some(header_fields),
+            first_row_fingerprint: first_row_fingerprint(sample, start, dialect, statement),
+            header_fields: Some(header_fields),
             summaries,
             escapes: true,
             is_day_first,
@@ -271,7 +274,8 @@ impl TableStructure {
 
     /// Whether the structure was determined for this table.
     fn matches_sample(&self, sample: TableSample<'_>, statement: Option<&CopyStatement>) -> bool {
-        let (length, expected) = self.first_row.unwrap_or((self.start, self.beginning));
+        let (length, expected) =
+            self.first_row_fingerprint.unwrap_or((self.first_row_offset, self.beginning));
         sample.text.get(..length).is_some_and(|text| hash_table_prefix(text, statement) == expected)
     }
 }

@@ -104,7 +104,7 @@ pub fn survey_columns(
     let mut counts = RowCounts::default();
     let workers = Workers::for_host(&Host::real());
     let has_summaries =
-        options.recognises_amounts() && table.dialect.notation != FieldNotation::Escaped;
+        options.recognises_amounts() && table.dialect.notation != FieldNotation::PostgresText;
     let mut summaries = match has_summaries {
         true => SummaryRows::from_first_rows(sample, table),
         false => SummaryRows::default(),
@@ -163,7 +163,7 @@ impl TableShape<'_> {
         surveys: &[ColumnSurvey],
         summaries: &SummaryRows,
     ) -> SplitRows {
-        let is_escaped = self.dialect.notation == FieldNotation::Escaped;
+        let is_escaped = self.dialect.notation == FieldNotation::PostgresText;
         let needed: Vec<usize> = (0..surveys.len())
             .filter(|column_index| surveys[*column_index].needs_values())
             .collect();

@@ -215,7 +215,7 @@ fn options_replace_what_cannot_be_detected() {
     let columns = vec!["id".to_owned(), "name".to_owned()];
     let options = TableOptions { columns, ..TableOptions::default() };
     assert_eq!(read("id,name\n1,a\n", 9, &options).unwrap().len(), 1);
-    let options = TableOptions { header: Some(2), ..TableOptions::default() };
+    let options = TableOptions { header_line: Some(2), ..TableOptions::default() };
     let rows = read("from,to\n2024,2025\n1,2\n", 1000, &options).unwrap();
     assert_eq!(rows, [(3, Ok(json!({ "2024": 1, "2025": 2 })))]);
     let options = TableOptions { format: Some(InputFormat::Csv), ..TableOptions::default() };

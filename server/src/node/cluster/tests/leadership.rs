@@ -51,7 +51,7 @@ fn a_change_that_was_already_made_is_confirmed() {
         app.db.create_collection("events", options).map(drop)
     };
     let create = || async {
-        let (created, write_permit) = write_tracking::track_writes(app.call(create)).await;
+        let (created, write_permit) = write_tracking::track_writes(app.run_blocking(create)).await;
         created.unwrap();
         write_permit
     };
@@ -104,7 +104,7 @@ fn a_stored_schema_and_an_existing_index_are_confirmed_by_the_other_nodes() {
         node.runtime.block_on(async {
             cluster.leader().await.unwrap();
             let create = |app: &App| app.db.create_collection("events", Default::default());
-            context.app.call(create).await.unwrap();
+            context.app.run_blocking(create).await.unwrap();
             let handler = |request| routes.clone().oneshot(request).map(Result::unwrap);
             let first = serve_on_leader(&cluster, Protocol::Http, request(), handler).await;
             assert!(first.status().is_success(), "{first:?}");

@@ -40,7 +40,7 @@ enum Comparison {
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     reading: Reading,
-    batch: usize,
+    batch_size: usize,
     batch_count: u64,
 }
 
@@ -100,13 +100,13 @@ impl Scenario {
     fn import(&self, paths: &[PathBuf], options: &ImportOptions, attempt: Attempt) -> bool {
         let collection = self.bank.db.collection("bank");
         let stored_count = collection.count().unwrap_or_default();
-        let record_count = attempt.batch_count.saturating_mul(attempt.batch as u64);
+        let record_count = attempt.batch_count.saturating_mul(attempt.batch_size as u64);
         let observer = CancellingObserver {
             collection,
             record_count: record_count.saturating_add(stored_count),
         };
         let mut options = ImportOptions {
-            batch: attempt.batch,
+            batch: attempt.batch_size,
             observer: Some(Arc::new(observer)),
             ..options.clone()
         };
@@ -149,7 +149,8 @@ fn readings() -> impl Strategy<Value = Reading> {
 }
 
 fn attempts() -> impl Strategy<Value = Vec<Attempt>> {
-    let attempt = |(reading, batch, batch_count)| Attempt { reading, batch, batch_count };
+    let attempt =
+        |(reading, batch, batch_count)| Attempt { reading, batch_size: batch, batch_count };
     prop::collection::vec((readings(), 1..9_usize, 1..12_u64).prop_map(attempt), 0..4)
 }
 
@@ -159,7 +160,7 @@ fn layouts() -> impl Strategy<Value = Layout> {
 }
 
 fn complete(reading: Reading) -> Attempt {
-    Attempt { reading, batch: 1000, batch_count: u64::MAX }
+    Attempt { reading, batch_size: 1000, batch_count: u64::MAX }
 }
 
 proptest! {

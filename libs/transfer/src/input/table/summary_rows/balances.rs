@@ -189,8 +189,8 @@ impl SummaryRows {
             }
         }
         let names = table.column_names();
-        self.footer.extend(balances_by_row_type(&dated));
-        self.footer.extend(match names.iter().any(|it| is_balance_column_name(it)) {
+        self.footer_hashes.extend(balances_by_row_type(&dated));
+        self.footer_hashes.extend(match names.iter().any(|it| is_balance_column_name(it)) {
             true => balances_in_own_column(&dated, &names),
             false => [
                 balances_among_amounts(&dated, &names),
@@ -200,7 +200,7 @@ impl SummaryRows {
         });
         self.find_opening_balances(&dated, &names);
         let is_doubtful = |row: &&DatedRow| {
-            !self.footer.contains(&row.hash)
+            !self.footer_hashes.contains(&row.hash)
                 && balance_label(&row.cells).is_some_and(|label| {
                     self.daily_balance.as_ref().is_none_or(|it| it.label != *label)
                 })

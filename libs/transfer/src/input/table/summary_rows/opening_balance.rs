@@ -97,14 +97,14 @@ impl SummaryRows {
             rows.iter().rev().take_while(|row| opening_balance_label(row).is_some()).count();
         for (row_index, row) in rows.iter().enumerate() {
             let Some(label) = opening_balance_label(row) else { continue };
-            if self.footer.contains(&row.hash)
+            if self.footer_hashes.contains(&row.hash)
                 || absolute_numbers(row, column_names, false).is_empty()
             {
                 continue;
             }
             let is_at_edge = row_index < leading || row_index + trailing >= rows.len();
             if is_at_edge && !may_be_payment(row, label, column_names, &table) {
-                self.footer.push(row.hash);
+                self.footer_hashes.push(row.hash);
                 let date = self.date_column.and_then(|column_index| row.cells.get(column_index));
                 self.is_day_first =
                     self.is_day_first.or(date.and_then(|it| is_day_first(it.as_bytes())));
