@@ -160,7 +160,7 @@ fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> Co
             return Err(Error::new(Code::NotFound, detail).into());
         }
     };
-    if !removed.recorded {
+    if !removed.is_end_recorded {
         let message = "this database does not have the history of the slot, so its end is not recorded; \
                         in the one that has it, follow reports a gap";
         print_note(output.format(), message);
@@ -208,7 +208,15 @@ impl CompareCommand {
             })
         })?;
         // Neither pending rows nor tables that are not followed were compared.
-        let Comparison { rows, tables, differences, erased, pending, unfollowed, .. } = totals;
+        let Comparison {
+            rows,
+            tables,
+            differences,
+            erased,
+            pending_rows: pending,
+            unfollowed_tables: unfollowed,
+            ..
+        } = totals;
         if erased > 0 {
             print_note(
                 format,
@@ -237,7 +245,7 @@ impl CompareCommand {
                 "rows differ from their history; find the cause, and then store them with blockdb follow --resync"
             }
         };
-        Err(CommandFailure::Alarm(Error::new(Code::IntegrityViolation, detail)))
+        Err(CommandFailure::AlarmWithAdvice(Error::new(Code::IntegrityViolation, detail)))
     }
 }
 

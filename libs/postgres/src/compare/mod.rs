@@ -79,9 +79,11 @@ pub struct Comparison {
     /// Rows that were not compared, or only in part, because their revisions are erased.
     pub erased: u64,
     /// Rows that were not compared, because no follower runs and their changes are still in the slot.
-    pub pending: u64,
+    #[serde(rename = "pending")]
+    pub pending_rows: u64,
     /// Selected tables that are not followed now. They were not compared.
-    pub unfollowed: u64,
+    #[serde(rename = "unfollowed")]
+    pub unfollowed_tables: u64,
 }
 
 /// Calls `report` for each row that differs from its history, in the order of tables and keys. Without tables in
@@ -142,7 +144,7 @@ fn compare_with_snapshot(
     let mut totals = Comparison {
         lsn: snapshot.lsn.to_string(),
         tables: tables.len() as u64,
-        unfollowed: unfollowed_reasons.len() as u64,
+        unfollowed_tables: unfollowed_reasons.len() as u64,
         ..Default::default()
     };
     for ((followed, log_size), described) in tables.iter().zip(&snapshot.tables) {
@@ -162,7 +164,7 @@ fn compare_with_snapshot(
                     progress.update_status(|status| status.rows_copied = totals.rows);
                 }
                 if backlog.contains(described.table.oid, &pair.key) {
-                    totals.pending += 1;
+                    totals.pending_rows += 1;
                     return Ok(());
                 }
                 let row = pair.row.as_ref().filter(|_| pair.record.is_none());
@@ -175,7 +177,11 @@ fn compare_with_snapshot(
                 // Erasures in the table's previous collections still apply.
                 match history.compare_row(pair, &mut totals.erased) {
                     Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
-                        if target_collection::has_erased(&db, &followed.predecessors, &key)? =>
+                        if target_collection::has_erased(
+                            &db,
+                            &followed.previous_collections,
+                            &key,
+                        )? =>
                     {
                         totals.erased += 1
                     }
@@ -269,9 +275,9 @@ impl ComparisonPoint {
         };
         let is_copying = |source: &SourceState| {
             !has_unrecorded_gap
-                && source
-                    .active_tables()
-                    .any(|it| it.rows != RowSyncState::Current && names.contains(&it.table.name))
+                && source.active_tables().any(|it| {
+                    it.sync_state != RowSyncState::Current && names.contains(&it.table.name)
+                })
         };
         if is_copying(source) {
             return wait_or_fail(conn);
@@ -286,8 +292,8 @@ impl ComparisonPoint {
                     return wait_or_fail(conn);
                 }
                 // Attribute numbers of columns are valid only for the earlier table.
-                followed.excluded_numbers.clear();
-            } else if followed.rows != RowSyncState::Current
+                followed.excluded_attribute_numbers.clear();
+            } else if followed.sync_state != RowSyncState::Current
                 || followed.definition_change(&described.table) == DefinitionChange::AffectsRows
             {
                 if !has_unrecorded_gap {
@@ -323,7 +329,7 @@ impl ComparisonPoint {
             // of an earlier version does not report how far it has caught up, and its journal has no coverage.
             let is_checked = !is_running
                 || !journal.position.has_coverage
-                || journal.position.checked_us >= Some(requested_at_us);
+                || journal.position.caught_up_us >= Some(requested_at_us);
             let backlog = if is_checked
                 && journal.source.identity == server.identity
                 && journal.position.lsn >= Some(snapshot.lsn)
@@ -411,7 +417,7 @@ fn describe_unfollowed_tables(
             described.is_table && !found.iter().any(|it| it.table.has_partition(oid));
         let is_followed =
             source.active_tables().any(|it| it.table.oid == oid || it.table.name == name);
-        let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
+        let is_skipped = source.excluded_tables.iter().any(|it| it.0 == name || it.1 == oid)
             || source.exclusions.iter().any(|it| it.excludes_whole_table(&name));
         let is_new = has_own_rows && listed.contains(&name) && !is_followed && !is_skipped;
         let new_table_reason = is_new

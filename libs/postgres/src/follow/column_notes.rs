@@ -77,7 +77,7 @@ pub(super) fn omitted_column_notes(
     table: &Table,
 ) -> impl Iterator<Item = String> {
     table.columns.iter().filter_map(|column| {
-        let reason = match column.is_sent {
+        let reason = match column.is_in_stream {
             _ if followed.is_excluded(column) => "it is excluded",
             false => "PostgreSQL does not send this generated column",
             true => {

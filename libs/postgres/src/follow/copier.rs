@@ -266,7 +266,7 @@ impl Copier<'_> {
         change.insert("time", Timestamp::from_micros(time_us));
         let last_key = rows.last().filter(|_| !is_last).map(|row| {
             let cells = |name| columns.iter().zip(row).filter(move |(it, _)| it.name == name);
-            let key = table.order.iter().flat_map(|(name, _)| cells(name.as_str()));
+            let key = table.key_index_columns.iter().flat_map(|(name, _)| cells(name.as_str()));
             key.map(|(_, cell)| {
                 String::from_utf8_lossy(cell.as_deref().unwrap_or_default()).into_owned()
             })
@@ -301,15 +301,20 @@ fn range_query(
     limit: usize,
 ) -> String {
     let names: Vec<String> = columns.iter().map(|column| quote_identifier(&column.name)).collect();
-    let key: Vec<String> = table.order.iter().map(|(name, _)| quote_identifier(name)).collect();
+    let key: Vec<String> =
+        table.key_index_columns.iter().map(|(name, _)| quote_identifier(name)).collect();
     let operator = |index: usize, sign: &str| {
-        format!("OPERATOR({}.{sign})", quote_identifier(&table.order[index].1))
+        format!("OPERATOR({}.{sign})", quote_identifier(&table.key_index_columns[index].1))
     };
     let condition = last_key.map_or_else(
         || "true".to_owned(),
         |last_key| {
             let values: Vec<String> = last_key.iter().map(|value| quote_literal(value)).collect();
-            if table.order.iter().all(|(_, schema)| *schema == table.order[0].1) {
+            if table
+                .key_index_columns
+                .iter()
+                .all(|(_, schema)| *schema == table.key_index_columns[0].1)
+            {
                 return format!(
                     "({}) {} ({})",
                     key.join(", "),

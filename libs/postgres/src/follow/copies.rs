@@ -61,20 +61,21 @@ impl ActiveCopies {
     /// Continues with the copies of the journal.
     pub fn resume(&mut self, journal: &Journal<'_>) -> Result<()> {
         let mut previous_states = std::mem::take(&mut self.0);
-        for (followed, copy) in journal.source.active_tables().filter_map(|it| Some((it, it.copy?)))
+        for (followed, copy) in
+            journal.source.active_tables().filter_map(|it| Some((it, it.running_copy?)))
         {
             // A copy is identified by the stream position at which it began.
             let state = match previous_states
                 .remove(&followed.collection)
-                .filter(|it| it.cursor.copy == copy.lsn)
+                .filter(|it| it.cursor.copy_start_lsn == copy.start_lsn)
             {
                 Some(state) => FolderCopyKind { is_truncated: false, ..state },
                 None => {
-                    let cursor = journal.cursor(followed, copy.lsn)?;
+                    let cursor = journal.cursor(followed, copy.start_lsn)?;
                     FolderCopyKind {
-                        is_bitmap_complete: cursor.after.is_none(),
+                        is_bitmap_complete: cursor.last_key.is_none(),
                         cursor,
-                        seen_bitmap: vec![0; copy.size.div_ceil(64) as usize],
+                        seen_bitmap: vec![0; copy.start_size.div_ceil(64) as usize],
                         has_erased_keys: false,
                         sweep: None,
                         deleted_personal_keys: HashSet::new(),
@@ -90,7 +91,7 @@ impl ActiveCopies {
     }
 
     pub fn get_mut(&mut self, followed: &FollowedTable) -> Option<&mut FolderCopyKind> {
-        followed.copy.and_then(|_| self.0.get_mut(&followed.collection))
+        followed.running_copy.and_then(|_| self.0.get_mut(&followed.collection))
     }
 
     /// Whether the large value of `column` in the record `seq` is still that of the row.
@@ -100,15 +101,15 @@ impl ActiveCopies {
         seq: u64,
         column: &str,
     ) -> bool {
-        let is_stale =
-            followed.rows == RowSyncState::AfterGap || followed.stale_columns.contains(column);
+        let is_stale = followed.sync_state == RowSyncState::AfterGap
+            || followed.stale_columns.contains(column);
         !is_stale || self.has_copy_reached(followed, seq)
     }
 
     /// Whether the record `seq` is newer than the running copy, or was compared by it.
     pub fn has_copy_reached(&self, followed: &FollowedTable, seq: u64) -> bool {
-        let running = followed.copy.zip(self.0.get(&followed.collection));
-        running.is_some_and(|(copy, state)| seq >= copy.size || state.has_seen(seq))
+        let running = followed.running_copy.zip(self.0.get(&followed.collection));
+        running.is_some_and(|(copy, state)| seq >= copy.start_size || state.has_seen(seq))
     }
 
     /// A table whose sweep is not complete.
@@ -116,7 +117,7 @@ impl ActiveCopies {
         let is_sweeping = |it: &FollowedTable| {
             self.0.get(&it.collection).is_some_and(FolderCopyKind::is_deleting_stale_records)
         };
-        journal.source.tables.iter().position(|it| it.copy.is_some() && is_sweeping(it))
+        journal.source.tables.iter().position(|it| it.running_copy.is_some() && is_sweeping(it))
     }
 
     /// Stores a range. Returns true if the table must be read again from its beginning.
@@ -127,7 +128,7 @@ impl ActiveCopies {
         range: CopiedRange,
     ) -> Result<bool> {
         let followed = journal.source.tables[range.table_index].clone();
-        let Some((copy, state)) = followed.copy.zip(self.get_mut(&followed)) else {
+        let Some((copy, state)) = followed.running_copy.zip(self.get_mut(&followed)) else {
             return Ok(false);
         };
         let read_at = range.change_metadata.get("time").and_then(Value::as_timestamp);
@@ -146,14 +147,14 @@ impl ActiveCopies {
                 )?;
             }
             let cursor = CopyCursor {
-                copy: copy.lsn,
-                after: range.last_key.clone(),
+                copy_start_lsn: copy.start_lsn,
+                last_key: range.last_key.clone(),
                 rows: state.cursor.rows + range.rows.len() as u64,
                 revisions: state.cursor.revisions + revisions.len() as u64,
                 completions: state.cursor.completions + completion_count,
             };
             // The last range leaves the stored cursor as it is, so that an interruption repeats only that range.
-            let cursor_update = cursor.after.is_some().then_some((range.table_index, &cursor));
+            let cursor_update = cursor.last_key.is_some().then_some((range.table_index, &cursor));
             match journal.store_revisions(revisions, journal.position, cursor_update) {
                 // A key that seemed new can be an erased one.
                 Err(error) if error.code() == Code::Conflict && !state.has_erased_keys => {
@@ -167,8 +168,8 @@ impl ActiveCopies {
         if range.last_key.is_some() {
             return Ok(false);
         }
-        let needs_bitmap = copy.sweeps || !followed.stale_columns.is_empty();
-        if copy.repeats || (needs_bitmap && !state.is_bitmap_complete) {
+        let needs_bitmap = copy.may_have_orphans || !followed.stale_columns.is_empty();
+        if copy.needs_another_pass || (needs_bitmap && !state.is_bitmap_complete) {
             state.is_bitmap_complete = true;
             state.cursor.rows = 0;
             journal.store_revisions(
@@ -177,12 +178,12 @@ impl ActiveCopies {
                 Some((range.table_index, &state.cursor)),
             )?;
             journal.amend_table(range.table_index, |it| {
-                it.copy = Some(TableCopy { repeats: false, ..copy });
+                it.running_copy = Some(TableCopy { needs_another_pass: false, ..copy });
                 Vec::new()
             })?;
             return Ok(true);
         }
-        if copy.sweeps {
+        if copy.may_have_orphans {
             let mut change = range.change_metadata;
             change.insert("ended", true);
             state.sweep =
@@ -200,7 +201,9 @@ impl ActiveCopies {
         table_index: usize,
     ) -> Result<()> {
         let followed = journal.source.tables[table_index].clone();
-        let Some((copy, state)) = followed.copy.zip(self.get_mut(&followed)) else { return Ok(()) };
+        let Some((copy, state)) = followed.running_copy.zip(self.get_mut(&followed)) else {
+            return Ok(());
+        };
         // After a failure the sweep is gone, and the table is read again.
         let Some((mut pager, mut change)) = state.sweep.take() else { return Ok(()) };
         change.insert("time", state.source_time);
@@ -215,7 +218,7 @@ impl ActiveCopies {
                 pager.next_if(|_| true)?
         {
             examined_count += 1;
-            if seq < copy.size && !state.has_seen(seq) {
+            if seq < copy.start_size && !state.has_seen(seq) {
                 let fields = key_fields(&last_document.try_to_object()?, &followed.table.key);
                 revisions.push(PendingRevision {
                     table_index,
@@ -262,7 +265,7 @@ impl FolderCopyKind {
         let mut completion_count = 0;
         for ((key, row), record) in range.rows.iter().zip(records) {
             let expected_revision = Some(record.as_ref().map_or(0, |record| record.revision));
-            let was_erased = || has_erased(db, &followed.predecessors, key);
+            let was_erased = || has_erased(db, &followed.previous_collections, key);
             let has_former_erased_key = || match followed.former_keys.is_empty() {
                 true => Ok(false),
                 false => is_erased_under_former_key(&collection, followed, &row.try_to_object()?),
@@ -277,14 +280,14 @@ impl FolderCopyKind {
             let document = match record {
                 _ if !is_stored_under_new_key && has_former_erased_key()? => None,
                 None => (!self.is_erased(db, followed, key)?).then(|| row.clone()),
-                Some(record) if record.seq >= copy.size && copy.repeats => None,
-                Some(record) if record.seq >= copy.size => {
+                Some(record) if record.seq >= copy.start_size && copy.needs_another_pass => None,
+                Some(record) if record.seq >= copy.start_size => {
                     let completed =
                         fill_missing_columns(&record.document, row, &range.change_metadata)?;
                     completion_count += u64::from(completed.is_some());
                     completed
                 }
-                Some(_) if followed.has_other_rows && was_erased()? => None,
+                Some(_) if followed.has_rows_of_previous_table && was_erased()? => None,
                 Some(record) if record.document.get(ENDED)?.is_some() => {
                     let has_reappeared = is_deletion_of_erased_row(&collection, &record)?;
                     self.reappeared_row_count += u64::from(has_reappeared);
@@ -305,7 +308,7 @@ impl FolderCopyKind {
                     }
                     // After a gap, a user can have made the difference.
                     let is_migrated = |column: &str| {
-                        followed.rows != RowSyncState::AfterGap
+                        followed.sync_state != RowSyncState::AfterGap
                             && migration::is_column_awaiting_copy(followed, &stored, column)
                     };
                     (differs || is_completed)
@@ -337,13 +340,13 @@ impl FolderCopyKind {
         // Such a collection does not know its erased keys. But if it has received all keys, only an erasure explains one
         // that it lacks.
         if followed.has_personal_keys
-            && (followed.rows == RowSyncState::OtherColumns
+            && (followed.sync_state == RowSyncState::NonKeyColumnsChanged
                 || self.deleted_personal_keys.contains(key))
         {
             return Ok(true);
         }
         let own_collection = self.has_erased_keys.then_some(&followed.collection);
-        has_erased(db, own_collection.into_iter().chain(&followed.predecessors), key)
+        has_erased(db, own_collection.into_iter().chain(&followed.previous_collections), key)
     }
 
     fn finish(
@@ -358,13 +361,13 @@ impl FolderCopyKind {
             let reason = format!("a requested copy has found rows that differ: {differences}");
             // The changes that it has found can be of any earlier time.
             let gap = JournalEvent::gap(followed, &reason, None);
-            let gap = (followed.is_audited && differences > 0).then_some(gap);
-            followed.rows = RowSyncState::Current;
-            followed.copy = None;
-            followed.is_audited = false;
+            let gap = (followed.is_resync_only && differences > 0).then_some(gap);
+            followed.sync_state = RowSyncState::Current;
+            followed.running_copy = None;
+            followed.is_resync_only = false;
             followed.stale_columns.clear();
-            followed.filled_columns.clear();
-            followed.has_other_rows = false;
+            followed.columns_to_backfill.clear();
+            followed.has_rows_of_previous_table = false;
             let event =
                 JournalEvent::for_table("snapshot", followed).with_field("rows", rows as i64);
             let event = event.with_field("time", self.source_time);

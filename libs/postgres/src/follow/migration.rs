@@ -67,8 +67,9 @@ impl PendingMigration {
                         .then(|| stream_column.name.clone()),
                 );
                 // A column that is added and converted has only the file of its table as a trace.
-                let is_rewritten =
-                    current.is_none_or(|current_table| current_table.file != journal_table.file);
+                let is_rewritten = current.is_none_or(|current_table| {
+                    current_table.relfilenode != journal_table.relfilenode
+                });
                 migration.converted_columns.extend(
                     (is_rewritten || replaced_column_names.contains(&stream_column.name))
                         .then(|| stream_column.name.clone()),
@@ -119,7 +120,7 @@ pub(super) fn is_column_awaiting_copy(
 ) -> bool {
     // Until the copy has ended, stored rows can have outdated `stale_columns`, and lack the `filled_columns`.
     followed.stale_columns.contains(column)
-        || followed.filled_columns.contains(column) && !previous.contains(column)
+        || followed.columns_to_backfill.contains(column) && !previous.contains(column)
 }
 
 /// The revision `row` with the list of its migrated columns: those that differ from `previous` if a migration `has_changed` them, and

@@ -218,7 +218,8 @@ pub struct RemovalReport {
     /// The publication.
     pub publication: bool,
     /// Whether the database has the history of this slot, and has recorded its end.
-    pub recorded: bool,
+    #[serde(rename = "recorded")]
+    pub is_end_recorded: bool,
 }
 
 /// Removes the slot and the publication, so that PostgreSQL keeps no more WAL for them. The history stays, and its journal
@@ -266,6 +267,6 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<RemovalReport> {
     Ok(RemovalReport {
         slot: was_slot_removed,
         publication: has_publication,
-        recorded: is_end_recorded,
+        is_end_recorded: is_end_recorded,
     })
 }

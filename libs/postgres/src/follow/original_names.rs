@@ -78,11 +78,11 @@ impl OriginalColumnNames {
     }
 
     pub fn apply(&self, followed: &mut FollowedTable) {
-        followed.has_passing_exclusion |= self.has_lost_excluded_name;
+        followed.had_transient_excluded_column |= self.has_lost_excluded_name;
         followed.renames.extend(self.renames.iter().cloned());
         for column in &self.possibly_excluded_columns {
             followed.excluded_names.insert(column.name.clone());
-            if followed.excluded_numbers.insert(column.number) {
+            if followed.excluded_attribute_numbers.insert(column.number) {
                 followed.excluded_since.push((column.number, self.commit_lsn));
             }
         }
@@ -93,7 +93,7 @@ impl OriginalColumnNames {
 /// before a column can have moved it by one position.
 fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> Vec<&'t Column> {
     let known_column_number_max =
-        known.last_number.or(known.columns.last().map(|it| it.number)).unwrap_or(0);
+        known.last_attribute_number.or(known.columns.last().map(|it| it.number)).unwrap_or(0);
     let is_dropped = |number: &i16| {
         current.column(*number).is_none()
             && (*number > known_column_number_max || known.column(*number).is_some())
@@ -106,7 +106,7 @@ fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> 
             columns.push(column);
         }
         // A generated column enters the stream when it loses its expression.
-        first_position += usize::from(known.column(column.number).is_none_or(|it| it.is_sent));
+        first_position += usize::from(known.column(column.number).is_none_or(|it| it.is_in_stream));
     }
     columns
 }

@@ -56,7 +56,7 @@ impl CatalogSnapshot {
         Ok(found.len() != self.tables.len()
             || self.tables.iter().zip(&found).any(|(previous, current)| {
                 !previous.is_equivalent(current)
-                    || compares_files && previous.table.file != current.table.file
+                    || compares_files && previous.table.relfilenode != current.table.relfilenode
             })
             || Publication::read(conn, publication_name)? != self.publication)
     }
@@ -154,7 +154,7 @@ pub(super) fn prepare<'a>(
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
         let table_gap_reason = |previous_entry: &FollowedTable| {
-            match previous_entry.membership {
+            match previous_entry.publication_entry_oid {
             _ if journal.source.publication.is_none() => {
                 Some("the slot was removed on request".to_owned())
             }
@@ -173,7 +173,7 @@ pub(super) fn prepare<'a>(
         }
         };
         let gap = slot_gap.clone().or_else(|| table_gap_reason(previous_entry?));
-        match gap.filter(|_| followed.rows != RowSyncState::Absent) {
+        match gap.filter(|_| followed.sync_state != RowSyncState::NotCopied) {
             Some(reason) => {
                 changes
                     .notes
@@ -188,7 +188,7 @@ pub(super) fn prepare<'a>(
         let is_dropped = |name: &String| table.columns.iter().all(|it| it.name != *name);
         // A journal lacks `has_coverage` if a follower of such a version has written it last.
         if !journal.position.has_coverage && followed.former_names.iter().any(is_dropped) {
-            followed.request_copy(RowSyncState::OtherColumns);
+            followed.request_copy(RowSyncState::NonKeyColumnsChanged);
         }
         let is_new = |name: &&str| {
             previous_entry.is_none_or(|it| it.table.columns.iter().all(|old| old.name != *name))
@@ -200,7 +200,11 @@ pub(super) fn prepare<'a>(
             // The operator confirms a lookalike by naming it. Its entry begins with the name of its original.
             let is_original = |other: &Table| {
                 let prefix = format!("{},", other.name);
-                journal.source.twins.iter().any(|it| it.0 == table.oid && it.1.starts_with(&prefix))
+                journal
+                    .source
+                    .suspected_copies
+                    .iter()
+                    .any(|it| it.0 == table.oid && it.1.starts_with(&prefix))
             };
             let notes = marks.apply_to_new_columns(db, &followed, table, &new_columns, is_original);
             changes.notes.extend(notes?);
@@ -223,7 +227,7 @@ pub(super) fn prepare<'a>(
         }
         changes.report_table_changes(previous_entry, &followed, description, &selection.tables);
         let membership = publication.membership_oid(table.oid);
-        followed.membership = Some(
+        followed.publication_entry_oid = Some(
             membership
                 .ok_or_else(|| transient_error("a table was changed while it was published"))?,
         );
@@ -232,13 +236,13 @@ pub(super) fn prepare<'a>(
     }
     let source = SourceState {
         identity: catalog.server.identity.clone(),
-        publication: Some((publication.oid, publication.changed_by.clone())),
+        publication: Some((publication.oid, publication.last_change_xid.clone())),
         tables,
         timelines: replication.timelines,
         listed: settings.parse_table_list()?.listed_names(),
         exclusions: selection.exclusions,
-        skipped: selection.excluded_tables,
-        twins: selection.lookalike_tables,
+        excluded_tables: selection.excluded_tables,
+        suspected_copies: selection.lookalike_tables,
         unfollowed: selection.unfollowed,
     };
     changes.report_source_changes(&journal.source, &source);
@@ -270,7 +274,10 @@ fn inspect_source(
     let replication = ReplicationState::read(conn, &settings.address, &server, name.clone())?;
     let ReplicationState { slot, publication, .. } = &replication;
     let mut problems = server.replication_problems(u32::from(slot.is_none()));
-    if slot.as_ref().is_some_and(|slot| existing_journal.is_none() || !slot.is_suitable) {
+    if slot
+        .as_ref()
+        .is_some_and(|slot| existing_journal.is_none() || !slot.is_pgoutput_of_this_database)
+    {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \
              --name, or remove it with --remove, which causes a gap in that history"
@@ -456,8 +463,8 @@ impl ChangeReport {
                 entry.table.oid = 0;
             }
             entry.retired_at.get_or_insert(wal_end);
-            entry.copy = None;
-            if entry.membership.take().is_some() && successor.is_none() {
+            entry.running_copy = None;
+            if entry.publication_entry_oid.take().is_some() && successor.is_none() {
                 self.events.push(JournalEvent::for_table("table_removed", &entry));
                 let name = &entry.table.name;
                 self.notes

@@ -296,8 +296,11 @@ impl<'a> StreamReader<'a> {
                 .iter()
                 .any(|current_table| current_table.has_partition(partition_oid))
         };
-        if let Some((name, _)) =
-            self.source_state.skipped.iter().find(|it| it.1 == oid || root_has_partition(it.1))
+        if let Some((name, _)) = self
+            .source_state
+            .excluded_tables
+            .iter()
+            .find(|it| it.1 == oid || root_has_partition(it.1))
         {
             let error = Error::invalid(format!("the excluded table {name} was attached to it"));
             self.targets_by_oid.insert(root_oid, Some((table_index, Err(error))));
@@ -384,12 +387,12 @@ impl<'a> StreamReader<'a> {
         // would not cover that commit either.
         let precedes_catalog_check =
             self.last_commit_time_us < self.stream_state.completed_catalog_check().time_us;
-        let latest_possible_definition = if precedes_catalog_check && followed.membership.is_some()
-        {
-            Some(&self.catalog.description_of(followed).table)
-        } else {
-            current.as_ref()
-        };
+        let latest_possible_definition =
+            if precedes_catalog_check && followed.publication_entry_oid.is_some() {
+                Some(&self.catalog.description_of(followed).table)
+            } else {
+                current.as_ref()
+            };
         let migration = PendingMigration::from_relation(
             followed,
             latest_possible_definition,

@@ -46,7 +46,7 @@ pub(super) fn refresh_definitions(
     let PreparedSession { catalog, journal, .. } = prepared;
     let mut source = journal.source.clone();
     let mut events = Vec::new();
-    for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
+    for followed in source.tables.iter_mut().filter(|it| it.publication_entry_oid.is_some()) {
         let table = &catalog.description_of(followed).table;
         let since =
             since.filter(|_| followed.definition_change(table) == DefinitionChange::AffectsRows);
@@ -67,11 +67,16 @@ pub(super) fn refresh_definitions(
                 target_collection::acknowledged_size(follower.db, &followed.collection)?;
             // A sweep soft-deletes the records whose rows are gone. With `OtherColumns`, only columns outside of the key
             // have changed, so there are no such records.
-            let needs_sweep = has_records && followed.rows != RowSyncState::OtherColumns;
-            followed.copy =
-                Some(TableCopy { lsn, size: log_size, sweeps: needs_sweep, repeats: false });
-            if followed.rows == RowSyncState::Absent {
-                followed.rows = RowSyncState::Altered;
+            let needs_sweep =
+                has_records && followed.sync_state != RowSyncState::NonKeyColumnsChanged;
+            followed.running_copy = Some(TableCopy {
+                start_lsn: lsn,
+                start_size: log_size,
+                may_have_orphans: needs_sweep,
+                needs_another_pass: false,
+            });
+            if followed.sync_state == RowSyncState::NotCopied {
+                followed.sync_state = RowSyncState::KeysMayDiffer;
             }
         }
     }
@@ -81,7 +86,7 @@ pub(super) fn refresh_definitions(
         .lsn
         .is_none()
         .then_some(catalog.server.now_us));
-    let position = StreamPosition { lsn: Some(lsn), checked_us, ..journal.position };
+    let position = StreamPosition { lsn: Some(lsn), caught_up_us: checked_us, ..journal.position };
     journal.commit_source(source, position, events).map(|()| has_refreshed)
 }
 

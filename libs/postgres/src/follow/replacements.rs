@@ -110,7 +110,7 @@ impl<'a> Replacements<'a> {
                 || new.table.has_columns_of(&old.table)
                 || is_protected && old.table.has_similar_columns(&new.table)
         };
-        entry.membership.is_some()
+        entry.publication_entry_oid.is_some()
             && self.found.iter().find(|it| self.is_its_table(entry, it)).is_none_or(is_swapped)
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn detect_gap(
 ) -> Result<Option<String>> {
     let confirmed_lsn =
         Slot::read(conn, &follower.settings.slot_name())?.and_then(|slot| slot.confirmed);
-    let Some(last_commit_lsn) = position.commit.filter(|it| confirmed_lsn <= Some(*it)) else {
+    let Some(last_commit_lsn) = position.commit_lsn.filter(|it| confirmed_lsn <= Some(*it)) else {
         return Ok(None);
     };
     let mut stream = start_replication(follower, server, conn, last_commit_lsn)?;

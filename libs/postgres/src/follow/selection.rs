@@ -131,7 +131,7 @@ impl TableSelection {
             };
             if table.columns.iter().chain(&followed.table.columns).any(is_newly_excluded) {
                 // Asks for a new copy of the table.
-                followed.request_copy(RowSyncState::OtherColumns);
+                followed.request_copy(RowSyncState::NonKeyColumnsChanged);
             }
             let mut problems = described.problems.clone();
             problems.extend(storage_problems(&followed, table));
@@ -141,7 +141,7 @@ impl TableSelection {
                 permission_problems.extend(described.permission_problems.iter().cloned());
                 permission_problems.extend(read_permission_problem(&followed, described, server));
             }
-            if previous_entry.is_none_or(|it| it.membership.is_none())
+            if previous_entry.is_none_or(|it| it.publication_entry_oid.is_none())
                 && !table_list.names.contains(name)
                 && !is_related
             {
@@ -277,7 +277,8 @@ impl TableSelection {
         has_same_oids: bool,
         found: &[TableDescription],
     ) {
-        let earlier = known.skipped.iter().filter(|(name, _)| !table_list.names.contains(name));
+        let earlier =
+            known.excluded_tables.iter().filter(|(name, _)| !table_list.names.contains(name));
         self.excluded_tables = earlier
             .map(|(name, oid)| (name.clone(), if has_same_oids { *oid } else { 0 }))
             .collect();
@@ -412,16 +413,16 @@ fn build_journal_entry(
     let mut followed = match previous_entry {
         Some(previous_entry) if is_same_table(&previous_entry) => previous_entry.clone(),
         Some(previous_entry) => FollowedTable {
-            rows: previous_entry.rows,
+            sync_state: previous_entry.sync_state,
             excluded_names: previous_entry.excluded_names.clone(),
             excluded_patterns: previous_entry.excluded_patterns.clone(),
             aliases: previous_entry.aliases.clone(),
             former_names: previous_entry.former_names.clone(),
             renames: previous_entry.renames.clone(),
-            predecessors: previous_entry.predecessors.clone(),
+            previous_collections: previous_entry.previous_collections.clone(),
             has_personal_keys: previous_entry.has_personal_keys,
             // The records are still those of the table that had the collection before.
-            has_other_rows: true,
+            has_rows_of_previous_table: true,
             ..FollowedTable::new(table.clone(), collection)
         },
         None => FollowedTable::new(table.clone(), collection),
@@ -437,13 +438,15 @@ fn build_journal_entry(
     {
         followed.inherit_exclusions(entry);
         followed
-            .excluded_numbers
-            .extend(entry.excluded_numbers.iter().filter(|_| is_same_table(&entry)));
+            .excluded_attribute_numbers
+            .extend(entry.excluded_attribute_numbers.iter().filter(|_| is_same_table(&entry)));
         followed.renames.extend(entry.renames.iter().cloned());
         followed.has_personal_keys |= entry.has_personal_keys;
         // The marks of personal data and the erasures of the table's previous collections still apply.
-        let collections = entry.predecessors.iter().chain([&entry.collection]);
-        followed.predecessors.extend(collections.filter(|it| **it != followed.collection).cloned());
+        let collections = entry.previous_collections.iter().chain([&entry.collection]);
+        followed
+            .previous_collections
+            .extend(collections.filter(|it| **it != followed.collection).cloned());
     }
     for same_name_entry in
         known.tables.iter().filter(|it| previous_entry.is_none() && it.has_or_had_name(&table.name))

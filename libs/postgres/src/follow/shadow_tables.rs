@@ -23,8 +23,11 @@ pub(super) fn protect_copied_rows(
     source_tables: &[TableDescription],
     selection: &mut TableSelection,
 ) -> Result<()> {
-    let known_lookalikes =
-        journal.source.twins.iter().filter(|_| journal.source.identity == server.identity);
+    let known_lookalikes = journal
+        .source
+        .suspected_copies
+        .iter()
+        .filter(|_| journal.source.identity == server.identity);
     let mut excluded = Vec::from_iter(source_tables.iter().map(|it| &it.table));
     excluded.retain(|table| selection.is_excluded(table));
     // The operator has chosen to store a lookalike.
@@ -121,7 +124,7 @@ pub(super) fn protected_collections(
 
 /// Also counts the erasures in `predecessors`, the other collections that have had this table.
 fn has_erased_rows(journal: &Journal<'_>, entry: &FollowedTable) -> Result<bool> {
-    for name in entry.predecessors.iter().chain([&entry.collection]) {
+    for name in entry.previous_collections.iter().chain([&entry.collection]) {
         if describe_collection(journal.db, name)?.is_some()
             && !journal.db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty()
         {

@@ -93,7 +93,7 @@ fn request_snapshot(journal: &mut Journal<'_>) -> Result<()> {
     source
         .tables
         .iter_mut()
-        .filter(|it| it.membership.is_some())
+        .filter(|it| it.publication_entry_oid.is_some())
         .for_each(FollowedTable::request_resync_copy);
     journal.commit_source(source, journal.position, Vec::new())
 }

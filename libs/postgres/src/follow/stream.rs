@@ -118,7 +118,7 @@ pub(super) fn run_stream(
             tasks.push_back(CopyTask::new(
                 index,
                 followed_table,
-                copy_state.cursor.after.clone(),
+                copy_state.cursor.last_key.clone(),
                 follower.progress.now_us(),
             ));
         }

@@ -30,8 +30,9 @@ pub(super) fn adopt_upgraded_server(
         &server,
         follower.settings.slot_name(),
     )?;
-    let slot =
-        slot.filter(|it| it.is_suitable && !it.is_lost && it.confirmed >= journal.position.lsn);
+    let slot = slot.filter(|it| {
+        it.is_pgoutput_of_this_database && !it.is_lost && it.confirmed >= journal.position.lsn
+    });
     let (Some(slot), Some(publication)) = (slot, publication) else { return Ok(()) };
     let oids = journal.source.active_tables().map(|it| it.table.oid).collect();
     let found = TableSearch { oids, ..TableSearch::default() }.run(conn, &server)?;
@@ -53,13 +54,13 @@ pub(super) fn adopt_upgraded_server(
     }
 
     let mut source = journal.source.clone();
-    for followed in source.tables.iter_mut().filter(|it| it.membership.is_some()) {
-        followed.membership = publication.membership_oid(followed.table.oid);
+    for followed in source.tables.iter_mut().filter(|it| it.publication_entry_oid.is_some()) {
+        followed.publication_entry_oid = publication.membership_oid(followed.table.oid);
         followed.request_resync_copy();
     }
     source.identity = server.identity;
     source.timelines = timelines;
-    source.publication = Some((publication.oid, publication.changed_by));
+    source.publication = Some((publication.oid, publication.last_change_xid));
     let position = StreamPosition { lsn: slot.confirmed, ..journal.position.without_slot() };
     let event =
         JournalEvent::new("upgrade").with_field("version", i64::from(conn.server_version()));

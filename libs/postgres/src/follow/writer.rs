@@ -105,7 +105,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             follower,
             stream_state: shared,
             reached_lsn: journal.position.lsn.unwrap_or_default(),
-            last_commit_lsn_and_time_us: (journal.position.commit, journal.position.time_us),
+            last_commit_lsn_and_time_us: (journal.position.commit_lsn, journal.position.time_us),
             erasures_by_table: HashMap::new(),
             migrations_by_table: HashMap::new(),
             watermark: CompletenessWatermark::default(),
@@ -261,7 +261,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                 let deletion = match deletion {
                     Some((key, _)) if self.is_erased_personal_key(table, &key)? => {
                         // While a copy runs, the row can also lack a record because the copy has not reached it.
-                        if self.journal.source.tables[table].rows == RowSyncState::Current {
+                        if self.journal.source.tables[table].sync_state == RowSyncState::Current {
                             self.record_skipped_change(table, time)?;
                         }
                         None
@@ -353,7 +353,8 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
                 })?;
                 // The catalog looks unchanged if the partition is gone already.
                 // Only a table with a `membership` in the publication is still followed.
-                self.must_restart |= self.journal.source.tables[table].membership.is_some();
+                self.must_restart |=
+                    self.journal.source.tables[table].publication_entry_oid.is_some();
             }
             StreamItem::Unstorable { table, reason, .. } => self.record_gap(table, &reason)?,
         }
@@ -363,7 +364,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
     /// Records that a change is not stored, and asks for a copy.
     fn record_gap(&mut self, table: usize, reason: &str) -> Result<()> {
         let followed = &self.journal.source.tables[table];
-        if followed.rows != RowSyncState::AfterGap || followed.copy.is_some() {
+        if followed.sync_state != RowSyncState::AfterGap || followed.running_copy.is_some() {
             let complete_until = self.journal.complete_until(None)?;
             let note = format!("recorded a gap in {}, because {reason}", followed.collection);
             self.amend_table(table, |followed| {
@@ -483,13 +484,13 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             );
         }
         // PostgreSQL's time up to which all commits are stored, and no migration has been missed.
-        let checked_us = self.journal.position.checked_us.max(self.watermark.time_us);
+        let checked_us = self.journal.position.caught_up_us.max(self.watermark.time_us);
         let position = StreamPosition {
             lsn: Some(self.reached_lsn),
             partial,
             time_us,
-            commit: commit_lsn,
-            checked_us,
+            commit_lsn: commit_lsn,
+            caught_up_us: checked_us,
             has_coverage: true,
         };
         self.erasures_by_table

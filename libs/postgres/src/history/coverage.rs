@@ -28,7 +28,7 @@ pub(super) fn update_coverage(
     for followed in source.newest_table_per_collection() {
         let is_unchanged = |it: &&FollowedTable| {
             it.collection_id == followed.collection_id
-                && it.membership.is_some() == followed.membership.is_some()
+                && it.publication_entry_oid.is_some() == followed.publication_entry_oid.is_some()
         };
         if !is_legacy_journal
             && previous_tables.iter().any(is_unchanged)
@@ -51,7 +51,7 @@ pub(super) fn update_coverage(
             }
             apply_event(&mut coverage, event);
         }
-        if followed.membership.is_some() {
+        if followed.publication_entry_oid.is_some() {
             coverage.until = None;
         } else if coverage.until.is_none() {
             coverage.until = journal.complete_until(None)?.or(coverage.since);
@@ -91,7 +91,8 @@ fn replay_events(
         }
     }
     // Earlier versions allowed the erasure of events.
-    coverage.since = coverage.since.or((followed.rows == RowSyncState::Current).then_some(created));
+    coverage.since =
+        coverage.since.or((followed.sync_state == RowSyncState::Current).then_some(created));
     Ok(coverage)
 }
 

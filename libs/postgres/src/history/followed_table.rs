@@ -23,12 +23,15 @@ pub(crate) struct FollowedTable {
     #[serde(default)]
     pub has_personal_keys: bool,
     /// The OID of its entry in the publication. `None` if it is not followed any more. Changes from before are still stored.
-    pub membership: Option<u32>,
+    #[serde(rename = "membership")]
+    pub publication_entry_oid: Option<u32>,
     /// Whether the records of the collection match the rows of the table, or need a copy.
-    pub rows: RowSyncState,
+    #[serde(rename = "rows")]
+    pub sync_state: RowSyncState,
     /// An excluded column stays excluded under a new name, and so does a new column with its name.
     pub excluded_names: BTreeSet<String>,
-    pub excluded_numbers: BTreeSet<i16>,
+    #[serde(rename = "excluded_numbers")]
+    pub excluded_attribute_numbers: BTreeSet<i16>,
     /// The patterns of the exclusions that concern the table.
     #[serde(default)]
     pub excluded_patterns: BTreeSet<String>,
@@ -36,8 +39,8 @@ pub(crate) struct FollowedTable {
     #[serde(default)]
     pub excluded_since: Vec<(i16, Lsn)>,
     /// Whether the stream has shown a new column with an excluded name that the catalog does not have any more.
-    #[serde(default)]
-    pub has_passing_exclusion: bool,
+    #[serde(rename = "has_passing_exclusion", default)]
+    pub had_transient_excluded_column: bool,
     /// Names of earlier columns, which stored rows may still have.
     pub former_names: BTreeSet<String>,
     /// The old and the new name of each renamed column.
@@ -47,14 +50,14 @@ pub(crate) struct FollowedTable {
     #[serde(default)]
     pub aliases: Vec<TableName>,
     /// Other collections that have had this table. Their marks of personal data and their erasures still apply.
-    #[serde(default)]
-    pub predecessors: BTreeSet<String>,
+    #[serde(rename = "predecessors", default)]
+    pub previous_collections: BTreeSet<String>,
     /// The earlier keys by which a copy can still recognise erased rows, the oldest first.
     #[serde(default)]
     pub former_keys: Vec<FormerKey>,
     /// Whether the records are still those of the table that had the collection before.
-    #[serde(default)]
-    pub has_other_rows: bool,
+    #[serde(rename = "has_other_rows", default)]
+    pub has_rows_of_previous_table: bool,
     /// The partitions that only the stream has shown. If one of them is gone, so are its rows.
     #[serde(default)]
     pub new_partitions: BTreeSet<u32>,
@@ -65,27 +68,31 @@ pub(crate) struct FollowedTable {
     #[serde(default)]
     pub stale_columns: BTreeSet<String>,
     /// New and renamed columns whose values the stored rows lack until the copy has ended.
-    #[serde(default)]
-    pub filled_columns: BTreeSet<String>,
+    #[serde(rename = "filled_columns", default)]
+    pub columns_to_backfill: BTreeSet<String>,
     /// Whether only `--resync` has caused the copy. Each difference that it finds then shows a gap.
-    #[serde(default)]
-    pub is_audited: bool,
+    #[serde(rename = "is_audited", default)]
+    pub is_resync_only: bool,
     /// `None` if the rows are current, or if the stream has not yet passed the reason for a copy.
-    #[serde(default)]
-    pub copy: Option<TableCopy>,
+    #[serde(rename = "copy", default)]
+    pub running_copy: Option<TableCopy>,
 }
 
 /// A copy that runs next to the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TableCopy {
     /// The position of the stream at its beginning.
-    pub lsn: Lsn,
+    #[serde(rename = "lsn")]
+    pub start_lsn: Lsn,
     /// The size of the collection then. The stream keeps all later records current.
-    pub size: u64,
+    #[serde(rename = "size")]
+    pub start_size: u64,
     /// Whether the collection may have records whose rows are gone.
-    pub sweeps: bool,
+    #[serde(rename = "sweeps")]
+    pub may_have_orphans: bool,
     /// Whether the table must be read once more, because a row with unknown values has got another key.
-    pub repeats: bool,
+    #[serde(rename = "repeats")]
+    pub needs_another_pass: bool,
 }
 
 /// How the collection relates to the table. All but `Current` need a copy. The order is that of growing trust.
@@ -93,13 +100,16 @@ pub(crate) struct TableCopy {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RowSyncState {
     /// The first copy has not begun, and changes are not stored yet.
-    Absent,
+    #[serde(rename = "absent")]
+    NotCopied,
     /// Changes are missing, so a previous revision is not a source for an unchanged value.
     AfterGap,
     /// The table can have other keys than the collection.
-    Altered,
+    #[serde(rename = "altered")]
+    KeysMayDiffer,
     /// Only columns outside of the key have changed, so the collection has received all keys.
-    OtherColumns,
+    #[serde(rename = "other_columns")]
+    NonKeyColumnsChanged,
     Current,
 }
 
@@ -120,25 +130,25 @@ impl FollowedTable {
             collection,
             collection_id: String::new(),
             has_personal_keys: false,
-            membership: None,
-            rows: RowSyncState::Absent,
+            publication_entry_oid: None,
+            sync_state: RowSyncState::NotCopied,
             excluded_names: BTreeSet::new(),
-            excluded_numbers: BTreeSet::new(),
+            excluded_attribute_numbers: BTreeSet::new(),
             excluded_since: Vec::new(),
-            has_passing_exclusion: false,
+            had_transient_excluded_column: false,
             former_names: BTreeSet::new(),
             renames: BTreeSet::new(),
             aliases: Vec::new(),
-            predecessors: BTreeSet::new(),
+            previous_collections: BTreeSet::new(),
             former_keys: Vec::new(),
-            has_other_rows: false,
+            has_rows_of_previous_table: false,
             new_partitions: BTreeSet::new(),
             retired_at: None,
             stale_columns: BTreeSet::new(),
-            filled_columns: BTreeSet::new(),
+            columns_to_backfill: BTreeSet::new(),
             excluded_patterns: BTreeSet::new(),
-            is_audited: false,
-            copy: None,
+            is_resync_only: false,
+            running_copy: None,
         }
     }
 
@@ -160,18 +170,19 @@ impl FollowedTable {
 
     /// Asks for a new copy, which replaces a running one.
     pub fn request_copy(&mut self, sync_state: RowSyncState) {
-        (self.rows, self.copy, self.is_audited) = (self.rows.min(sync_state), None, false);
+        (self.sync_state, self.running_copy, self.is_resync_only) =
+            (self.sync_state.min(sync_state), None, false);
     }
 
     /// Asks for the copy of `--resync`.
     pub fn request_resync_copy(&mut self) {
-        let is_resync_only = self.is_audited || self.rows == RowSyncState::Current;
-        self.request_copy(RowSyncState::Altered);
-        self.is_audited = is_resync_only;
+        let is_resync_only = self.is_resync_only || self.sync_state == RowSyncState::Current;
+        self.request_copy(RowSyncState::KeysMayDiffer);
+        self.is_resync_only = is_resync_only;
     }
 
     pub fn awaits_copy(&self) -> bool {
-        self.rows != RowSyncState::Current && self.copy.is_none()
+        self.sync_state != RowSyncState::Current && self.running_copy.is_none()
     }
 
     /// The columns of `table` that become fields.
@@ -182,7 +193,8 @@ impl FollowedTable {
     }
 
     pub fn is_excluded(&self, column: &Column) -> bool {
-        self.excluded_numbers.contains(&column.number) || self.excludes_column_name(&column.name)
+        self.excluded_attribute_numbers.contains(&column.number)
+            || self.excludes_column_name(&column.name)
     }
 
     /// Whether each column with this name is excluded.
@@ -202,14 +214,14 @@ impl FollowedTable {
         for column in &table.columns {
             if self.is_excluded(column) {
                 self.excluded_names.insert(column.name.clone());
-                self.excluded_numbers.insert(column.number);
+                self.excluded_attribute_numbers.insert(column.number);
             }
         }
     }
 
     /// Notes the excluded columns that the later definition `new`, which was read before `read_end_lsn`, has added.
     pub fn record_exclusion_lsns(&mut self, new: &Table, read_end_lsn: Lsn) {
-        let mut added = self.excluded_numbers.clone();
+        let mut added = self.excluded_attribute_numbers.clone();
         added.retain(|it| self.table.column(*it).is_none() && new.column(*it).is_some());
         added.retain(|number| self.excluded_since.iter().all(|it| it.0 != *number));
         self.excluded_since.extend(added.into_iter().map(|number| (number, read_end_lsn)));
@@ -218,7 +230,7 @@ impl FollowedTable {
     /// A promoted server can give the numbers of columns from after its `fork_lsn` to other columns. The names stay excluded.
     pub fn forget_columns_after(&mut self, fork_lsn: Lsn) {
         for (number, _) in self.excluded_since.extract_if(.., |it| it.1 > fork_lsn) {
-            self.excluded_numbers.remove(&number);
+            self.excluded_attribute_numbers.remove(&number);
             self.table.columns.retain(|column| column.number != number);
         }
     }
@@ -242,20 +254,21 @@ impl FollowedTable {
         if self.definition_change(new) == DefinitionChange::AffectsRows {
             self.request_copy(
                 if self.table.preserves_keys_in(new) && !self.has_lost_partition(new) {
-                    RowSyncState::OtherColumns
+                    RowSyncState::NonKeyColumnsChanged
                 } else {
-                    RowSyncState::Altered
+                    RowSyncState::KeysMayDiffer
                 },
             );
             self.stale_columns.extend(self.outdated_columns(new));
-            self.filled_columns
+            self.columns_to_backfill
                 .extend(self.table.backfilled_columns(new).map(|it| it.name.clone()));
         }
         // Another collation changes the order in which the copy continues.
         let mut key_columns =
             self.table.columns.iter().filter(|it| self.table.key.contains(&it.name));
-        if self.copy.is_some() && key_columns.any(|old| new.column(old.number) != Some(old)) {
-            self.request_copy(self.rows);
+        if self.running_copy.is_some() && key_columns.any(|old| new.column(old.number) != Some(old))
+        {
+            self.request_copy(self.sync_state);
         }
         for old in &self.table.columns {
             let renamed = new.column(old.number).filter(|new| new.name != old.name);
@@ -265,7 +278,7 @@ impl FollowedTable {
         self.former_names
             .extend(self.table.columns.iter().filter(is_gone).map(|old| old.name.clone()));
         self.record_excluded_columns(new);
-        self.has_passing_exclusion = false;
+        self.had_transient_excluded_column = false;
         self.new_partitions.clear();
         self.table = new.clone();
     }
@@ -292,7 +305,7 @@ impl FollowedTable {
             }
         }
         self.former_names.extend(columns);
-        self.request_copy(RowSyncState::OtherColumns);
+        self.request_copy(RowSyncState::NonKeyColumnsChanged);
     }
 
     /// Whether the stream has the columns of the known definition.
@@ -334,9 +347,9 @@ impl FollowedTable {
         let (mut min_position, mut max_position) = (0, 0);
         for column in &self.table.columns {
             // A dropped column that was not sent may have been sent for a while.
-            let is_always_sent = column.is_sent && current_column(column).is_some();
-            let is_ever_sent = column.is_sent
-                || current_column(column).is_none_or(|current_column| current_column.is_sent);
+            let is_always_sent = column.is_in_stream && current_column(column).is_some();
+            let is_ever_sent = column.is_in_stream
+                || current_column(column).is_none_or(|current_column| current_column.is_in_stream);
             if self.is_excluded(column) && is_ever_sent {
                 let candidate_positions = decisions
                     .iter_mut()
@@ -365,7 +378,7 @@ impl FollowedTable {
         let is_new = |current_column: &Column| {
             self.is_excluded(current_column) && self.table.column(current_column.number).is_none()
         };
-        let has_new_excluded_column = self.has_passing_exclusion
+        let has_new_excluded_column = self.had_transient_excluded_column
             || current.is_some_and(|table| table.columns.iter().any(is_new));
         for (decision, stream_column) in decisions.iter_mut().zip(&relation.columns) {
             let lacks_column =

@@ -87,7 +87,8 @@ impl ReplicationState {
         }
         let Some(stored_lsn) = journal.position.lsn else {
             // The follower clears the position only for a removal, or together with a gap in each table.
-            let is_continued = source.active_tables().any(|it| it.rows > RowSyncState::AfterGap);
+            let is_continued =
+                source.active_tables().any(|it| it.sync_state > RowSyncState::AfterGap);
             return (is_continued && source.publication.is_some())
                 .then(|| "the position in the journal was overwritten".to_owned());
         };
@@ -134,12 +135,12 @@ impl ReplicationState {
                 "the table {} was dropped and created again, or replaced by another one",
                 table.name
             )
-        } else if publication.membership_oid(table.oid) != followed.membership {
+        } else if publication.membership_oid(table.oid) != followed.publication_entry_oid {
             format!(
                 "the table {} was removed from the publication {name}, or filtered in it",
                 table.name
             )
-        } else if publication.changed_by != *changed_by {
+        } else if publication.last_change_xid != *changed_by {
             format!("the publication {name} was altered")
         } else {
             return None;
@@ -158,7 +159,9 @@ pub(crate) fn check_slot_owner(
     let stored_lsn = journal.position.lsn;
     let is_behind =
         |slot: &Slot| journal.is_new() || (stored_lsn.is_some() && slot.confirmed > stored_lsn);
-    if !slot.is_some_and(|slot| slot.is_active && slot.is_suitable && is_behind(slot)) {
+    if !slot
+        .is_some_and(|slot| slot.is_active && slot.is_pgoutput_of_this_database && is_behind(slot))
+    {
         return Ok(());
     }
     fail_on_problems(&[format!(

@@ -36,11 +36,11 @@ pub(crate) struct StreamPosition {
     #[serde(default)]
     pub time_us: Option<i64>,
     /// The position of that commit.
-    #[serde(default)]
-    pub commit: Option<Lsn>,
+    #[serde(rename = "commit", default)]
+    pub commit_lsn: Option<Lsn>,
     /// PostgreSQL's time up to which all commits are stored, and no migration has escaped the follower.
-    #[serde(default)]
-    pub checked_us: Option<i64>,
+    #[serde(rename = "checked_us", default)]
+    pub caught_up_us: Option<i64>,
     /// Whether the journal has the coverage of each collection. A follower of an earlier version drops this field.
     #[serde(default)]
     pub has_coverage: bool,
@@ -50,7 +50,7 @@ impl StreamPosition {
     /// The position after the slot is gone. The history still covers what it did.
     pub fn without_slot(self) -> StreamPosition {
         StreamPosition {
-            checked_us: self.checked_us,
+            caught_up_us: self.caught_up_us,
             has_coverage: self.has_coverage,
             ..StreamPosition::default()
         }
@@ -85,11 +85,11 @@ pub(crate) struct SourceState {
     #[serde(default)]
     pub exclusions: BTreeSet<Exclusion>,
     /// The names and OIDs of the tables that are excluded from their schemas.
-    #[serde(default)]
-    pub skipped: BTreeSet<(TableName, u32)>,
+    #[serde(rename = "skipped", default)]
+    pub excluded_tables: BTreeSet<(TableName, u32)>,
     /// The OIDs of the tables that have looked like copies, each with its original. Later migrations do not change this.
-    #[serde(default)]
-    pub twins: BTreeSet<(u32, String)>,
+    #[serde(rename = "twins", default)]
+    pub suspected_copies: BTreeSet<(u32, String)>,
     /// The listed tables that cannot be followed now, with the reasons.
     #[serde(default)]
     pub unfollowed: BTreeMap<String, String>,
@@ -99,9 +99,11 @@ pub(crate) struct SourceState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct CopyCursor {
     /// The position at which its copy began.
-    pub copy: Lsn,
+    #[serde(rename = "copy")]
+    pub copy_start_lsn: Lsn,
     /// The columns of the last key, in the order of the index.
-    pub after: Option<Vec<String>>,
+    #[serde(rename = "after")]
+    pub last_key: Option<Vec<String>>,
     pub rows: u64,
     pub revisions: u64,
     /// The number of these revisions that only add values which the history has listed as missing.
@@ -112,7 +114,7 @@ pub(crate) struct CopyCursor {
 impl SourceState {
     /// The tables that are followed now.
     pub fn active_tables(&self) -> impl Iterator<Item = &FollowedTable> {
-        self.tables.iter().filter(|followed| followed.membership.is_some())
+        self.tables.iter().filter(|followed| followed.publication_entry_oid.is_some())
     }
 
     pub fn active_table_names(&self) -> Vec<TableName> {
@@ -133,7 +135,7 @@ impl SourceState {
             Some(column) => self.tables.iter().any(|it| {
                 it.has_or_had_name(&exclusion.table) && it.excluded_names.contains(column)
             }),
-            None => self.skipped.iter().any(|(name, _)| *name == exclusion.table),
+            None => self.excluded_tables.iter().any(|(name, _)| *name == exclusion.table),
         }
     }
 
@@ -144,15 +146,17 @@ impl SourceState {
     }
 
     pub fn needs_copy(&self) -> bool {
-        self.active_tables().any(|followed| followed.rows != RowSyncState::Current)
+        self.active_tables().any(|followed| followed.sync_state != RowSyncState::Current)
     }
 
     /// The index of the table that stores the changes of the relation `oid`.
     pub fn table_index_for_oid(&self, oid: u32) -> Option<usize> {
         let candidates = self.tables.iter().enumerate();
-        let candidates =
-            candidates.filter(|(_, f)| f.table.oid == oid && f.rows != RowSyncState::Absent);
-        candidates.max_by_key(|(_, followed)| followed.membership.is_some()).map(|(index, _)| index)
+        let candidates = candidates
+            .filter(|(_, f)| f.table.oid == oid && f.sync_state != RowSyncState::NotCopied);
+        candidates
+            .max_by_key(|(_, followed)| followed.publication_entry_oid.is_some())
+            .map(|(index, _)| index)
     }
 }
 
@@ -275,8 +279,8 @@ impl<'a> Journal<'a> {
         let cursor: Option<CopyCursor> =
             found.map(|record| self.deserialize(&record.document)).transpose()?;
         Ok(cursor
-            .filter(|it| it.copy == copy_start_lsn)
-            .unwrap_or(CopyCursor { copy: copy_start_lsn, ..CopyCursor::default() }))
+            .filter(|it| it.copy_start_lsn == copy_start_lsn)
+            .unwrap_or(CopyCursor { copy_start_lsn: copy_start_lsn, ..CopyCursor::default() }))
     }
 
     /// The time up to which the history is complete. With a `fork`, later positions do not count, because the promoted server lacks them.
@@ -297,7 +301,7 @@ impl<'a> Journal<'a> {
                         .unwrap_or_default(),
                 };
             if position.lsn.is_some_and(|lsn| fork_lsn.is_none_or(|fork| lsn <= fork)) {
-                found = position.checked_us.or(position.time_us);
+                found = position.caught_up_us.or(position.time_us);
                 low = probe;
             } else {
                 high = probe;

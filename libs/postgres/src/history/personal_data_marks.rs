@@ -88,7 +88,7 @@ pub(crate) fn propagate_all(db: &Db, source: &SourceState) -> Result<Vec<String>
         // The follower needs no rights for the collection of a former table, which has no `membership` in the
         // publication.
         let note = propagate_marks_if_permitted(db, followed)?;
-        notes.extend(note.filter(|_| followed.membership.is_some()));
+        notes.extend(note.filter(|_| followed.publication_entry_oid.is_some()));
     }
     Ok(notes)
 }
@@ -111,7 +111,7 @@ pub(crate) fn propagate_marks_if_permitted(
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
 fn propagate_marks(db: &Db, followed: &FollowedTable) -> Result<()> {
-    if followed.renames.is_empty() && followed.predecessors.is_empty() {
+    if followed.renames.is_empty() && followed.previous_collections.is_empty() {
         return Ok(());
     }
     // The collection of a former table can have been dropped, or be used for something else.
@@ -131,7 +131,7 @@ fn with_propagated_marks(
     followed: &FollowedTable,
     mut fields: Map<String, Value>,
 ) -> Result<Map<String, Value>> {
-    for name in &followed.predecessors {
+    for name in &followed.previous_collections {
         for (column, field_schema) in properties(&read_schema(db, name)?) {
             add_mark(&mut fields, &column, field_schema);
         }

@@ -112,8 +112,9 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
             }
         });
         let Err(error) = claim_result else { continue };
-        let is_retired =
-            current_entries.iter().any(|it| it.collection == *name && it.membership.is_none());
+        let is_retired = current_entries
+            .iter()
+            .any(|it| it.collection == *name && it.publication_entry_oid.is_none());
         match error.code() {
             // The collection of a former table can have been dropped, or be used for something else.
             Code::CollectionNotFound | Code::InvalidArgument | Code::PermissionDenied

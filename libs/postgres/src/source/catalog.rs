@@ -157,9 +157,11 @@ struct CatalogRow {
     /// The replica identity: `relreplident` of `pg_class`.
     identity: char,
     /// `relfilenode` of `pg_class`.
-    file: u32,
+    #[serde(rename = "file")]
+    relfilenode: u32,
     /// The highest attribute number that a column has had.
-    last_number: i16,
+    #[serde(rename = "last_number")]
+    last_attribute_number: i16,
     /// The id of the transaction that attached the partition.
     attached_by: Option<String>,
     /// Whether the partition was created empty with `PARTITION OF`, and was not truncated since.
@@ -169,7 +171,8 @@ struct CatalogRow {
     /// Columns of the index that is the replica identity, or else of the primary key.
     key: Vec<String>,
     /// The columns of the key in the order of its index, each with the schema of its operator class.
-    order: Vec<(String, String)>,
+    #[serde(rename = "order")]
+    key_index_columns: Vec<(String, String)>,
     may_lock: bool,
     has_identity_index: bool,
     is_deferrable: bool,
@@ -308,18 +311,23 @@ fn build_table(root: &CatalogRow, catalog_rows: &[CatalogRow]) -> Table {
             partition_tree(root, catalog_rows).any(|m| m.filled.contains(&column.name));
     }
     let partitions = partition_tree(root, catalog_rows).filter_map(|member| {
-        let CatalogRow { oid, file, was_new, .. } = *member;
-        Some(Partition { oid, file, was_new, attached_by: member.attached_by.clone()? })
+        let CatalogRow { oid, relfilenode: file, was_new, .. } = *member;
+        Some(Partition {
+            oid,
+            relfilenode: file,
+            was_new,
+            attached_by: member.attached_by.clone()?,
+        })
     });
     Table {
         name: TableName { schema: root.schema.clone(), table: root.name.clone() },
         oid: root.oid,
         is_partitioned: root.kind == 'p',
-        file: root.file,
-        last_number: Some(root.last_number),
+        relfilenode: root.relfilenode,
+        last_attribute_number: Some(root.last_attribute_number),
         columns,
         key: root.key.clone(),
-        order: root.order.clone(),
+        key_index_columns: root.key_index_columns.clone(),
         partitions: partitions.collect(),
     }
 }
@@ -338,7 +346,9 @@ fn publication_problems(
                 .filter_map(|m| relation_problem(m, root, sends_generated_columns)),
         ),
     }
-    if let Some(column) = root.columns.iter().find(|c| !c.is_sent && root.key.contains(&c.name)) {
+    if let Some(column) =
+        root.columns.iter().find(|c| !c.is_in_stream && root.key.contains(&c.name))
+    {
         problems.push(format!(
             "the key of {name} has the generated column {}, which this version of PostgreSQL does not send; \
              use another key",

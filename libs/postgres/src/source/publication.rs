@@ -15,7 +15,8 @@ use crate::client::{Connection, quote_identifier, quote_literal};
 pub(crate) struct Publication {
     pub oid: u32,
     /// The transaction that last changed its options. It shows an option that was turned off and on again.
-    pub changed_by: String,
+    #[serde(rename = "changed_by")]
+    pub last_change_xid: String,
     /// Whether it has the options of [`publication_options`].
     is_complete: bool,
     /// Whether the role has the rights of its owner.

@@ -21,7 +21,8 @@ pub(crate) struct Slot {
     /// Whether PostgreSQL has removed WAL that the slot needs.
     pub is_lost: bool,
     /// Whether it belongs to this database, and to `pgoutput`. Names of slots are shared by all databases of a server.
-    pub is_suitable: bool,
+    #[serde(rename = "is_suitable")]
+    pub is_pgoutput_of_this_database: bool,
     /// Whether PostgreSQL could copy it to standbys, but does not.
     pub lacks_failover: bool,
 }

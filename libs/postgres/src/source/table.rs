@@ -12,17 +12,18 @@ pub(crate) struct Table {
     pub oid: u32,
     pub is_partitioned: bool,
     /// The number of its file, which changes when PostgreSQL rewrites the table.
-    pub file: u32,
+    #[serde(rename = "file")]
+    pub relfilenode: u32,
     /// In the order of their numbers, which is also their order in the stream.
     pub columns: Vec<Column>,
     /// The highest number that a column has had. Earlier versions did not store it.
-    #[serde(default)]
-    pub last_number: Option<i16>,
+    #[serde(rename = "last_number", default)]
+    pub last_attribute_number: Option<i16>,
     /// The columns of the key, in the same order.
     pub key: Vec<String>,
     /// The columns of the key in the order of its index, each with the schema of its operators.
-    #[serde(default)]
-    pub order: Vec<(String, String)>,
+    #[serde(rename = "order", default)]
+    pub key_index_columns: Vec<(String, String)>,
     /// The partitions of all levels, by OID.
     pub partitions: Vec<Partition>,
 }
@@ -36,12 +37,13 @@ pub(crate) struct Column {
     /// The type as in SQL, such as `numeric(10,2)`.
     pub type_name: String,
     /// False for a generated column that the stream lacks.
-    pub is_sent: bool,
+    #[serde(rename = "is_sent")]
+    pub is_in_stream: bool,
     /// Whether it was added with a default, which older rows show although they were not written.
     pub fills_old_rows: bool,
     /// The transaction that last changed its definition. Earlier versions did not store it, nor `labels`.
-    #[serde(default)]
-    pub changed_by: Option<String>,
+    #[serde(rename = "changed_by", default)]
+    pub last_change_xid: Option<String>,
     /// A hash of the values of the enums in its type, and of the fields of the composite types in it.
     #[serde(default)]
     pub labels: Option<i64>,
@@ -57,7 +59,8 @@ pub(crate) struct Column {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Partition {
     pub oid: u32,
-    pub file: u32,
+    #[serde(rename = "file")]
+    pub relfilenode: u32,
     /// The transaction that attached it.
     pub attached_by: String,
     /// Whether it was empty when it became a partition and was not truncated since, so that the stream has all of its rows.
@@ -81,7 +84,7 @@ impl Table {
 
     /// The columns that the stream has.
     pub fn streamed_columns(&self) -> impl Iterator<Item = &Column> {
-        self.columns.iter().filter(|column| column.is_sent)
+        self.columns.iter().filter(|column| column.is_in_stream)
     }
 
     pub fn has_partition(&self, oid: u32) -> bool {
@@ -132,9 +135,11 @@ impl Table {
     }
 
     fn has_rewritten_partition(&self, new: &Table) -> bool {
-        self.partitions
-            .iter()
-            .any(|old| new.partitions.iter().any(|new| new.oid == old.oid && new.file != old.file))
+        self.partitions.iter().any(|old| {
+            new.partitions
+                .iter()
+                .any(|new| new.oid == old.oid && new.relfilenode != old.relfilenode)
+        })
     }
 
     /// Whether a partition has another file in `new`, and no change of a column explains it. It can have been unlogged for a while.
@@ -144,21 +149,21 @@ impl Table {
 
     /// The columns of the later definition `new` that have a new name, and can have values in rows that were not written since.
     pub fn backfilled_columns<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
-        let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
+        let is_rewritten = self.relfilenode != new.relfilenode || self.has_rewritten_partition(new);
         new.streamed_columns().filter(move |column| match self.column(column.number) {
-            Some(old) => old.name != column.name || !old.is_sent,
+            Some(old) => old.name != column.name || !old.is_in_stream,
             None => is_rewritten || column.fills_old_rows,
         })
     }
 
     /// The columns whose values may have changed with the later definition `new`.
     pub fn converted_columns<'t>(&'t self, new: &'t Table) -> impl Iterator<Item = &'t Column> {
-        let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
+        let is_rewritten = self.relfilenode != new.relfilenode || self.has_rewritten_partition(new);
         self.columns.iter().filter(move |old| {
             new.column(old.number).is_some_and(|new| {
-                let has_known_xid = old.changed_by.is_some();
+                let has_known_xid = old.last_change_xid.is_some();
                 let is_altered = old.type_name != new.type_name
-                    || (has_known_xid && old.changed_by != new.changed_by);
+                    || (has_known_xid && old.last_change_xid != new.last_change_xid);
                 (is_altered && is_rewritten)
                     || old.is_relabelled(new)
                     || (old.type_oid != new.type_oid && !(old.is_text() && new.is_text()))
@@ -168,9 +173,11 @@ impl Table {
 
     /// Whether a column was added and dropped again before the later definition `new`. Rows can have had its default meanwhile.
     pub fn has_column_added_and_dropped_before(&self, new: &Table) -> bool {
-        self.last_number.zip(new.last_number).is_some_and(|(old_last_number, new_last_number)| {
-            (old_last_number + 1..=new_last_number).any(|number| new.column(number).is_none())
-        })
+        self.last_attribute_number.zip(new.last_attribute_number).is_some_and(
+            |(old_last_number, new_last_number)| {
+                (old_last_number + 1..=new_last_number).any(|number| new.column(number).is_none())
+            },
+        )
     }
 
     /// Compares this definition with a later one. Stored rows may have fields with the `former_names`.
@@ -179,15 +186,18 @@ impl Table {
         new: &Table,
         former_names: &BTreeSet<String>,
     ) -> DefinitionChange {
-        let is_rewritten = self.file != new.file;
+        let is_rewritten = self.relfilenode != new.relfilenode;
         let column_changes = new.columns.iter().map(|column| match self.column(column.number) {
-            Some(old) if old.name != column.name || old.is_sent != column.is_sent => {
+            Some(old) if old.name != column.name || old.is_in_stream != column.is_in_stream => {
                 DefinitionChange::AffectsRows
             }
-            Some(old) if old.changed_by.is_some() && old.changed_by != column.changed_by => {
+            Some(old)
+                if old.last_change_xid.is_some()
+                    && old.last_change_xid != column.last_change_xid =>
+            {
                 DefinitionChange::MetadataOnly
             }
-            Some(old) if old.changed_by.is_some() && old.labels != column.labels => {
+            Some(old) if old.last_change_xid.is_some() && old.labels != column.labels => {
                 DefinitionChange::MetadataOnly
             }
             Some(old) if old.label_versions != column.label_versions => {
@@ -202,8 +212,9 @@ impl Table {
             }
             None => DefinitionChange::MetadataOnly,
         });
-        let has_key_changed =
-            self.key != new.key || (!self.order.is_empty() && self.order != new.order);
+        let has_key_changed = self.key != new.key
+            || (!self.key_index_columns.is_empty()
+                && self.key_index_columns != new.key_index_columns);
         let column_and_partition_counts =
             |table: &Table| (table.columns.len(), table.partitions.len());
         let table_change = if has_key_changed
@@ -228,7 +239,7 @@ impl Column {
             !self.label_parts.is_empty()
                 && self.label_parts.iter().all(|it| new.label_parts.contains(it))
         };
-        self.changed_by.is_some() && self.labels != new.labels && !keeps_all_labels()
+        self.last_change_xid.is_some() && self.labels != new.labels && !keeps_all_labels()
             || !self.label_versions.iter().all(|it| new.label_versions.contains(it))
     }
 
@@ -245,6 +256,6 @@ impl Column {
 
 impl Partition {
     fn identity(&self) -> (u32, u32, &str) {
-        (self.oid, self.file, &self.attached_by)
+        (self.oid, self.relfilenode, &self.attached_by)
     }
 }

@@ -43,7 +43,7 @@ impl StreamWriter<'_, '_> {
         let is_erased = if followed.has_personal_keys {
             // An erasure does not name personal keys. But only an erasure explains the update of a row without a record.
             !is_insert
-                && followed.rows == RowSyncState::Current
+                && followed.sync_state == RowSyncState::Current
                 && self.erasures_by_table[&table].has_erased_personal_key(time)
                 && self.newest_revision(table, old_key.unwrap_or(key).to_owned())?.is_none()
         } else if self.is_erased_after(table, key, time)? {

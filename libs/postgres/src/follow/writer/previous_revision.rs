@@ -45,9 +45,13 @@ impl StreamWriter<'_, '_> {
         if !missing.is_empty() {
             change_metadata.insert(MISSING_COLUMNS_FIELD, string_array(missing));
             // The copy may have passed the new key, so it must read the table once more.
-            if has_key_changed && followed.copy.is_some_and(|copy| !copy.repeats) {
+            if has_key_changed && followed.running_copy.is_some_and(|copy| !copy.needs_another_pass)
+            {
                 self.amend_table(table, |followed| {
-                    followed.copy.iter_mut().for_each(|copy| copy.repeats = true);
+                    followed
+                        .running_copy
+                        .iter_mut()
+                        .for_each(|copy| copy.needs_another_pass = true);
                     Vec::new()
                 })?;
             }
@@ -67,7 +71,7 @@ impl StreamWriter<'_, '_> {
         // Until the copy after a migration has ended, stored rows have outdated values in `stale_columns`, and lack
         // those of `filled_columns`.
         if followed.stale_columns.is_empty()
-            && followed.filled_columns.is_empty()
+            && followed.columns_to_backfill.is_empty()
             && !self.migrations_by_table.contains_key(&table)
         {
             return Ok(row);
@@ -94,13 +98,13 @@ impl StreamWriter<'_, '_> {
         key: &str,
         row: Document,
     ) -> Result<Document> {
-        if self.journal.source.tables[table].rows != RowSyncState::AfterGap {
+        if self.journal.source.tables[table].sync_state != RowSyncState::AfterGap {
             return Ok(row);
         }
         let previous_seq = self.newest_revision(table, key.to_owned())?.map(|(seq, _)| seq);
         let followed = &self.journal.source.tables[table];
         // A pending revision has no sequence number. It is newer than a running copy.
-        let is_previous_current = followed.copy.is_some()
+        let is_previous_current = followed.running_copy.is_some()
             && previous_seq.is_some_and(|seq| {
                 seq.is_none_or(|seq| self.copies.has_copy_reached(followed, seq))
             });

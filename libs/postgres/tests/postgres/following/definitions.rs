@@ -192,7 +192,7 @@ fn changes_that_leave_no_trace_in_the_definition_are_noticed() {
     // A comparison does not pass over a table that has dropped out.
     fixture.run_sql("BEGIN; ALTER TABLE keyed DROP CONSTRAINT keyed_pkey; ALTER TABLE keyed RENAME TO bare; COMMIT");
     follower.wait_until(|status| status.error.is_some());
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 1);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 1);
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     fixture.wait_for_slot_release();
     fixture.run_sql("UPDATE t SET v = 1 WHERE id = 2");
     let (differences, totals) = fixture.compare_with_source();
-    assert_eq!((differences, totals.pending), (vec!["Changed t 1 v".to_owned()], 1));
+    assert_eq!((differences, totals.pending_rows), (vec!["Changed t 1 v".to_owned()], 1));
     assert_gap_is_recorded_automatically(&fixture, "removed from the publication");
     assert_eq!(
         fixture.revision_operations("t", "2"),
@@ -168,7 +168,7 @@ fn a_table_that_was_not_published_for_a_while_is_a_gap() {
     );
     drop(follower);
     fixture.wait_for_slot_release();
-    assert!(remove(Some(&fixture.db), &fixture.settings("")).unwrap().recorded);
+    assert!(remove(Some(&fixture.db), &fixture.settings("")).unwrap().is_end_recorded);
     assert_eq!(
         fixture.run_sql(
             "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"

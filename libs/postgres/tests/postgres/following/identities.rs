@@ -29,7 +29,7 @@ fn a_renamed_table_keeps_its_history_when_a_view_or_an_unrelated_table_takes_its
     assert_eq!(fixture.newest_row("orders", "1")["n"], 1);
     assert!(fixture.tables_with_missed_changes().is_empty());
     let (differences, totals) = fixture.compare_with_source();
-    assert_eq!((differences.len(), totals.tables, totals.unfollowed), (0, 3, 0));
+    assert_eq!((differences.len(), totals.tables, totals.unfollowed_tables), (0, 3, 0));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_few_shared_columns_neither_stop_a_new_table_nor_give_it_the_mark_of_a_key()
         ALTER TABLE part DROP gone; ALTER TABLE events ATTACH PARTITION part DEFAULT; COMMIT",
     );
     fixture.wait_until_history_is_complete(&mut follower, "users");
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 0);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 0);
     let report = fixture.db.erase_subject("7", "request").unwrap();
     let searched = report.collections.iter().map(|it| it.collection.as_str());
     assert_eq!(Vec::from_iter(searched), ["users", "users_new"]);
@@ -153,7 +153,7 @@ fn erased_and_excluded_rows_stay_out_of_rebuilt_tables_and_of_copies_with_other_
     );
     follower.wait_until(|_| fixture.newest_document_or_null("orders", "2")["cents"] == 5);
     fixture.catch_up(&mut follower);
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 3);
     assert!(!fixture.any_revision_contains("SECRET"));
 }
 
@@ -204,7 +204,7 @@ fn a_rebuild_with_any_columns_keeps_erasures_and_marks() {
         fixture.catch_up(&mut follower);
         assert_eq!(fixture.newest_row("payments", "2")["name"], "Bob");
         assert_eq!(fixture.newest_row("people", "77")["handle"], "Lovelace");
-        assert_eq!(fixture.compare_with_source().1.unfollowed, 0);
+        assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 0);
         fixture.db.erase_subject("77", "request").unwrap();
         assert!(
             !fixture.any_revision_contains("SECRET") && !fixture.any_revision_contains("Lovelace")
@@ -232,7 +232,7 @@ fn a_copy_of_a_narrow_table_with_protected_data_waits() {
     );
     follower.wait_until(|status| status.error.is_some());
     fixture.catch_up(&mut follower);
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 3);
     fixture.db.erase_subject("77", "request").unwrap();
     assert!(!fixture.any_revision_contains("SECRET"));
 }
@@ -263,7 +263,7 @@ fn a_later_table_with_the_former_name_of_one_with_erased_rows_replaces_it_or_wai
     ));
     let has_new_row = |name: &str| fixture.newest_document_or_null(name, "2")["v"] == "new";
     follower.wait_until(|_| has_new_row("viewed") && has_new_row("later"));
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 2);
     assert_contains_all(
         &follower.logged_notes(),
         &["drop changed_old", "once with unrelated_old instead of unrelated"],

@@ -272,7 +272,7 @@ impl FollowFixture {
     #[track_caller]
     fn assert_no_differences(&self) {
         let (differences, totals) = self.compare_with_source();
-        assert_eq!((differences, totals.pending), (Vec::new(), 0));
+        assert_eq!((differences, totals.pending_rows), (Vec::new(), 0));
     }
 
     /// Waits until the session of a follower has ended.

@@ -350,5 +350,5 @@ fn a_comparison_waits_for_a_read_only_handle_that_is_behind_the_slot() {
     // The first note reports that the comparison waits.
     let progress = FollowerProgress::new(move |_, _| seal_every(50));
     let totals = compare(&reader, &fixture.settings(""), &progress, |_| Ok(())).unwrap();
-    assert_eq!((totals.rows, totals.differences, totals.pending), (2, 0, 0));
+    assert_eq!((totals.rows, totals.differences, totals.pending_rows), (2, 0, 0));
 }
