@@ -54,7 +54,9 @@ struct CapturedRevision {
 /// What such a revision has changed.
 #[derive(Serialize)]
 struct Change {
+    /// The time of PostgreSQL's commit.
     committed: String,
+    /// The user whom the application has named for the change.
     author: Option<String>,
     /// `None` if the previous revision is erased.
     columns: Option<Vec<ColumnChange>>,

@@ -220,8 +220,9 @@ impl Report {
             UserKey::Fingerprint(text) => check_with_embedded_keys(Some(text.as_str())),
         };
         let (findings, mut assessment) = checked.inspect_err(|_| {
-            self.signers =
-                check_with_embedded_keys(None).map(|(it, _)| it.fingerprints).unwrap_or_default();
+            self.signers = check_with_embedded_keys(None)
+                .map(|(it, _)| it.signer_fingerprints)
+                .unwrap_or_default();
         })?;
         if !known_page_hashes.is_empty() {
             let mut known_hashes = known_page_hashes.split(u8::is_ascii_whitespace);
@@ -230,13 +231,19 @@ impl Report {
                 known_hashes.any(|hash| hash == file.page_hash.as_bytes()),
             );
         }
-        let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
+        let ReceiptFindings { records, records_checkpoint, signer_fingerprints, completeness } =
+            findings;
         let records = records
             .into_iter()
             .zip(&file.receipts)
             .map(|(it, bytes)| record_from_receipt(it, bytes));
         let records = records.collect::<Result<_>>()?;
-        self.set_findings(ReceiptFindings { records, anchor, fingerprints, completeness });
+        self.set_findings(ReceiptFindings {
+            records,
+            records_checkpoint,
+            signer_fingerprints,
+            completeness,
+        });
         match user_key {
             UserKey::Absent => {
                 let unknown_page_finding = assessment.deciding().filter(|it| it.topic == "page");
@@ -268,12 +275,12 @@ impl Report {
         let records = vec![record_from_receipt(verdict, bytes)?];
         let verified_checkpoint =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
-        let anchor = verified_checkpoint.checkpoint().clone();
-        let fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
+        let records_checkpoint = verified_checkpoint.checkpoint().clone();
+        let signer_fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
         self.set_findings(ReceiptFindings {
             records,
-            anchor,
-            fingerprints,
+            records_checkpoint,
+            signer_fingerprints,
             completeness: Completeness::NotClaimed,
         });
         self.set_verdict(&assessment);
@@ -309,24 +316,25 @@ impl Report {
         let verified_checkpoint = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
         self.set_findings(ReceiptFindings {
             records: records.collect::<Result<_>>()?,
-            anchor: verdict.checkpoint.clone(),
-            fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
-            completeness: Completeness::Stated(Box::new(verdict)),
+            records_checkpoint: verdict.checkpoint.clone(),
+            signer_fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
+            completeness: Completeness::ByMapCommitment(Box::new(verdict)),
         });
         self.set_verdict(&assessment);
         Ok(())
     }
 
     fn set_findings(&mut self, findings: ReceiptFindings<ReportRecord>) {
-        let ReceiptFindings { mut records, anchor, fingerprints, completeness } = findings;
+        let ReceiptFindings { mut records, records_checkpoint, signer_fingerprints, completeness } =
+            findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
             // A period is proven by the log itself, and any other answer by the operator's map commitment.
-            Completeness::Stated(answer) => {
+            Completeness::ByMapCommitment(answer) => {
                 replaces = answer.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_answer(&answer));
             }
-            Completeness::Period(verdict) => {
+            Completeness::ByLogPeriod(verdict) => {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_period(&verdict));
                 if verdict.period.uses_source_times() {
@@ -336,13 +344,13 @@ impl Report {
             Completeness::NotClaimed | Completeness::Unverified(_) => {}
         }
         self.log = Some(LogSummary {
-            collection: proof::LogName::of(&anchor.origin).collection().to_owned(),
-            size: anchor.size.to_string(),
-            root: hex(&anchor.root),
+            collection: proof::LogName::of(&records_checkpoint.origin).collection().to_owned(),
+            size: records_checkpoint.size.to_string(),
+            root: hex(&records_checkpoint.root),
             replaces,
-            origin: anchor.origin,
+            origin: records_checkpoint.origin,
         });
-        self.signers = fingerprints;
+        self.signers = signer_fingerprints;
         self.records = records;
     }
 

@@ -39,6 +39,7 @@ pub struct Profile {
     pub accounts: Vec<KnownAccount>,
     /// The last `time_format` that an import has named.
     pub time_format: Option<String>,
+    /// Whether values that would be rejected are stored in another form, mostly as text.
     pub keep_all: bool,
     pub round_decimals: bool,
     pub expand_dots: bool,

@@ -52,23 +52,21 @@ impl RecordPresentation {
     pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
-        let Profile {
-            was_collection_empty: is_original,
-            field_order: order,
-            decimals_by_column: mut decimals,
-            ..
-        } = match StoredProfile::read(collection) {
-            Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
-                Profile::default()
-            }
-            stored => stored?.profile,
-        };
+        let Profile { was_collection_empty, field_order, decimals_by_column: mut decimals, .. } =
+            match StoredProfile::read(collection) {
+                Err(error)
+                    if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) =>
+                {
+                    Profile::default()
+                }
+                stored => stored?.profile,
+            };
         decimals.retain(|_, count| *count <= DECIMALS_MAX);
         Ok(RecordPresentation {
             event_time: time,
             zone,
-            is_imported: is_original,
-            field_order: order,
+            is_imported: was_collection_empty,
+            field_order,
             decimals,
         })
     }

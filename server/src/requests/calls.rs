@@ -118,7 +118,7 @@ impl App {
     }
 
     /// Reads a few records of `collection` with `work` on the current thread, because switching threads would cost
-    /// more than the read. Uses [`App::call`] instead if too many calls are running, if the read needs the disk, or if
+    /// more than the read. Uses [`App::run_blocking`] instead if too many calls are running, if the read needs the disk, or if
     /// it is recorded in the audit log.
     pub async fn point_read<T: Send + 'static>(
         &self,

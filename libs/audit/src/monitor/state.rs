@@ -22,7 +22,7 @@ pub const ROLLBACK_MESSAGE: &str = "the database is an older copy, which lacks e
 pub const FORK_MESSAGE: &str = "the database is an older copy that has taken new writes, or its history was rewritten (a fork), so it lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const STATE_FILE_VERSION: u32 = 1;
-/// Limit of [`MonitoredLog::unchecked`].
+/// Limit of [`MonitoredLog::unaudited_commitments`].
 const UNCHECKED_SEQS_MAX: usize = 1000;
 
 /// The contents of the state file.
@@ -46,7 +46,7 @@ pub struct MonitorState {
     /// How long the copy keeps removed documents, as the user has last set it.
     #[serde(default)]
     pub delay_us: i64,
-    /// When the collections were last listed. Those that are not in `watches` were created later. 0 if that is
+    /// When the collections were last listed. Those that are not in `collection_audits` were created later. 0 if that is
     /// unknown.
     #[serde(default)]
     pub listed_us: i64,

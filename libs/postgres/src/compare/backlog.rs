@@ -37,7 +37,6 @@ impl SlotBacklog {
     ) -> Result<Option<SlotBacklog>> {
         let source = &journal.source;
         let mut backlog = SlotBacklog::default();
-        // A slot `is_suitable` if it belongs to this database and to `pgoutput`.
         let has_slot = Slot::read(conn, slot_name)?
             .is_some_and(|slot| slot.is_pgoutput_of_this_database && !slot.is_lost);
         let publication_oid =

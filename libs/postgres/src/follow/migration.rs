@@ -118,7 +118,7 @@ pub(super) fn is_column_awaiting_copy(
     previous: &Object,
     column: &str,
 ) -> bool {
-    // Until the copy has ended, stored rows can have outdated `stale_columns`, and lack the `filled_columns`.
+    // Until the copy has ended, stored rows can have outdated `stale_columns`, and lack the `columns_to_backfill`.
     followed.stale_columns.contains(column)
         || followed.columns_to_backfill.contains(column) && !previous.contains(column)
 }

@@ -65,8 +65,8 @@ pub(super) fn refresh_definitions(
         if followed.awaits_copy() {
             let (log_size, has_records) =
                 target_collection::acknowledged_size(follower.db, &followed.collection)?;
-            // A sweep soft-deletes the records whose rows are gone. With `OtherColumns`, only columns outside of the key
-            // have changed, so there are no such records.
+            // A sweep soft-deletes the records whose rows are gone. There are none if only columns outside of the
+            // key have changed.
             let needs_sweep =
                 has_records && followed.sync_state != RowSyncState::NonKeyColumnsChanged;
             followed.running_copy = Some(TableCopy {

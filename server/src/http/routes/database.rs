@@ -102,7 +102,9 @@ async fn verify_all(call: HttpCall) -> HttpResult {
 #[serde(deny_unknown_fields)]
 struct VerifyRequestBody {
     verifier_key: Option<String>,
+    /// An earlier checkpoint that the log must continue.
     against: Option<String>,
+    /// A receipt that must be valid.
     expect: Option<String>,
     from_block: Option<u64>,
 }

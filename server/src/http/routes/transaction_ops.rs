@@ -49,6 +49,7 @@ struct WriteOpFields<'a> {
     key: Option<String>,
     #[serde(borrow)]
     document: &'a RawValue,
+    /// The revision that must be the newest one.
     expect: Option<u64>,
 }
 

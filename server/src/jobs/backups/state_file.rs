@@ -24,7 +24,7 @@ pub struct DestinationState {
     /// The folder of the database that has made them.
     #[serde(rename = "folder")]
     pub database_folder: String,
-    /// Whether this database was found to be a copy of the one in `folder`.
+    /// Whether this database was found to be a copy of the one in `database_folder`.
     pub is_copy: bool,
     /// The time of the last state that this node has stored.
     #[serde(rename = "made_us")]

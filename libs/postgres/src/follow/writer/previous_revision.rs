@@ -69,7 +69,7 @@ impl StreamWriter<'_, '_> {
     ) -> Result<Document> {
         let followed = &self.journal.source.tables[table];
         // Until the copy after a migration has ended, stored rows have outdated values in `stale_columns`, and lack
-        // those of `filled_columns`.
+        // those of `columns_to_backfill`.
         if followed.stale_columns.is_empty()
             && followed.columns_to_backfill.is_empty()
             && !self.migrations_by_table.contains_key(&table)

@@ -47,7 +47,7 @@ pub struct DailyBalance {
 /// A row with a date.
 pub struct DatedRow {
     pub line: u64,
-    /// The hash of the row's text. A row whose hash is in `SummaryRows::footer` is left out of the import.
+    /// The hash of the row's text. A row whose hash is in `SummaryRows::footer_hashes` is left out of the import.
     pub hash: u64,
     pub cells: Vec<String>,
 }
