@@ -264,9 +264,5 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<RemovalReport> {
         let advice = format!("the slot is removed; the publication's owner can run `{statement}`");
         conn.query(&statement).map_err(|error| error.note(advice))?;
     }
-    Ok(RemovalReport {
-        slot: was_slot_removed,
-        publication: has_publication,
-        is_end_recorded: is_end_recorded,
-    })
+    Ok(RemovalReport { slot: was_slot_removed, publication: has_publication, is_end_recorded })
 }

@@ -489,7 +489,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             lsn: Some(self.reached_lsn),
             partial,
             time_us,
-            commit_lsn: commit_lsn,
+            commit_lsn,
             caught_up_us: checked_us,
             has_coverage: true,
         };

@@ -280,7 +280,7 @@ impl<'a> Journal<'a> {
             found.map(|record| self.deserialize(&record.document)).transpose()?;
         Ok(cursor
             .filter(|it| it.copy_start_lsn == copy_start_lsn)
-            .unwrap_or(CopyCursor { copy_start_lsn: copy_start_lsn, ..CopyCursor::default() }))
+            .unwrap_or(CopyCursor { copy_start_lsn, ..CopyCursor::default() }))
     }
 
     /// The time up to which the history is complete. With a `fork`, later positions do not count, because the promoted server lacks them.

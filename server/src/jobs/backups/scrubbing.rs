@@ -122,8 +122,7 @@ impl BackupScrubState {
         if self.persisted.is_none() || self.write_refusal_reason.is_some() && is_stored {
             self.load(plan, database).await?;
         }
-        let DestinationState { destination: destination, database_folder: folder, .. } =
-            &self.state;
+        let DestinationState { destination, database_folder: folder, .. } = &self.state;
         let file = DestinationState::path(database);
         let file = file.display();
         self.write_refusal_reason = if self.state.is_copy {

@@ -61,12 +61,12 @@ impl ImportRequest {
         if leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
             ReadingChanges {
                 log_size_at_last_change: leaf_count,
-                has_number_change: has_number_change,
-                has_encoding_change: has_encoding_change,
-                has_nesting_change: has_nesting_change,
+                has_number_change,
+                has_encoding_change,
+                has_nesting_change,
             }
         } else {
-            ReadingChanges { has_nesting_change: has_nesting_change, ..Default::default() }
+            ReadingChanges { has_nesting_change, ..Default::default() }
         }
     }
 }

@@ -247,9 +247,9 @@ impl TableStructure {
         });
         Ok(Some(TableStructure {
             dialect,
-            optional_field_count: optional_field_count,
+            optional_field_count,
             end_offset: end,
-            header_line: header_line,
+            header_line,
             continuations,
             columns,
             header_width: width,
