@@ -22,7 +22,7 @@ pub enum CommandFailure {
     /// A receipt is invalid.
     InvalidProof(Error),
     /// A monitor has open alarms, a backup is damaged, or a time stamp or an answer is invalid. The error has its own advice.
-    Alarm(Error),
+    AlarmWithAdvice(Error),
     /// An input can be read in several ways. The text has the command for each.
     AmbiguousInput(Error, String),
     /// Standard output could not be written.
@@ -88,7 +88,7 @@ pub fn report_outcome(outcome: CommandResult, cli: &Cli) -> ExitCode {
         Err(CommandFailure::AmbiguousInput(error, commands)) => {
             report_error(&error, Some(&commands), format)
         }
-        Err(CommandFailure::Alarm(error)) => report_error(&error, None, format),
+        Err(CommandFailure::AlarmWithAdvice(error)) => report_error(&error, None, format),
         Err(CommandFailure::InvalidProof(error)) => {
             report_error(&error, Some(INVALID_PROOF_ADVICE), format)
         }
@@ -112,9 +112,10 @@ pub fn report_usage(error: &clap::Error) -> ExitCode {
     let text = redact_passwords(&rendered, arguments());
     if is_help || !is_json {
         // Help is written to stdout and errors to stderr. A closed pipe is not reported.
-        let _ = match is_help || text == rendered {
-            true => error.print(),
-            false => write!(std::io::stderr(), "{text}"),
+        let _ = if is_help || text == rendered {
+            error.print()
+        } else {
+            write!(std::io::stderr(), "{text}")
         };
         if let Some(tip) = usage_tip(error.kind(), arguments()) {
             let _ = writeln!(std::io::stderr(), "\n  {tip}");
@@ -228,16 +229,13 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
     for Violation { path, rule, found } in error.errors() {
         let violation_text = format!("{rule}, found {found}");
         // The message of a wrong filter already contains its first faults, and that of a unique value its index.
-        // `shows` tells whether the message of the error already contains a text.
         if error.shows(&violation_text)
             || (rule == "unique" && error.shows(&format!("index {found:?}")))
         {
             continue;
         }
-        let location = match path.is_empty() {
-            true => "at the top level".to_owned(),
-            false => format!("field {path}"),
-        };
+        let location =
+            if path.is_empty() { "at the top level".to_owned() } else { format!("field {path}") };
         writeln!(stderr, "  {}", escape_control_chars(&format!("{location}: {violation_text}")))?;
     }
     if let Some(advice) = advice { writeln!(stderr, "  {advice}") } else { Ok(()) }

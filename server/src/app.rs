@@ -257,7 +257,7 @@ impl App {
         };
         let name = collection.to_owned();
         let access_guard =
-            Arc::new(self.call(move |_| guard.begin_download(operation, &name)).await?);
+            Arc::new(self.run_blocking(move |_| guard.begin_download(operation, &name)).await?);
         Ok(App {
             db: self.unchecked_db.with_access_guard(&access_guard),
             caller: Some(Caller { access_guard }),
@@ -388,8 +388,8 @@ impl App {
             return Ok(self.last_commit_time());
         };
         let prefix = prefix.to_owned();
-        // `call` runs the function on a blocking thread.
-        self.call(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier()).await
+        self.run_blocking(move |_| PrefixFeed::new(&group_router, &prefix).establish_time_barrier())
+            .await
     }
 
     /// Whether [`App::db`] has the collections of several groups.
@@ -449,7 +449,6 @@ impl App {
         arguments: &Document,
         control: &OperationControl<'_>,
     ) -> Result<String> {
-        // `facts` is the specification of the operation, and `needs` the permission that it requires.
         if operation.facts.needs == AccessRequirement::Single(Permission::Grant) {
             self.require_authentication_enabled()?;
         }
@@ -460,12 +459,13 @@ impl App {
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local
     /// clients of a shared folder pass, because they can do that with its files anyway.
     fn require_authentication_enabled(&self) -> Result<()> {
-        match self.authenticator.is_required() || self.authenticator.clients_have_file_access {
-            true => Ok(()),
-            false => Err(Error::new(
+        if self.authenticator.is_required() || self.authenticator.clients_have_file_access {
+            Ok(())
+        } else {
+            Err(Error::new(
                 Code::PermissionDenied,
                 "this server does not authenticate; start it with --auth to manage tokens, roles and tenants",
-            )),
+            ))
         }
     }
 

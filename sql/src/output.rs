@@ -168,7 +168,6 @@ fn to_printable_array(array: &ArrayRef, layout: Layout) -> SqlResult<ArrayRef> {
     match ValueType::from_arrow(array.data_type()) {
         Some(sql_type)
             if sql_type == ValueType::Interval
-                // `needs_sort_key` is true for `numeric`, `interval`, `jsonb` and arrays.
                 || (sql_type.needs_sort_key() && layout != Layout::Json) =>
         {
             let zone = SqlTimeZone::from_arrow_type(array.data_type())?;
@@ -228,9 +227,10 @@ fn write_table(
 fn csv_cell(text: &str, is_text: bool) -> String {
     let is_formula = is_text && text.trim_start_matches('\'').starts_with(FORMULA_STARTS);
     let text = format!("{}{text}", if is_formula { "'" } else { "" });
-    match text.is_empty() || text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
+    if text.is_empty() || text.contains([',', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
     }
 }
 

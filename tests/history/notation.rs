@@ -32,7 +32,7 @@ impl TxnHistory {
         for (tick, word) in (1..).zip(&words) {
             let transaction = open_transactions.entry(word.txn_id).or_insert_with(|| RecordedTxn {
                 id: word.txn_id,
-                process: word.txn_id,
+                client: word.txn_id,
                 ops: Vec::new(),
                 outcome: TxnOutcome::Unknown,
                 time_span: Some((tick, tick)),
@@ -61,8 +61,7 @@ impl TxnHistory {
                 let matching_transactions =
                     self.transactions.iter().filter(|transaction| transaction.id == *id);
                 for transaction in matching_transactions {
-                    // `process` is the client that ran the transaction.
-                    text += &format!("\n    {transaction}    process {}", transaction.process);
+                    text += &format!("\n    {transaction}    process {}", transaction.client);
                     if let Some((began, ended)) = transaction.time_span {
                         text += &format!(", {began} to {ended}");
                     }
@@ -257,9 +256,10 @@ impl fmt::Display for RecordedTxn {
                 HistoryOp::ReadWhere { predicate, matched, unmatched } => {
                     let description = predicate.description();
                     write!(f, "q{id}({description}: {}", format_observed_list(matched))?;
-                    match unmatched.is_empty() {
-                        true => write!(f, ") ")?,
-                        false => write!(f, "; {}) ", format_observed_list(unmatched))?,
+                    if unmatched.is_empty() {
+                        write!(f, ") ")?
+                    } else {
+                        write!(f, "; {}) ", format_observed_list(unmatched))?
                     }
                 }
             }

@@ -66,7 +66,8 @@ fn new_session(script: &WorkloadScript, seed: u64) -> SimSession {
 pub fn run_with_fault(
     script: &WorkloadScript,
     seed: u64,
-    (op_index, fault): (u64, DiskFault),
+    op_index: u64,
+    fault: DiskFault,
     can_reads_fail: bool,
     image_count: u64,
 ) -> Result<u64, String> {
@@ -166,7 +167,6 @@ fn check_error_code(error: &blockdb::Error) -> Result<(), String> {
     let is_optional = |path: &std::path::Path| path.ends_with("maps") || path.ends_with("columns");
     match error.code() {
         Code::StorageFailed | Code::StorageFull => Ok(()),
-        // `place` is the file and the offset at which the damage was found.
         Code::Corrupt if error.place().is_some_and(|(path, _)| is_optional(path)) => Ok(()),
         _ => Err(format!("the disk failed and the code is not storage_failed: {error}")),
     }

@@ -54,7 +54,9 @@ struct CapturedRevision {
 /// What such a revision has changed.
 #[derive(Serialize)]
 struct Change {
+    /// The time of PostgreSQL's commit.
     committed: String,
+    /// The user whom the application has named for the change.
     author: Option<String>,
     /// `None` if the previous revision is erased.
     columns: Option<Vec<ColumnChange>>,
@@ -101,7 +103,6 @@ pub fn add_changes(records: &mut [ReportRecord], earlier_revisions: &BTreeMap<u6
         });
         record.change = Some(Change {
             committed: revised.commit_time.to_string(),
-            // `author` is the user whom the application has named for the change in PostgreSQL.
             author: revision_author(&after),
             columns,
             unknown,
@@ -131,7 +132,6 @@ enum PathSegment {
 pub fn record_from_receipt(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<ReportRecord> {
     let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
-    // An `EarlierStamp` is the time stamp of another checkpoint of the same history.
     let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
     Ok(ReportRecord {
         has_stamp: note.signatures().iter().any(is_stamp),
@@ -174,7 +174,6 @@ impl ReportRecord {
                 Some(CapturedRevision {
                     seq: leaf.seq,
                     prev_seq: leaf.prev_seq,
-                    // `committed` returns the time of PostgreSQL's commit, if a follower has written the document.
                     commit_time: committed(row).ok()??,
                     row: row.clone(),
                 })

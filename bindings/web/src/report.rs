@@ -135,7 +135,6 @@ pub fn build_report(
         };
         let keys_with_checkpoints = user_key.keys().filter(|keys| !keys.checkpoints().is_empty());
         report.verdict = match error.code() {
-            // `from_other_query_error` recognises the error for a file with another query, collection or key.
             _ if Assessment::from_other_query_error(&error).is_some() => Verdict::OtherQuery,
             Code::Unverified => Verdict::Open,
             Code::IntegrityViolation
@@ -221,8 +220,9 @@ impl Report {
             UserKey::Fingerprint(text) => check_with_embedded_keys(Some(text.as_str())),
         };
         let (findings, mut assessment) = checked.inspect_err(|_| {
-            self.signers =
-                check_with_embedded_keys(None).map(|(it, _)| it.fingerprints).unwrap_or_default();
+            self.signers = check_with_embedded_keys(None)
+                .map(|(it, _)| it.signer_fingerprints)
+                .unwrap_or_default();
         })?;
         if !known_page_hashes.is_empty() {
             let mut known_hashes = known_page_hashes.split(u8::is_ascii_whitespace);
@@ -231,17 +231,21 @@ impl Report {
                 known_hashes.any(|hash| hash == file.page_hash.as_bytes()),
             );
         }
-        // `anchor` is the signed checkpoint that contains all records.
-        let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
+        let ReceiptFindings { records, records_checkpoint, signer_fingerprints, completeness } =
+            findings;
         let records = records
             .into_iter()
             .zip(&file.receipts)
             .map(|(it, bytes)| record_from_receipt(it, bytes));
         let records = records.collect::<Result<_>>()?;
-        self.set_findings(ReceiptFindings { records, anchor, fingerprints, completeness });
+        self.set_findings(ReceiptFindings {
+            records,
+            records_checkpoint,
+            signer_fingerprints,
+            completeness,
+        });
         match user_key {
             UserKey::Absent => {
-                // `deciding` returns the first requirement that determines the verdict.
                 let unknown_page_finding = assessment.deciding().filter(|it| it.topic == "page");
                 self.detail = unknown_page_finding.map(|it| it.text.clone());
             }
@@ -262,7 +266,6 @@ impl Report {
         let (verdict, mut assessment) =
             requirements.reader(keys).receipt(bytes, CheckOptions::default())?;
         if requirements.expected_query().is_some() {
-            // `require` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor refuted.
             assessment.require(
                 "completeness",
                 CheckStatus::Open,
@@ -272,12 +275,12 @@ impl Report {
         let records = vec![record_from_receipt(verdict, bytes)?];
         let verified_checkpoint =
             VerifiedCheckpoint::verify(&TlogProof::parse(&receipt.proof)?.checkpoint, keys)?;
-        let anchor = verified_checkpoint.checkpoint().clone();
-        let fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
+        let records_checkpoint = verified_checkpoint.checkpoint().clone();
+        let signer_fingerprints = fingerprints_of_signers(&verified_checkpoint, keys);
         self.set_findings(ReceiptFindings {
             records,
-            anchor,
-            fingerprints,
+            records_checkpoint,
+            signer_fingerprints,
             completeness: Completeness::NotClaimed,
         });
         self.set_verdict(&assessment);
@@ -313,27 +316,27 @@ impl Report {
         let verified_checkpoint = VerifiedCheckpoint::verify(&head.checkpoint, keys)?;
         self.set_findings(ReceiptFindings {
             records: records.collect::<Result<_>>()?,
-            anchor: verdict.checkpoint.clone(),
-            fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
-            completeness: Completeness::Stated(Box::new(verdict)),
+            records_checkpoint: verdict.checkpoint.clone(),
+            signer_fingerprints: fingerprints_of_signers(&verified_checkpoint, keys),
+            completeness: Completeness::ByMapCommitment(Box::new(verdict)),
         });
         self.set_verdict(&assessment);
         Ok(())
     }
 
     fn set_findings(&mut self, findings: ReceiptFindings<ReportRecord>) {
-        let ReceiptFindings { mut records, anchor, fingerprints, completeness } = findings;
+        let ReceiptFindings { mut records, records_checkpoint, signer_fingerprints, completeness } =
+            findings;
         let mut replaces = records.first().and_then(|record| record.replaces.clone());
         match completeness {
-            // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
-            Completeness::Stated(answer) => {
+            // A period is proven by the log itself, and any other answer by the operator's map commitment.
+            Completeness::ByMapCommitment(answer) => {
                 replaces = answer.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_answer(&answer));
             }
-            Completeness::Period(verdict) => {
+            Completeness::ByLogPeriod(verdict) => {
                 replaces = verdict.replaces.as_ref().map(ToString::to_string);
                 self.complete = Some(CompletenessReport::from_period(&verdict));
-                // A period "of source" is in PostgreSQL's commit times. `earlier` has the revisions that it replaces.
                 if verdict.period.uses_source_times() {
                     add_changes(&mut records, &verdict.period.earlier);
                 }
@@ -341,19 +344,18 @@ impl Report {
             Completeness::NotClaimed | Completeness::Unverified(_) => {}
         }
         self.log = Some(LogSummary {
-            collection: proof::LogName::of(&anchor.origin).collection().to_owned(),
-            size: anchor.size.to_string(),
-            root: hex(&anchor.root),
+            collection: proof::LogName::of(&records_checkpoint.origin).collection().to_owned(),
+            size: records_checkpoint.size.to_string(),
+            root: hex(&records_checkpoint.root),
             replaces,
-            origin: anchor.origin,
+            origin: records_checkpoint.origin,
         });
-        self.signers = fingerprints;
+        self.signers = signer_fingerprints;
         self.records = records;
     }
 
     fn set_verdict(&mut self, assessment: &Assessment) {
         (self.verdict, self.detail) = match assessment.to_result() {
-            // `is_green` means proven and without a warning.
             Ok(()) if assessment.is_green() => (Verdict::Proven, None),
             Ok(()) => (Verdict::Warned, assessment.warnings().next().map(|it| it.text.clone())),
             Err(error) if error.code() == Code::Unverified => {

@@ -207,15 +207,14 @@ fn kill_owners(
                     "writer {number}: {exit_status}"
                 );
                 let remaining_count = writer.target_count - writer.acknowledged_count;
-                match writer.is_killed && remaining_count > 0 {
-                    true => {
-                        let next_writer_number = writers.len() as u64 + 1;
-                        writers.insert(
-                            next_writer_number,
-                            spawn_writer(next_writer_number, remaining_count),
-                        );
-                    }
-                    false => running_writers -= 1,
+                if writer.is_killed && remaining_count > 0 {
+                    let next_writer_number = writers.len() as u64 + 1;
+                    writers.insert(
+                        next_writer_number,
+                        spawn_writer(next_writer_number, remaining_count),
+                    );
+                } else {
+                    running_writers -= 1
                 }
             }
         }
@@ -277,7 +276,6 @@ fn processes_lose_nothing_and_do_nothing_twice_when_their_owner_is_killed() {
     let mut numbers_by_writer = BTreeMap::<u64, Vec<u64>>::new();
     let mut seqs = Vec::new();
     let mut expected_counter = 0;
-    // `LogBound::Open` sets no bound, so this reads the log from its beginning.
     for record in db.collection("events").changes(LogBound::Open, None).unwrap() {
         let record = record.unwrap();
         let n = u64_field(&record, "n");

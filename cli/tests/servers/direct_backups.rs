@@ -190,7 +190,6 @@ impl Drop for BackupCluster<'_> {
 }
 
 fn is_complete_and_without_moves(status: &GroupsResponse) -> bool {
-    // `places` lists the collections that are moving between groups.
     status.groups.iter().all(|group| group.is_complete) && status.places.is_empty()
 }
 
@@ -323,11 +322,9 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     new_cluster
         .await_groups(|status| status.problems.iter().filter(|it| is_waiting(it)).count() == 2);
     let url = new_cluster.url();
-    let check_refused =
-        |error: blockdb::Error| match error.detail().contains("as soon as 3 nodes run") {
-            true => Ok(()),
-            false => Err(error),
-        };
+    let check_refused = |error: blockdb::Error| {
+        if error.detail().contains("as soon as 3 nodes run") { Ok(()) } else { Err(error) }
+    };
     let short_timeout_db = wait::until_ok("the first node responds", || {
         ConnectOptions::new().timeout_ms(1000).connect(&url)
     });
@@ -371,7 +368,6 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     for name in ["a", "c"] {
         let receipt = db.collection(name).prove("eve").unwrap();
-        // `replaces` says how the log began, if it is not the first one of its name.
         let replaced = format!("{:?}", blockdb::check(&receipt, &keys).unwrap().replaces);
         assert!(replaced.contains("Restored"), "{replaced}");
     }

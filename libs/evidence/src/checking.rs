@@ -50,7 +50,6 @@ pub fn check(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<CheckedEvidence> {
-    // A `Reader` is the party that checks the file: its trusted keys, its clock and its demands.
     let reader = Reader { now_us: Some(Host::real().clock.wall_us()), ..Reader::new(keys) };
     let mut checked = assess_data(html, &reader, options, None)?;
     checked.assessment.to_result()?;
@@ -79,14 +78,23 @@ fn assess_data(
 ) -> Result<CheckedEvidence> {
     let file = EvidenceFile::read(html)?;
     let (findings, assessment) = assessing::assess(&file, reader, options, required_query)?;
-    // `anchor` is the signed checkpoint that contains all records. `fingerprints` identify the keys that signed it.
-    let ReceiptFindings { records, anchor, fingerprints, completeness } = findings;
+    let ReceiptFindings {
+        records,
+        records_checkpoint: anchor,
+        signer_fingerprints: fingerprints,
+        completeness,
+    } = findings;
     let signed_checkpoints =
         assessing::signed_checkpoints(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
-        findings: ReceiptFindings { records, anchor, fingerprints, completeness },
+        findings: ReceiptFindings {
+            records,
+            records_checkpoint: anchor,
+            signer_fingerprints: fingerprints,
+            completeness,
+        },
         is_page_known: pages::is_known_page(&file.page_hash),
         receipts: file.receipts,
         signed_checkpoints,

@@ -60,7 +60,6 @@ impl CompletenessProof {
     pub fn is_stale(&self, now_us: i64) -> bool {
         match &self.period {
             Some(period) if period.is_closed => false,
-            // `question` is the query that the proof is for.
             Some(period) if *period.times().end() < now_us => period.question.as_of_seq.is_none(),
             _ => self.head.is_stale(now_us),
         }
@@ -152,9 +151,10 @@ pub(crate) fn request_completeness(
         as_of_seq: query.as_of_seq,
         ..AnswerOptions::default()
     };
-    let proof = match request.period {
-        true => completeness_from_period(&db.collection(name), &bytes, keys, expected)?,
-        false => completeness_from_answer(&bytes, keys, expected)?,
+    let proof = if request.period {
+        completeness_from_period(&db.collection(name), &bytes, keys, expected)?
+    } else {
+        completeness_from_answer(&bytes, keys, expected)?
     };
     Ok(match proof.records.len() {
         count if selection.limit.is_some_and(|limit| count as u64 > limit) => {
@@ -180,7 +180,6 @@ fn completeness_from_answer(
     Ok(CompletenessProof {
         head: decoder.read_header()?,
         pages: Some(decoder.0.to_vec()),
-        // `covered` is the number of leaves for which the result is complete.
         last_seq: expected.as_of_seq.unwrap_or(checked.covered - 1),
         records: checked.records,
         period: None,
@@ -206,7 +205,6 @@ fn completeness_from_period(
     let mut total_bytes = 0;
     for record in selection_by_seq.find(collection)?.iter()? {
         let record = record?;
-        // `proven.records` has the sequence numbers of the records in the period.
         if proven.records.contains(&record.seq) {
             total_bytes += record.document.len_bytes();
             check_size_limit(total_bytes)?;

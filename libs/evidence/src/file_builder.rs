@@ -168,9 +168,10 @@ pub(crate) fn build_evidence(
     // Request the completeness proof, and wait until the witnesses have cosigned its checkpoint.
     let mut had_proof = false;
     let witnessed = recipient.issue_witnessed_proof(&collection, |use_last_cosigned| {
-        let completeness = match matches.is_truncated {
-            true => Err(UnprovenReason::over_limit()),
-            false => request_completeness(db, name, selection, &keys, use_last_cosigned)?,
+        let completeness = if matches.is_truncated {
+            Err(UnprovenReason::over_limit())
+        } else {
+            request_completeness(db, name, selection, &keys, use_last_cosigned)?
         };
         let note = match (&completeness, matches.records.iter().max_by_key(|record| record.seq)) {
             (Ok(completeness), _) => completeness.head.checkpoint.clone(),
@@ -224,7 +225,7 @@ pub(crate) fn build_evidence(
         html: add_consistency_proof(html, &collection, recipient)?,
         period,
         records: records.len(),
-        fingerprints: findings.fingerprints,
+        fingerprints: findings.signer_fingerprints,
         unproven_reason: answer.err(),
         is_stale,
         lacks_witnesses: witnessed.lacks_witnesses,
@@ -325,7 +326,6 @@ pub(crate) fn prove_all(
     let anchor = TlogProof::parse(&anchor_receipt.proof)?;
     let anchor_size = tree_size(&anchor)?;
     // The path between two sizes is the same in both directions.
-    // `since` is a consistency proof, and `held_size` the size of the checkpoint from which it starts.
     let consistency_proof =
         anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
     let consistency_proof =
@@ -333,9 +333,10 @@ pub(crate) fn prove_all(
     let mut receipts = Vec::with_capacity(records.len());
     let mut bytes = 0;
     for record in records {
-        let mut receipt = match record.seq == last.seq {
-            true => anchor_receipt.clone(),
-            false => prove(collection, record, Some(&anchor.checkpoint))?,
+        let mut receipt = if record.seq == last.seq {
+            anchor_receipt.clone()
+        } else {
+            prove(collection, record, Some(&anchor.checkpoint))?
         };
         if tree_size(&TlogProof::parse(&receipt.proof)?)? == anchor_size {
             receipt.since = None;
@@ -364,7 +365,6 @@ fn prove(
         }
         receipt => Receipt::decode(&receipt?),
     }?;
-    // `opening` is the salt and the body of the record.
     if receipt.opening.is_some() { Ok(receipt) } else { Err(record_removed_error(record)) }
 }
 

@@ -19,9 +19,10 @@ fn copy_dir(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        match from.is_dir() {
-            true => copy_dir(&from, &to),
-            false => assert!(std::fs::copy(&from, &to).is_ok()),
+        if from.is_dir() {
+            copy_dir(&from, &to)
+        } else {
+            assert!(std::fs::copy(&from, &to).is_ok())
         }
     }
 }
@@ -198,7 +199,6 @@ fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not
             mock_s3(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
         let bucket = ObjectStorage::open("s3://backups/shop", &storage_options).unwrap();
         let options =
-            // `place` has the options of the object store.
             RestoreOptions { place: storage_options.clone(), ..RestoreOptions::default() };
         for result in [
             restore(&Options::new(), "s3://backups/shop", dir.path().join("new"), &options)

@@ -1,6 +1,6 @@
 //! The options `since` and `until`, which limit an export or a command to the records of a period.
 //!
-//! Both ends are inclusive. A day or a month stands for all its moments, so `since` takes its first one and `until` its last one.
+//! Both ends are inclusive. A day or a month covers all its moments, so `since` takes its first one and `until` its last one.
 
 use std::sync::{Arc, OnceLock};
 
@@ -65,7 +65,6 @@ impl PeriodBound {
             "now" => Some(TimeSpec::MicrosAgo(0)),
             "today" => Some(TimeSpec::DaysAgo(0)),
             "yesterday" => Some(TimeSpec::DaysAgo(1)),
-            // `LogBound::Place` is a plain sequence number or time, which is valid in any log.
             _ => match LogBound::parse(text) {
                 Ok(LogBound::Place(LogPosition::Time(time))) => Some(TimeSpec::Time(time)),
                 Ok(record) => Some(TimeSpec::Record(record)),
@@ -134,7 +133,6 @@ impl Period {
         let parse_bound = |text: Option<&str>| text.map(PeriodBound::parse).transpose();
         let period =
             Period::new(parse_bound(since)?, parse_bound(until)?, time_zone.map(str::to_owned));
-        // `Caller::Rust` makes errors name options as Rust programs write them.
         Caller::Rust.run_as_caller(|| period.bounds())?;
         Ok(period)
     }
@@ -194,7 +192,6 @@ impl Period {
     /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `after`. Here
     /// `until` may also be a sequence number.
     pub fn log_range(&self, after: Option<LogBound>) -> Result<(LogBound, LogBound)> {
-        // `LogBound::Open` means no bound.
         let (first, until) = match self.until {
             Some(PeriodBound(TimeSpec::Record(record))) => (self.start_time()?, record),
             _ => {
@@ -257,9 +254,12 @@ impl Period {
         let zone = self.zone()?;
         let now_us = *self.now_us.get_or_init(|| Host::real().clock.wall_us());
         let local_to_us = |local: DateTime| Some(zone.to_timestamp(local).ok()?.as_microsecond());
-        let day_to_us = |day: Date| match is_end {
-            true => Some(local_to_us(day.tomorrow().ok()?.into())? - 1),
-            false => local_to_us(day.into()),
+        let day_to_us = |day: Date| {
+            if is_end {
+                Some(local_to_us(day.tomorrow().ok()?.into())? - 1)
+            } else {
+                local_to_us(day.into())
+            }
         };
         let micros = match when.0 {
             TimeSpec::Time(time) => Some(time.micros()),
@@ -279,7 +279,6 @@ impl Period {
                 )));
             }
         };
-        // `has_text` is true within the years that RFC 3339 can express.
         micros.map(Timestamp::from_micros).filter(|time| time.has_text()).ok_or_else(|| {
             Error::invalid(format!("{option} is too far from the present; leave the option out"))
         })

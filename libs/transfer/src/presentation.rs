@@ -52,20 +52,21 @@ impl RecordPresentation {
     pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
         let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
-        // `is_original` means that the collection had no records before it got its import profile.
-        let Profile { is_original, order, mut decimals, .. } = match StoredProfile::read(collection)
-        {
-            Err(error) if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) => {
-                Profile::default()
-            }
-            stored => stored?.profile,
-        };
+        let Profile { was_collection_empty, field_order, decimals_by_column: mut decimals, .. } =
+            match StoredProfile::read(collection) {
+                Err(error)
+                    if matches!(error.code(), Code::Unsupported | Code::PermissionDenied) =>
+                {
+                    Profile::default()
+                }
+                stored => stored?.profile,
+            };
         decimals.retain(|_, count| *count <= DECIMALS_MAX);
         Ok(RecordPresentation {
             event_time: time,
             zone,
-            is_imported: is_original,
-            field_order: order,
+            is_imported: was_collection_empty,
+            field_order,
             decimals,
         })
     }
@@ -99,11 +100,10 @@ impl RecordPresentation {
             .filter(|_| !is_day || event_time.zone().is_some())
             .unwrap_or(TimeZone::UTC);
         let local = zone.to_datetime(moment);
-        Some(match is_day {
-            true => local.date().to_string(),
-            false => {
-                moment.display_with_offset(zone.to_offset(moment)).to_string().replace('T', " ")
-            }
+        Some(if is_day {
+            local.date().to_string()
+        } else {
+            moment.display_with_offset(zone.to_offset(moment)).to_string().replace('T', " ")
         })
     }
 

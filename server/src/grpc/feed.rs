@@ -38,7 +38,6 @@ pub async fn stream_feed(
     let encoder = EventEncoder { encoding, includes_receipts: request.receipts };
     let to_status = |error: Error| status_from_error(&error);
     let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
-    // `LogBound::Open` means that no position was given. `parse_given` returns it for `None`.
     let mut start = match after {
         LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
         after => after,
@@ -59,7 +58,8 @@ pub async fn stream_feed(
         start_us = Some(last_commit_time.micros());
     }
     let commits = app.commit_notifier.subscribe().map_err(to_status)?;
-    let watch = app.call(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
+    let watch =
+        app.run_blocking(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
     let reader = EventReader::new(app, watch, encoder);
     let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
     let task = spawn(async move {

@@ -56,23 +56,23 @@ async fn serve_readiness(
     if parameters.any(|parameter| parameter == "exclude=disk_space") {
         report.checks.remove("disk_space");
     }
-    // `at` is when the last round of checks ended.
-    let age = report.at.elapsed();
+    let age = report.checked_at.elapsed();
     if age > duration_from_ms(server.config.load().health.interval_ms) + ROUND_DURATION_MAX {
         report.add("monitor", failed_check(format!("the checks are {} s old", age.as_secs())));
     }
     if server.phase() > ServerPhase::Serving {
         report.add("serving", failed_check("the server is stopping".to_owned()));
     }
-    let (status, status_text) = match report.is_ready() {
-        true => (StatusCode::OK, "ready"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
+    let (status, status_text) = if report.is_ready() {
+        (StatusCode::OK, "ready")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not_ready")
     };
     let principal = extensions.get::<Caller>().map(|caller| &caller.access_guard.principal);
     let is_operator =
         principal.is_some_and(|principal| principal.has_permission_everywhere(Permission::Operate));
-    let body = match is_operator || !server.app.authenticator.is_required() {
-        true => json!({
+    let body = if is_operator || !server.app.authenticator.is_required() {
+        json!({
             "status": status_text,
             "version": env!("CARGO_PKG_VERSION"),
             "checks": report.checks,
@@ -80,9 +80,10 @@ async fn serve_readiness(
             "oldest_check": report.oldest_check,
             "backup": server.app.backups.summary(),
             "age_ms": age.as_millis() as u64,
-        }),
+        })
+    } else {
         // The details name collections and files.
-        false => json!({ "status": status_text }),
+        json!({ "status": status_text })
     };
     (status, [(CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }

@@ -72,11 +72,10 @@ fn check_statement_utf8(message: &[u8]) -> SqlResult<()> {
         _ => 0,
     };
     let mut texts = message.get(5..).unwrap_or_default().split(|byte| *byte == 0).take(text_count);
-    match texts.all(|text| std::str::from_utf8(text).is_ok()) {
-        true => Ok(()),
-        false => {
+    if texts.all(|text| std::str::from_utf8(text).is_ok()) {
+        Ok(())
+    } else {
             Err(SqlError::new(sqlstate::INVALID_CHARACTER, "the statement is not valid UTF-8"))
-        }
     }
 }
 
@@ -99,7 +98,7 @@ pub async fn send_error(
     let message = failure.message.replace('\0', "\\0");
     let mut info = ErrorInfo::new(severity.to_owned(), failure.sqlstate.to_owned(), message);
     info.severity_nonlocalized = Some(severity.to_owned());
-    // `routine` names the C function that reports this error in PostgreSQL. Some drivers decide by it.
+    // Some drivers decide by the name of the C function that reports this error in PostgreSQL.
     info.routine = failure.routine.map(str::to_owned);
     socket.send(PgWireBackendMessage::ErrorResponse(info.into())).await
 }

@@ -10,13 +10,13 @@ use blockdb::{
     Result, Value, check_answer, doc,
 };
 
-use crate::Workload;
 use crate::clients::no_lock_wait_options;
 use crate::cluster_bootstrap::bootstrapped_image;
 use crate::observations::MOVING_COLLECTION;
 use crate::tasks::{CheckResult, lock_ignoring_poison};
 use crate::transfers::{Transfers, collection_records};
 use crate::world::{SimCluster, error_text};
+use crate::{RandomFaults, Workload};
 
 /// A proof with so many records has several pages, and their leaves fill several runs.
 const RECORD_COUNT: i64 = 40;
@@ -94,22 +94,19 @@ impl ObservedProof {
     /// Compares the answer with `log`, which has all records of the collection.
     fn check(&self, log: &[Record]) -> CheckResult {
         let ObservedProof { proof, known_leaf_count } = self;
-        // `covered_records` is the number of leaves for which the proof is complete.
         let covered_records = log.iter().filter(|record| record.seq < proof.covered);
         let newest: BTreeMap<_, _> = covered_records.map(|it| (&it.key, &it.document)).collect();
         let balance = |it: &&blockdb::Document| it.get("balance").ok()??.as_i64();
         let sum: i64 = newest.values().filter_map(balance).sum();
         let proven_records = proof.records.iter().map(|it| (&it.key, &it.document));
-        // `form` is the kind of the query.
         let is_right = match proof.form {
             "totals" => proof.sum == Some(sum.to_string()),
             _ => proven_records.collect::<BTreeMap<_, _>>() == newest,
         };
-        match is_right && proof.count == newest.len() as u64 && proof.covered >= *known_leaf_count {
-            true => Ok(()),
-            false => {
-                Err(format!("after {known_leaf_count} leaves, {proof:?} stands for {newest:?}"))
-            }
+        if is_right && proof.count == newest.len() as u64 && proof.covered >= *known_leaf_count {
+            Ok(())
+        } else {
+            Err(format!("after {known_leaf_count} leaves, {proof:?} stands for {newest:?}"))
         }
     }
 }
@@ -233,7 +230,7 @@ fn answers_during_transfers_and_moves_agree_with_the_log_despite_faults() {
     PROOF_WORKLOAD.run_with_random_faults(
         test,
         160,
-        (12, 600),
+        RandomFaults { count_max: 12, point_count: 600 },
         &["answer", "moved", "transfer committed"],
     );
 }

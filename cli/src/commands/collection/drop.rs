@@ -51,7 +51,6 @@ impl DropCommand {
             warn_if_forwarded(db, &[&self.name], cli);
             Ok(tombstone)
         })?;
-        // `erased` means that no file of the database contains the documents any more.
         if self.purge && !tombstone.erased {
             print_note(
                 output.format(),
@@ -75,9 +74,10 @@ impl DropCommand {
     }
 
     fn unconfirmed_error(&self, info: &CollectionInfo) -> Error {
-        let effect = match self.purge {
-            true => "remove their documents at once",
-            false => "remove their documents after 16 days",
+        let effect = if self.purge {
+            "remove their documents at once"
+        } else {
+            "remove their documents after 16 days"
         };
         Error::invalid(format!(
             "this would drop {:?} with {} records under {} keys and {effect}; nothing was changed. Repeat \

@@ -22,7 +22,7 @@ Schemas are written in JSON Schema 2020-12. Schemas of pydantic and zod models a
 unsupported keyword is refused by name. docs/guides/schema.md lists all supported ones.")]
 pub struct SchemaCommand {
     #[command(subcommand)]
-    act: SchemaOp,
+    operation: SchemaOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -51,19 +51,17 @@ The schema is rejected if the newest revision of an existing record violates it.
 impl SchemaCommand {
     #[cfg(feature = "server")]
     pub fn only_reads(&self) -> bool {
-        matches!(self.act, SchemaOp::Show { .. })
+        matches!(self.operation, SchemaOp::Show { .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        // `act` is the subcommand.
-        match &self.act {
+        match &self.operation {
             SchemaOp::Set { name, file } => {
                 let schema = read_schema(file)?;
                 let (version, info) = cli.run_with_write_access(|db| {
                     let collection = db.collection(name);
                     let version = collection.set_schema(&schema)?;
                     let info = collection.describe()?;
-                    // `is_followed` means that change data capture fills the collection from a PostgreSQL table.
                     if info.settings.is_followed() {
                         data_subject::mark_renamed_personal_columns(db, name, false, cli);
                     }
@@ -77,9 +75,10 @@ impl SchemaCommand {
                 let schema = info.schema.ok_or_else(|| {
                     Error::new(Code::NotFound, format!("collection {name:?} has no schema"))
                 })?;
-                match output.is_json() {
-                    true => Ok(output.write_object(&schema)?),
-                    false => Ok(output.write_line(&format!("{:#}", schema.source))?),
+                if output.is_json() {
+                    Ok(output.write_object(&schema)?)
+                } else {
+                    Ok(output.write_line(&format!("{:#}", schema.source))?)
                 }
             }
         }

@@ -98,7 +98,7 @@ pub struct CheckCommand {
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
-    of_answer: answer::AnswerRequirements,
+    answer_requirements: answer::AnswerRequirements,
     /// Write the records to this file if they are proven: JSON lines, or CSV or Parquet by its name
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
@@ -139,7 +139,8 @@ impl CheckCommand {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
         let result = self.check_file(path, output);
-        let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+        let Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) =
+            &result
         else {
             return result;
         };
@@ -158,7 +159,6 @@ impl CheckCommand {
     /// `--since` as the beginning of a period. A file with such a name still counts if it is a checkpoint.
     fn period_start(&self) -> Option<PeriodBound> {
         let since = self.since.as_deref()?;
-        // A `PeriodBound` is one end of a period, as the user wrote it.
         let start = PeriodBound::parse(since.to_str()?).ok()?;
         (!since.is_file() || read_checkpoint(since).is_err()).then_some(start)
     }
@@ -238,16 +238,19 @@ impl CheckCommand {
         }
         let proof = input::open_proof(path)?;
         let since = self.checkpoint_file().map(|file| {
-            read_checkpoint(file).map_err(|error| match file.exists() {
-                true => error,
-                false => error.note("for a period, give a day such as 2026-03-01"),
+            read_checkpoint(file).map_err(|error| {
+                if file.exists() {
+                    error
+                } else {
+                    error.note("for a period, give a day such as 2026-03-01")
+                }
             })
         });
         let since = since.transpose()?;
         let reader = Reader {
             now_us: Some(Host::real().clock.wall_us()),
             collection: self.collection.as_deref(),
-            complete_until_us: self.of_answer.complete_until_us()?,
+            complete_until_us: self.answer_requirements.complete_until_us()?,
             ..reader
         };
         let options = CheckOptions {
@@ -255,7 +258,6 @@ impl CheckCommand {
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
             witnesses_min: self.witnesses,
-            // `known` would be a checkpoint whose signatures were already verified.
             known: None,
         };
         let bytes = &match proof {
@@ -290,7 +292,7 @@ impl CheckCommand {
     }
 
     fn check_receipt_file(&self, request: CheckRequest<'_>, output: &mut Output) -> CommandResult {
-        self.of_answer.reject_for_receipt(self.period_start())?;
+        self.answer_requirements.reject_for_receipt(self.period_start())?;
         let receipt = receipt::parse(request.bytes, request.path)?;
         let signed_note = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
         let state = self.open_state(request.checking_party.keys)?;
@@ -298,14 +300,12 @@ impl CheckCommand {
             .as_ref()
             .zip(signed_note.as_ref().ok())
             .is_some_and(|(it, note)| it.has_checkpoint_for(note));
-        // `receipt` verifies the receipt against the keys and the requirements of the party that checks.
         let assessment_result =
             Reader { has_state, ..request.checking_party }.receipt(request.bytes, request.options);
         let checked =
             assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
-        // `Reason::OtherQuestion` means that the file is for another query, collection or key than required.
         let mut checked = checked.map_err(|error| match error.reason() {
-            Some(Reason::OtherQuestion) => CommandFailure::Alarm(error),
+            Some(Reason::OtherQuestion) => CommandFailure::AlarmWithAdvice(error),
             _ => CommandFailure::from_receipt_error(error),
         })?;
         let signed_note = signed_note?;
@@ -317,7 +317,6 @@ impl CheckCommand {
                 existed_before = Some(time);
             }
             if let Some(state) = &state {
-                // The receipt's `since` is a consistency proof. `replaced_log` names the earlier log that this one replaces.
                 let proof = receipt.since.as_ref();
                 let replaced_log = checked.replaces.as_ref();
                 let checkpoint_relation = state.compare_and_store(
@@ -346,8 +345,6 @@ impl CheckCommand {
 
     /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
     fn suggest_prove_command(&self, checked: &Checked, output: &Output) {
-        // `deciding` is the finding that determines the verdict, and `standing` is its status.
-        // `CheckStatus::Open` is neither proven nor refuted.
         let missing_proof =
             checked.assessment.deciding().filter(|it| it.standing == CheckStatus::Open);
         if self.origin.is_some()
@@ -383,7 +380,7 @@ impl CheckCommand {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
         match TimestampAuthority::from_file(path)?.confirm(receipt) {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                Err(CommandFailure::Alarm(error))
+                Err(CommandFailure::AlarmWithAdvice(error))
             }
             result => Ok(Some(result?)),
         }
@@ -467,7 +464,6 @@ impl StoredCheckpoints {
     ) -> CommandResult<Option<CheckpointRelation>> {
         let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
         let mut unproven_size = None;
-        // `held` returns the stored checkpoint of a log. `observe` compares a new one with it, and stores the larger.
         let is_new_origin = self.trust.held(&origin).is_none();
         let observed =
             self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
@@ -487,7 +483,6 @@ impl StoredCheckpoints {
         match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
-                    // `add_required` adds a finding that counts for the verdict. `relation` puts the comparison into words.
                     assessment.add_required(
                         "history",
                         CheckStatus::Proven,

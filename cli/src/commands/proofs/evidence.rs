@@ -67,7 +67,7 @@ pub struct EvidenceCommand {
     #[command(flatten)]
     period: LogPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
     /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
     #[arg(long, value_name = "FILE")]
     verifier_key: Option<PathBuf>,
@@ -108,8 +108,8 @@ impl EvidenceCommand {
             },
             sort: self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default(),
             limit: self.limit,
-            as_of: self.moment.as_of.clone(),
-            as_of_seq: self.moment.as_of_seq,
+            as_of: self.as_of.as_of.clone(),
+            as_of_seq: self.as_of.as_of_seq,
             all_revisions: self.all_revisions || uses_source_time,
         };
         self.warn_of_coverage_gaps(cli)?;
@@ -164,14 +164,14 @@ impl EvidenceCommand {
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let (start_time, end_time) = self.period.bounds()?;
-        let as_of = self.moment.to_bound()?;
-        let warnings = match self.period.is_unbounded() && !self.all_revisions {
-            true => collection.warnings_at(as_of)?,
-            false => collection.warnings_between(
-                // `LogBound::Open` means no bound.
+        let as_of = self.as_of.to_bound()?;
+        let warnings = if self.period.is_unbounded() && !self.all_revisions {
+            collection.warnings_at(as_of)?
+        } else {
+            collection.warnings_between(
                 start_time.map_or(LogBound::Open, LogBound::from),
                 end_time.map_or(as_of, LogBound::from),
-            )?,
+            )?
         };
         print_warnings(cli.output, &warnings);
         Ok(())
@@ -235,7 +235,6 @@ impl EvidenceCommand {
     ) -> CommandResult<blockdb_evidence::Evidence> {
         let collect = |db: &Db| {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
-            // `collect_for_recipient` gathers the records and their proofs so that the check of this recipient accepts the file.
             collect_for_recipient(db, &self.name, selection, now, proof_recipient(db, keys))
         };
         let with_printed_notes = |db: &Db, evidence| self.print_notes(db, selection, evidence, cli);
@@ -283,17 +282,19 @@ impl EvidenceCommand {
         rows.extend(
             evidence.fingerprints.into_iter().map(|key| vec!["key fingerprint".to_owned(), key]),
         );
-        let witnesses = match evidence.witnesses.is_empty() {
-            true => "none has signed this file".to_owned(),
-            false => Vec::from_iter(evidence.witnesses).join(", "),
+        let witnesses = if evidence.witnesses.is_empty() {
+            "none has signed this file".to_owned()
+        } else {
+            Vec::from_iter(evidence.witnesses).join(", ")
         };
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
             // Source times are the commit times of PostgreSQL.
-            let contents = match period.uses_source_times() {
-                true => "change of the period that the history covers",
-                false => "revision and erasure of the period",
+            let contents = if period.uses_source_times() {
+                "change of the period that the history covers"
+            } else {
+                "revision and erasure of the period"
             };
             rows.push(vec![
                 "complete".to_owned(),
@@ -341,7 +342,6 @@ impl EvidenceCommand {
         }
         if evidence.is_ok() || has_no_match {
             print_type_mismatch_notes(&selection.find(&collection)?, cli.output);
-            // `is_beside_writer` means that another process was writing when the folder was opened read-only.
             if db.is_beside_writer() {
                 print_note(
                     cli.output,

@@ -129,8 +129,6 @@ impl VerifyCommand {
         };
         if let Err(error) = &comparison {
             let is_failed = error.code() == Code::IntegrityViolation;
-            // `add_required` adds a finding that counts for the verdict, and `add_notice` one that does not.
-            // `CheckStatus::Open` means neither proven nor refuted.
             report.assessment.add_required(
                 "history",
                 if is_failed { CheckStatus::Failed } else { CheckStatus::Open },
@@ -201,7 +199,7 @@ impl VerifyCommand {
             recorded => recorded?,
         }
         verification.db.map_err(|error| match error.code() {
-            Code::IntegrityViolation => CommandFailure::Alarm(error),
+            Code::IntegrityViolation => CommandFailure::AlarmWithAdvice(error),
             _ => error.into(),
         })?;
         // The most serious problem decides the exit status.
@@ -217,7 +215,7 @@ impl VerifyCommand {
         }
         match comparison {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                return Err(CommandFailure::Alarm(error));
+                return Err(CommandFailure::AlarmWithAdvice(error));
             }
             comparison => drop(comparison?),
         }
@@ -235,9 +233,10 @@ impl VerifyCommand {
                 format!("the comparison was not made: {collection}: {skipped_item}{advice}");
             return Err(Error::because(Reason::NotCompared, detail).into());
         }
-        match report.is_clean() {
-            true => Ok(()),
-            false => report.assessment.to_result().map_err(CommandFailure::Alarm),
+        if report.is_clean() {
+            Ok(())
+        } else {
+            report.assessment.to_result().map_err(CommandFailure::AlarmWithAdvice)
         }
     }
 
@@ -276,7 +275,6 @@ impl VerifyCommand {
                 options.verifier_keys = Some(keys);
                 let mut audit = folder.audit(monitor_options, options, progress)?;
                 let report = std::mem::take(&mut audit.report);
-                // `again` clones an error.
                 let db = audit.database.as_ref().cloned().map_err(Error::again);
                 return Ok(Verification {
                     report,
@@ -294,11 +292,12 @@ impl VerifyCommand {
         }
         let db = cli.open_read_only_or_connect().map_err(|error| {
             let is_unnamed = !cli.has_db_argument && cli.url().is_none();
-            match cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
-                true => error.note(
+            if cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
+                error.note(
                     "if you are an auditor, name your auditor's folder with --folder or BLOCKDB_AUDITOR",
-                ),
-                false => error,
+                )
+            } else {
+                error
             }
         })?;
         let user_keys = options.verifier_keys.clone();
@@ -364,7 +363,6 @@ impl Verification {
 /// Reads a file with one or more checkpoints.
 fn read_checkpoints(path: &Path) -> Result<String> {
     let text = input::read_text(path, "checkpoint")?;
-    // A `KeptCheckpoint` is one that the user has stored, and that the log must continue.
     let checkpoints = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
         let name = input_display_name(path).display();
         Error::invalid(format!("{name} is not a checkpoint, or it is damaged: {}", error.detail()))
@@ -418,7 +416,7 @@ fn to_failure_with_advice(error: Error, report: &VerifyReport, has_keys: bool) -
         |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
     let is_from_server = |fault: &Fault| fault.file == Path::new("server");
     if report.faults.iter().all(is_key_mismatch) {
-        CommandFailure::Alarm(
+        CommandFailure::AlarmWithAdvice(
             error.note("first check that the verifier key is that of this database"),
         )
     } else if report
@@ -428,7 +426,7 @@ fn to_failure_with_advice(error: Error, report: &VerifyReport, has_keys: bool) -
     {
         // An error about a second history has its own advice.
         let has_advice = error.reason() == Some(Reason::OtherHistory);
-        CommandFailure::Alarm(if has_advice {
+        CommandFailure::AlarmWithAdvice(if has_advice {
             error
         } else {
             error.note("keep your files as evidence, and ask the operator")

@@ -32,7 +32,7 @@ are hidden from users who may not read the collection. The settings retain_min_d
 retain_max_days set how long all records are kept: see `blockdb configure`.")]
 pub struct HoldCommand {
     #[command(subcommand)]
-    act: HoldOp,
+    operation: HoldOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -81,7 +81,7 @@ enum HoldOp {
 
 impl HoldCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             HoldOp::Set { name, hold, keys, filter } => {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;
@@ -89,7 +89,6 @@ impl HoldCommand {
                 let held_count = cli.run_with_write_access(|db| {
                     db.collection(name).hold(hold, &keys, filter.as_ref())?;
                     let holds = db.collection(name).holds()?;
-                    // `records` is the number of protected records. It is `None` if they could not be counted.
                     let held_count =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
                     if let Some(filter) = filter.as_ref().filter(|_| held_count.is_some()) {
@@ -134,9 +133,12 @@ impl HoldCommand {
                 )?)
             }
             HoldOp::Release { name, hold, yes } => {
-                cli.run_with_write_access(|db| match *yes {
-                    true => Ok(db.collection(name).release_confirmed(hold)?),
-                    false => Ok(db.collection(name).release(hold)?),
+                cli.run_with_write_access(|db| {
+                    if *yes {
+                        Ok(db.collection(name).release_confirmed(hold)?)
+                    } else {
+                        Ok(db.collection(name).release(hold)?)
+                    }
                 })?;
                 Ok(output.write_object(&json!({ "collection": name, "released": hold }))?)
             }
@@ -145,7 +147,6 @@ impl HoldCommand {
                 Ok(output.write_list(&holds, &HEADINGS, hold_row)?)
             }
             HoldOp::Due { name, days } => {
-                // `due` counts the records that have expired, or that expire within this number of days.
                 Ok(output.write_object(&cli.open_for_reading()?.collection(name).due(*days)?)?)
             }
         }

@@ -47,7 +47,7 @@ Signing keys are managed with a folder in --db, not with a URL. To rotate or rev
 processes that have the database open.")]
 pub struct KeyCommand {
     #[command(subcommand)]
-    act: KeyOp,
+    operation: KeyOp,
 }
 
 #[derive(Subcommand, Debug)]
@@ -133,7 +133,8 @@ struct KeyPairRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     overlap_until: Option<String>,
     state: &'static str,
-    log: String,
+    #[serde(rename = "log")]
+    checkpoint_key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cose: Option<String>,
 }
@@ -154,11 +155,11 @@ impl KeyCommand {
     /// Whether a running server can do this.
     #[cfg(feature = "server")]
     pub fn can_run_on_server(&self) -> bool {
-        matches!(self.act, KeyOp::Rotate { master: true, new_master_key: None, .. })
+        matches!(self.operation, KeyOp::Rotate { master: true, new_master_key: None, .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        match &self.act {
+        match &self.operation {
             KeyOp::List => {
                 let pairs = cli.open_read_only_or_connect()?.key_pairs()?;
                 let now_us = Host::real().clock.wall_us();
@@ -276,7 +277,7 @@ impl KeyPairRow {
         let format_time = |us: i64| Timestamp::from_micros(us).to_string();
         KeyPairRow {
             number: pair.number,
-            // `log` is the pair's key for checkpoints. A pair signs until the `overlap_until_us` of its successor.
+            // A pair signs until the `overlap_until_us` of its successor.
             id: format!("{:08x}", pair.log.id()),
             created_at: format_time(pair.created_us),
             overlap_until: next.map(|next| format_time(next.overlap_until_us)),
@@ -286,7 +287,7 @@ impl KeyPairRow {
                 Some(next) if now_us < next.overlap_until_us => "signs too",
                 Some(_) => "rotated away",
             },
-            log: pair.log.to_string(),
+            checkpoint_key: pair.log.to_string(),
             cose: pair.cose.as_ref().map(ToString::to_string),
         }
     }

@@ -66,7 +66,7 @@ pub struct FindCommand {
     #[command(flatten)]
     period: EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl FindCommand {
@@ -77,9 +77,8 @@ impl FindCommand {
         let warning_sink = QueryWarnings::default();
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
-        // `tallying` counts the values that the query cannot compare or sort.
         let find = collection.find(filter.clone())?.tallying(&warning_sink);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
@@ -133,7 +132,7 @@ pub struct CountCommand {
     #[command(flatten)]
     period: EventPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl CountCommand {
@@ -146,11 +145,12 @@ impl CountCommand {
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let warning_sink = QueryWarnings::default();
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         let count = find.as_of(as_of).tallying(&warning_sink).count()?;
-        match output.is_json() {
-            true => output.write_object(&json!({ "count": count }))?,
-            false => output.write_line(&count.to_string())?,
+        if output.is_json() {
+            output.write_object(&json!({ "count": count }))?
+        } else {
+            output.write_line(&count.to_string())?
         }
         output.flush()?;
         self.period.print_time_source(count == 0, output.format());
@@ -168,10 +168,11 @@ pub fn parse_filter(text: &str) -> Result<Object> {
     let parsed = Document::from_json(text).and_then(|document| document.try_to_object());
     parsed.map_err(|error| {
         let detail = format!("the filter is not a JSON object: {}", error.detail());
-        match text.starts_with('{') {
-            true => with_quoting_advice(Error::invalid(detail), text),
-            false => Error::invalid(detail)
-                .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'"),
+        if text.starts_with('{') {
+            with_quoting_advice(Error::invalid(detail), text)
+        } else {
+            Error::invalid(detail)
+                .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'")
         }
     })
 }

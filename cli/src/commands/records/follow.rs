@@ -144,11 +144,10 @@ fn is_first_run(db: &Db, settings: &Settings) -> Result<bool> {
 }
 
 fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> CommandResult {
-    let removed = match cli.has_database() {
-        true => {
-            cli.run_with_write_access(|db| Ok(blockdb_postgres::remove(Some(db), settings)?))?
-        }
-        false => blockdb_postgres::remove(None, settings)?,
+    let removed = if cli.has_database() {
+        cli.run_with_write_access(|db| Ok(blockdb_postgres::remove(Some(db), settings)?))?
+    } else {
+        blockdb_postgres::remove(None, settings)?
     };
     let name = settings.slot_name();
     let removed_objects = match (removed.slot, removed.publication) {
@@ -161,15 +160,15 @@ fn remove_replication(cli: &Cli, settings: &Settings, output: &mut Output) -> Co
             return Err(Error::new(Code::NotFound, detail).into());
         }
     };
-    // `recorded` means that the database has the history of this slot, and has recorded its end.
-    if !removed.recorded {
+    if !removed.is_end_recorded {
         let message = "this database does not have the history of the slot, so its end is not recorded; \
                         in the one that has it, follow reports a gap";
         print_note(output.format(), message);
     }
-    match output.is_json() {
-        true => Ok(output.write_object(&removed)?),
-        false => Ok(output.write_line(&format!("removed {removed_objects} {name}"))?),
+    if output.is_json() {
+        Ok(output.write_object(&removed)?)
+    } else {
+        Ok(output.write_line(&format!("removed {removed_objects} {name}"))?)
     }
 }
 
@@ -208,9 +207,16 @@ impl CompareCommand {
                     .map_err(|error| Error::storage("write", "standard output".as_ref(), error))
             })
         })?;
-        // `pending` rows have changes that are still in the slot. `unfollowed` counts selected tables that are not
-        // followed now. Neither were compared.
-        let Comparison { rows, tables, differences, erased, pending, unfollowed, .. } = totals;
+        // Neither pending rows nor tables that are not followed were compared.
+        let Comparison {
+            rows,
+            tables,
+            differences,
+            erased,
+            pending_rows: pending,
+            unfollowed_tables: unfollowed,
+            ..
+        } = totals;
         if erased > 0 {
             print_note(
                 format,
@@ -239,7 +245,7 @@ impl CompareCommand {
                 "rows differ from their history; find the cause, and then store them with blockdb follow --resync"
             }
         };
-        Err(CommandFailure::Alarm(Error::new(Code::IntegrityViolation, detail)))
+        Err(CommandFailure::AlarmWithAdvice(Error::new(Code::IntegrityViolation, detail)))
     }
 }
 

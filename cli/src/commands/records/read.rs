@@ -29,21 +29,18 @@ pub struct GetCommand {
     #[arg(long, value_name = "N", conflicts_with_all = ["as_of", "as_of_seq"])]
     revision: Option<u64>,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl GetCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
-        let as_of = self.moment.to_bound()?;
-        // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
+        let as_of = self.as_of.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
-        // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
         let found = collection.get_given(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
             (Some(record), _) => output.write_record(&record),
-            // `LogBound::Open` means that no moment is given, so the present was read.
             (None, None) if as_of != LogBound::Open => {
                 let detail = format!("key {:?} in {:?} did not exist then", self.key, self.name);
                 Err(Error::new(Code::NotFound, detail).into())
@@ -114,7 +111,6 @@ impl HistoryCommand {
                         Ok(_) => key_not_found_error(cli, name, key).into(),
                     });
                 }
-                // `committed` is the time of PostgreSQL's commit.
                 let source_time = |record: &Record| {
                     committed(&record.document).ok().flatten().filter(|_| is_followed)
                 };
@@ -128,11 +124,9 @@ impl HistoryCommand {
             (Some(name), None) => {
                 let collection = db.collection(name);
                 let resolve_bound = |bound| {
-                    // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
                     if is_followed { collection.position_at(bound) } else { Ok(bound) }
                 };
                 let records = collection.changes(resolve_bound(after)?, resolve_bound(until)?)?;
-                // The record `GAPS_KEY` lists the gaps of the capture, and is not a row of the table.
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
                 output.write_records_with(
@@ -227,7 +221,7 @@ pub struct ScanCommand {
     #[command(flatten)]
     period: LogPeriodArgs,
     #[command(flatten)]
-    moment: AsOfArgs,
+    as_of: AsOfArgs,
 }
 
 impl ScanCommand {
@@ -236,7 +230,7 @@ impl ScanCommand {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let collection = db.collection(&self.name);
-        let as_of = self.moment.to_bound()?;
+        let as_of = self.as_of.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
         let period_condition = self.period.filter_for(&collection, Default::default())?;
@@ -252,7 +246,7 @@ impl ScanCommand {
             scan.into_iter().filter_map(|record| record.and_then(keep_if_in_period).transpose());
         output
             .write_records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
-        let find = collection.find(period_condition)?.as_of(self.moment.to_bound()?);
+        let find = collection.find(period_condition)?.as_of(self.as_of.to_bound()?);
         crate::output::print_type_mismatch_notes(&find, output.format());
         Ok(())
     }
@@ -269,7 +263,6 @@ fn with_source_author(record: Record) -> Result<Record> {
 pub(super) fn follower_state_collections(db: &Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
-        // `journal` returns the name of the state collection of the follower that owns this collection.
         journals.extend(db.collection(&info.name).follower_journal_name()?);
     }
     Ok(journals)

@@ -118,18 +118,14 @@ impl ArchiveCommand {
             Ok(collections.filter_map(row).collect::<Vec<_>>())
         })?;
         if rows.is_empty() {
-            let text = match self.back {
-                true => {
-                    "all segments are local. Their objects stay in the archive until `blockdb archive --clean --yes` deletes them"
-                }
-                false => {
-                    "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
-                }
+            let text = if self.back {
+                "all segments are local. Their objects stay in the archive until `blockdb archive --clean --yes` deletes them"
+            } else {
+                "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
             };
             print_note(cli.output, text);
         }
         Ok(output.write_list(&rows, &HEADINGS, |ArchiveRow { collection, archive }| {
-            // `size` is the number of archived leaves, and `until` the end time of the last archived block.
             let [leaf_count, bytes, local_bytes] =
                 [archive.size, archive.bytes, archive.local_bytes].map(|it| it.to_string());
             vec![
@@ -180,7 +176,6 @@ impl ArchiveCommand {
 
     /// `settings` with the values of the flags.
     fn apply_flags(&self, settings: ArchiveSettings) -> CommandResult<ArchiveSettings> {
-        // The setting `place` is the folder or bucket of the archive.
         let location = match &self.to {
             Some(folder) if !folder.contains("://") => normalized_absolute_path(folder)?,
             url => url.clone().unwrap_or(settings.place),
@@ -243,12 +238,10 @@ fn normalized_absolute_path(path: &str) -> CommandResult<String> {
     let mut normalized = PathBuf::new();
     for part in absolute.components() {
         // After a link, `..` leads elsewhere.
-        match part == Component::ParentDir
-            && !normalized.is_symlink()
-            && !normalized.ends_with("..")
-        {
-            true => _ = normalized.pop(),
-            false => normalized.push(part),
+        if part == Component::ParentDir && !normalized.is_symlink() && !normalized.ends_with("..") {
+            _ = normalized.pop()
+        } else {
+            normalized.push(part)
         }
     }
     Ok(normalized.to_string_lossy().into_owned())

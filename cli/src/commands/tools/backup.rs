@@ -65,11 +65,10 @@ impl BackupCommand {
         let dir = self.dir.clone().unwrap_or_default();
         let report = cli.run_with_write_access(|db| {
             // The node in this folder has another working directory.
-            let dir = match cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty()
-            {
-                true => std::path::absolute(&dir)
-                    .map_err(|error| Error::storage("find", &dir, error))?,
-                false => dir,
+            let dir = if cli.url().is_none() && !db.is_embedded() && !dir.as_os_str().is_empty() {
+                std::path::absolute(&dir).map_err(|error| Error::storage("find", &dir, error))?
+            } else {
+                dir
             };
             let report = db.backup(&dir)?;
             #[cfg(feature = "server")]
@@ -164,7 +163,7 @@ fn print_verification_report(
     output.flush()?;
     let location = &report.place;
     if report.faults.is_empty() {
-        // `master_key` is the id of the key, not the secret.
+        // The report has only the id of the master key, and not the secret.
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
         print_note(
             output.format(),
@@ -172,7 +171,6 @@ fn print_verification_report(
         );
         return Ok(());
     }
-    // `not_marked` is the reason why the damage could not be recorded in the backup for a later repair.
     let advice = match &report.not_marked {
         None => "the next backup repairs it from the database: run `blockdb backup DIR`, or `blockdb backup --now` for a server, and \
                  verify it again. If the repair fails, back up to a new destination"
@@ -182,8 +180,7 @@ fn print_verification_report(
              destination"
         ),
     };
-    // `Alarm` is a failure with the exit status for damage. Its error already has the advice.
-    Err(CommandFailure::Alarm(Error::new(
+    Err(CommandFailure::AlarmWithAdvice(Error::new(
         Code::Corrupt,
         format!("the backup in {location} is damaged; {advice}"),
     )))

@@ -18,7 +18,6 @@ fn expected_responses(scenario: &Scenario) -> Vec<Vec<String>> {
     let db = Db::open(&data).unwrap();
     let options = Options::new().verifier_key(&db.verifier_key().unwrap());
     db.close().unwrap();
-    // `state` names the file that stores the last verified checkpoint of each log.
     let db = options.state(folder.path().join("state")).open(&data).unwrap();
     let mut runner = ScenarioRunner::new(&db, folder.path());
     let mut sealed_ids = BTreeSet::new();
@@ -47,12 +46,11 @@ fn expected_responses(scenario: &Scenario) -> Vec<Vec<String>> {
 fn run_scenario(scenario: &Scenario, connects_to_replicas: bool) {
     let mut fixture = MultiGroupCluster::start(&[]);
     fixture.run_ok("cluster spread on");
-    let urls = match connects_to_replicas {
-        true => fixture.cluster.urls(),
-        false => {
-            let learner = fixture.cluster.join_new_node(&["--learner"]);
-            fixture.cluster.url(learner)
-        }
+    let urls = if connects_to_replicas {
+        fixture.cluster.urls()
+    } else {
+        let learner = fixture.cluster.join_new_node(&["--learner"]);
+        fixture.cluster.url(learner)
     };
     let folder = fixture.shell.path("");
     let mut options = ConnectOptions::new()

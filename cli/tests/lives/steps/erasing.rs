@@ -40,7 +40,6 @@ pub fn attempt_removal<T>(
     let targets = || model_collection.live_records().filter(|entry| is_target(entry));
     let error = match operation(life) {
         Ok(value) => {
-            // `must_keep` means that a rule certainly protects a record, and `may_keep` that a rule may do so.
             let protected = targets().find(|entry| model_collection.must_keep(entry, now_us));
             ensure!(
                 protected.is_none() && !is_under_legal_hold,
@@ -62,9 +61,10 @@ pub fn attempt_removal<T>(
     ensure!(life.database_may_doubt_clock, "no rule protects the records, but: {error}");
     life.confirm_clock()?;
     let has_live_target = life.model.collections[name].live_records().any(&is_target);
-    match has_live_target {
-        true => attempt_removal(life, name, is_target, is_under_legal_hold, operation),
-        false => Ok(None),
+    if has_live_target {
+        attempt_removal(life, name, is_target, is_under_legal_hold, operation)
+    } else {
+        Ok(None)
     }
 }
 

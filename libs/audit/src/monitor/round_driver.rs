@@ -40,8 +40,7 @@ impl Monitor {
             self.options.erasure_delay.map_or(self.state_store.state.delay_us, duration_to_us);
         let now_us = self.state_store.now_us();
         self.state_store.state.delay_us = erasure_delay_us;
-        // `watches` has the retention rules and the delayed removals of each collection.
-        let watches = self.state_store.state.watches.values_mut();
+        let watches = self.state_store.state.collection_audits.values_mut();
         let released_count: usize =
             watches.map(|watch| watch.release_due_removals(erasure_delay_us, now_us)).sum();
         if released_count > 0 && self.options.backup_folder.is_some() {
@@ -74,7 +73,7 @@ impl Monitor {
                 .collect(),
             unwitnessed_notes: self.unwitnessed_notes.clone(),
 
-            audit_states: self.state_store.state.watches.clone(),
+            audit_states: self.state_store.state.collection_audits.clone(),
             removal_delay_us: erasure_delay_us,
             collections_listed_us: self.state_store.state.listed_us,
             started_us: now_us,
@@ -104,9 +103,10 @@ impl Monitor {
                     let old_size = state.logs.get(&origin).map_or(0, |log| log.size);
                     state.record_verified(&origin, &collection, size);
                     *new_leaf_count += size.saturating_sub(old_size);
-                    match is_up_to_checkpoint {
-                        true => round.record_verified(origin, collection),
-                        false => self.state_store.save()?,
+                    if is_up_to_checkpoint {
+                        round.record_verified(origin, collection)
+                    } else {
+                        self.state_store.save()?
                     }
                 }
                 Ok(RoundEvent::Failed { collection, error }) => {
@@ -153,7 +153,7 @@ impl Monitor {
                     format!("{reason}, so the server can hide collections"),
                 ),
                 Ok(RoundEvent::CollectionsListed { new_audit_states: watches, time_us }) => {
-                    self.state_store.state.watches.extend(watches);
+                    self.state_store.state.collection_audits.extend(watches);
                     self.state_store.state.listed_us = time_us;
                 }
                 Ok(RoundEvent::RemovalsChecked { origin, removals }) => self.handle_removals(&origin, removals)?,

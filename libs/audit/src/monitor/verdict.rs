@@ -97,16 +97,21 @@ impl Monitor {
             0 => verdict.add_notice("history", CheckStatus::Open, "no collection was verified"),
             _ => self.assess_witnesses(&mut verdict),
         }
-        // `watches` has the state of each collection. `waiting` are the removals that the copy has not applied yet.
         let delayed_count: usize =
-            self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
+            self.state_store.state.collection_audits.values().map(|it| it.waiting.len()).sum();
         if delayed_count > 0 && self.options.backup_folder.is_some() {
             let text = format!(
                 "{delayed_count} erasures or drops have not reached the copy, because of a rule or your delay"
             );
             verdict.add_caveat("erasures", CheckStatus::Proven, text);
         }
-        if self.state_store.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm)
+        if self
+            .state_store
+            .state
+            .collection_audits
+            .values()
+            .flat_map(|it| &it.waiting)
+            .any(|it| it.has_alarm)
         {
             let advice = if self.settings.is_some() {
                 "run `blockdb auditor accept`"
@@ -234,9 +239,10 @@ impl Monitor {
     /// Logs something that the round has not proven. It prevents success if it `is_required`.
     pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
         self.log(MonitorLogLevel::Warning, &text);
-        match is_required {
-            true => self.round_verdict.add_required(topic, CheckStatus::Open, text),
-            false => self.round_verdict.add_notice(topic, CheckStatus::Open, text),
+        if is_required {
+            self.round_verdict.add_required(topic, CheckStatus::Open, text)
+        } else {
+            self.round_verdict.add_notice(topic, CheckStatus::Open, text)
         }
     }
 }

@@ -144,11 +144,10 @@ pub fn build_report(
     let inputs = TrustInputs {
         name: name.to_owned(),
         size: view.end_seq,
-        last_change_us: match view.is_sealed() {
-            true => {
-                prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
-            }
-            false => status.last_time_us,
+        last_change_us: if view.is_sealed() {
+            prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
+        } else {
+            status.last_time_us
         },
         is_serverless_folder: status.is_read_only,
         is_cluster_node: database.is_replica(),
@@ -184,7 +183,6 @@ fn assess(protections: &[Protection; 5]) -> Assessment {
     let mut assessment = Assessment::default();
     let topics = ["signature", "witnesses", "history", "records", "files"];
     for (topic, protection) in topics.into_iter().zip(protections) {
-        // `Claimed` means that only the server says so, and `Open` that nothing proves or contradicts it.
         let check_status = match protection.state {
             Coverage::Complete | Coverage::Partial if !protection.is_local => CheckStatus::Claimed,
             // The failure of a job contradicts no data.

@@ -29,10 +29,9 @@ pub fn assess(
     let check_one =
         |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
     let mut findings =
-        // `of_record` drops the options that `assess_log` checks once for the whole log.
         check_proofs(&file.receipts, answer, &keys, log_options.of_record(), check_one)?;
-    // `Stated` means that the records are complete, provided that the map commitment matches the log.
-    if let (Completeness::Stated(verdict), Some(answer), Some(required_query)) =
+    // The records are only complete if the map commitment matches the log.
+    if let (Completeness::ByMapCommitment(verdict), Some(answer), Some(required_query)) =
         (&mut findings.completeness, answer, required_query)
     {
         **verdict = check_answer(
@@ -41,7 +40,7 @@ pub fn assess(
             AnswerOptions { log: log_options.of_record(), ..required_query },
         )?;
     }
-    if let (Completeness::Period(_), Some(period), Some(required_query)) =
+    if let (Completeness::ByLogPeriod(_), Some(period), Some(required_query)) =
         (&findings.completeness, answer, required_query)
     {
         check_period(
@@ -75,10 +74,10 @@ pub fn assess(
     }
     assessment.add_proven_records(&findings.records);
     match (&findings.completeness, required_query) {
-        (Completeness::Stated(verdict), _) => {
+        (Completeness::ByMapCommitment(verdict), _) => {
             reader.assess_result(&mut assessment, verdict, required_query)?
         }
-        (Completeness::Period(verdict), _) => {
+        (Completeness::ByLogPeriod(verdict), _) => {
             reader.assess_period(&mut assessment, verdict, required_query.is_some());
             verdict
                 .period
@@ -86,7 +85,6 @@ pub fn assess(
         }
         (Completeness::NotClaimed, None) => {
             let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
-            // A caveat is a limit of every such check. A notice is a warning. A required finding was asked for.
             assessment.add_caveat("coverage", CheckStatus::Open, text);
             if file.remarks.as_of.is_some() {
                 let text = "its maker says that the file shows an earlier state, so its records can have changed since";
@@ -136,10 +134,10 @@ pub fn signed_checkpoints(
         notes.insert(TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint);
     }
     notes.extend(match (completeness, file.answer.as_deref()) {
-        (Completeness::Stated(_), Some(answer)) => {
+        (Completeness::ByMapCommitment(_), Some(answer)) => {
             Some(AnswerDecoder(answer).read_header()?.checkpoint)
         }
-        (Completeness::Period(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
+        (Completeness::ByLogPeriod(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
         _ => None,
     });
     Ok(notes)
@@ -149,22 +147,22 @@ pub fn signed_checkpoints(
 pub fn largest_checkpoint(findings: &ReceiptFindings<Verdict>) -> PresentedCheckpoint<'_> {
     let last = findings.records.iter().max_by_key(|record| record.leaf.seq);
     let anchor = PresentedCheckpoint {
-        checkpoint: &findings.anchor,
+        checkpoint: &findings.records_checkpoint,
         witnesses: last.map_or(&[], |record| &record.witnesses),
         proof: None,
-        // `replaces` says which earlier log this one continues, after a restore or a recovery.
         replaces: last.and_then(|record| record.replaces.as_ref()),
     };
-    let is_larger =
-        |it: &PresentedCheckpoint<'_>| last.is_none() || it.checkpoint.size > findings.anchor.size;
+    let is_larger = |it: &PresentedCheckpoint<'_>| {
+        last.is_none() || it.checkpoint.size > findings.records_checkpoint.size
+    };
     completeness_checkpoint(&findings.completeness).filter(is_larger).unwrap_or(anchor)
 }
 
 /// The checkpoint of the proof of completeness.
 fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheckpoint<'_>> {
     let (checkpoint, witnesses, replaces) = match completeness {
-        Completeness::Stated(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
-        Completeness::Period(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::ByMapCommitment(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
+        Completeness::ByLogPeriod(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
         Completeness::NotClaimed | Completeness::Unverified(_) => return None,
     };
     Some(PresentedCheckpoint { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })
@@ -172,11 +170,10 @@ fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheck
 
 /// Adds whether the HTML around the data is a page that BlockDB writes.
 pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
-    match is_known {
-        true => {
-            assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
-        }
-        false => assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE),
+    if is_known {
+        assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
+    } else {
+        assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE)
     }
 }
 

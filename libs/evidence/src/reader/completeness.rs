@@ -20,9 +20,9 @@ pub enum Completeness {
     /// Its answer lacks signatures of witnesses, or its last pages. The text says which.
     Unverified(String),
     /// They are all records of this answer, provided that the operator's map commitment matches the log.
-    Stated(Box<AnswerVerdict>),
+    ByMapCommitment(Box<AnswerVerdict>),
     /// They are all records of this period. The log itself shows this.
-    Period(Box<PeriodVerdict>),
+    ByLogPeriod(Box<PeriodVerdict>),
 }
 
 /// An answer or the proof of a period, which is valid on its own.
@@ -52,18 +52,18 @@ impl Completeness {
                 result => result?,
             };
         let checkpoint = Checkpoint::parse_text(Note::parse(&header.checkpoint)?.text())?;
-        // `header.since` is the consistency proof between the anchor and the checkpoint of the answer.
-        // `anchor` is the checkpoint of the receipts. `compare` refuses a fork, a rollback and a missing proof.
+        // The comparison refuses a fork, a rollback and a missing proof.
         compare(anchor, &checkpoint, header.since.as_ref()).map_err(|error| {
             let detail = "it is not shown to be of the same history as the records";
             invalid_completeness_error(&format!("{detail}: {}", error.detail()))
         })?;
         if let Some(seq) = proven_seqs.symmetric_difference(seqs).next() {
-            return Err(match proven_seqs.contains(seq) {
-                true => omitted_record_error(*seq),
-                false => invalid_completeness_error(&format!(
+            return Err(if proven_seqs.contains(seq) {
+                omitted_record_error(*seq)
+            } else {
+                invalid_completeness_error(&format!(
                     "it does not have leaf {seq}, which the file shows"
-                )),
+                ))
             });
         }
         Ok(completeness)
@@ -105,21 +105,19 @@ fn check_proof(
         let verdict = period::check_period(answer, keys, options).map_err(to_error)?;
         let proven_seqs = verdict.period.records.clone();
         return Ok(ValidProof {
-            completeness: Completeness::Period(Box::new(verdict)),
+            completeness: Completeness::ByLogPeriod(Box::new(verdict)),
             header: period::decode(answer)?,
             proven_seqs,
         });
     }
     let verdict = check_answer(answer, keys, options).map_err(to_error)?;
-    // `question` is the query, and `form` its kind.
     if verdict.claim.question.form == Form::Totals {
         return Err(invalid_completeness_error("it has totals instead of records"));
     }
-    // `content` is the document, or else the position and the reason of its erasure.
     let unerased = verdict.records.iter().filter(|record| record.content.is_ok());
     let proven_seqs = unerased.map(|record| record.leaf.seq).collect();
     Ok(ValidProof {
-        completeness: Completeness::Stated(Box::new(verdict)),
+        completeness: Completeness::ByMapCommitment(Box::new(verdict)),
         header: AnswerDecoder(answer).read_header()?,
         proven_seqs,
     })

@@ -79,9 +79,11 @@ pub struct Comparison {
     /// Rows that were not compared, or only in part, because their revisions are erased.
     pub erased: u64,
     /// Rows that were not compared, because no follower runs and their changes are still in the slot.
-    pub pending: u64,
+    #[serde(rename = "pending")]
+    pub pending_rows: u64,
     /// Selected tables that are not followed now. They were not compared.
-    pub unfollowed: u64,
+    #[serde(rename = "unfollowed")]
+    pub unfollowed_tables: u64,
 }
 
 /// Calls `report` for each row that differs from its history, in the order of tables and keys. Without tables in
@@ -142,7 +144,7 @@ fn compare_with_snapshot(
     let mut totals = Comparison {
         lsn: snapshot.lsn.to_string(),
         tables: tables.len() as u64,
-        unfollowed: unfollowed_reasons.len() as u64,
+        unfollowed_tables: unfollowed_reasons.len() as u64,
         ..Default::default()
     };
     for ((followed, log_size), described) in tables.iter().zip(&snapshot.tables) {
@@ -162,7 +164,7 @@ fn compare_with_snapshot(
                     progress.update_status(|status| status.rows_copied = totals.rows);
                 }
                 if backlog.contains(described.table.oid, &pair.key) {
-                    totals.pending += 1;
+                    totals.pending_rows += 1;
                     return Ok(());
                 }
                 let row = pair.row.as_ref().filter(|_| pair.record.is_none());
@@ -172,10 +174,14 @@ fn compare_with_snapshot(
                     totals.erased += 1;
                     return Ok(());
                 }
-                // `predecessors` are the other collections that have had this table. Their erasures still apply.
+                // Erasures in the table's previous collections still apply.
                 match history.compare_row(pair, &mut totals.erased) {
                     Ok(Some(Difference { kind: DifferenceKind::Inserted, key, .. }))
-                        if target_collection::has_erased(&db, &followed.predecessors, &key)? =>
+                        if target_collection::has_erased(
+                            &db,
+                            &followed.previous_collections,
+                            &key,
+                        )? =>
                     {
                         totals.erased += 1
                     }
@@ -267,12 +273,11 @@ impl ComparisonPoint {
             );
             Ok(None)
         };
-        // `rows` says whether the stored rows are current, or why they need a copy.
         let is_copying = |source: &SourceState| {
             !has_unrecorded_gap
-                && source
-                    .active_tables()
-                    .any(|it| it.rows != RowSyncState::Current && names.contains(&it.table.name))
+                && source.active_tables().any(|it| {
+                    it.sync_state != RowSyncState::Current && names.contains(&it.table.name)
+                })
         };
         if is_copying(source) {
             return wait_or_fail(conn);
@@ -286,9 +291,9 @@ impl ComparisonPoint {
                 if !has_unrecorded_gap {
                     return wait_or_fail(conn);
                 }
-                // `excluded_numbers` are attribute numbers of columns, which are valid only for the earlier table.
-                followed.excluded_numbers.clear();
-            } else if followed.rows != RowSyncState::Current
+                // Attribute numbers of columns are valid only for the earlier table.
+                followed.excluded_attribute_numbers.clear();
+            } else if followed.sync_state != RowSyncState::Current
                 || followed.definition_change(&described.table) == DefinitionChange::AffectsRows
             {
                 if !has_unrecorded_gap {
@@ -320,12 +325,11 @@ impl ComparisonPoint {
             if is_copying(&journal.source) {
                 return wait_or_fail(conn);
             }
-            // After the comparison, reads and proofs cover its moment, and the journal knows each new table.
-            // `checked_us` is the time up to which all commits are stored and all migrations are noticed. A follower of
-            // an earlier version does not report it, and its journal lacks `has_coverage`.
+            // After the comparison, reads and proofs cover its moment, and the journal knows each new table. A follower
+            // of an earlier version does not report how far it has caught up, and its journal has no coverage.
             let is_checked = !is_running
                 || !journal.position.has_coverage
-                || journal.position.checked_us >= Some(requested_at_us);
+                || journal.position.caught_up_us >= Some(requested_at_us);
             let backlog = if is_checked
                 && journal.source.identity == server.identity
                 && journal.position.lsn >= Some(snapshot.lsn)
@@ -413,8 +417,7 @@ fn describe_unfollowed_tables(
             described.is_table && !found.iter().any(|it| it.table.has_partition(oid));
         let is_followed =
             source.active_tables().any(|it| it.table.oid == oid || it.table.name == name);
-        // `skipped` has the names and OIDs of the tables that are excluded from their followed schemas.
-        let is_skipped = source.skipped.iter().any(|it| it.0 == name || it.1 == oid)
+        let is_skipped = source.excluded_tables.iter().any(|it| it.0 == name || it.1 == oid)
             || source.exclusions.iter().any(|it| it.excludes_whole_table(&name));
         let is_new = has_own_rows && listed.contains(&name) && !is_followed && !is_skipped;
         let new_table_reason = is_new

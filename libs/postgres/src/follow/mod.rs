@@ -219,7 +219,8 @@ pub struct RemovalReport {
     /// The publication.
     pub publication: bool,
     /// Whether the database has the history of this slot, and has recorded its end.
-    pub recorded: bool,
+    #[serde(rename = "recorded")]
+    pub is_end_recorded: bool,
 }
 
 /// Removes the slot and the publication, so that PostgreSQL keeps no more WAL for them. The history stays, and its journal
@@ -264,9 +265,5 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<RemovalReport> {
         let advice = format!("the slot is removed; the publication's owner can run `{statement}`");
         conn.query(&statement).map_err(|error| error.note(advice))?;
     }
-    Ok(RemovalReport {
-        slot: was_slot_removed,
-        publication: has_publication,
-        recorded: is_end_recorded,
-    })
+    Ok(RemovalReport { slot: was_slot_removed, publication: has_publication, is_end_recorded })
 }

@@ -78,12 +78,11 @@ impl OriginalColumnNames {
     }
 
     pub fn apply(&self, followed: &mut FollowedTable) {
-        // `has_passing_exclusion`: the stream has shown a column with an excluded name that the catalog has lost.
-        followed.has_passing_exclusion |= self.has_lost_excluded_name;
+        followed.had_transient_excluded_column |= self.has_lost_excluded_name;
         followed.renames.extend(self.renames.iter().cloned());
         for column in &self.possibly_excluded_columns {
             followed.excluded_names.insert(column.name.clone());
-            if followed.excluded_numbers.insert(column.number) {
+            if followed.excluded_attribute_numbers.insert(column.number) {
                 followed.excluded_since.push((column.number, self.commit_lsn));
             }
         }
@@ -93,9 +92,8 @@ impl OriginalColumnNames {
 /// The columns of `current` that can have had the position `position` in the stream since the definition `known`. Each dropped column
 /// before a column can have moved it by one position.
 fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> Vec<&'t Column> {
-    // `last_number` is the highest attribute number that a column of the table has had.
     let known_column_number_max =
-        known.last_number.or(known.columns.last().map(|it| it.number)).unwrap_or(0);
+        known.last_attribute_number.or(known.columns.last().map(|it| it.number)).unwrap_or(0);
     let is_dropped = |number: &i16| {
         current.column(*number).is_none()
             && (*number > known_column_number_max || known.column(*number).is_some())
@@ -108,8 +106,7 @@ fn candidate_columns<'t>(known: &Table, current: &'t Table, position: usize) -> 
             columns.push(column);
         }
         // A generated column enters the stream when it loses its expression.
-        // `is_sent` is false for a generated column that the stream lacks.
-        first_position += usize::from(known.column(column.number).is_none_or(|it| it.is_sent));
+        first_position += usize::from(known.column(column.number).is_none_or(|it| it.is_in_stream));
     }
     columns
 }

@@ -67,7 +67,7 @@ impl CatalogSnapshot {
         Ok(found.len() != self.tables.len()
             || self.tables.iter().zip(&found).any(|(previous, current)| {
                 !previous.is_equivalent(current)
-                    || compares_files && previous.table.file != current.table.file
+                    || compares_files && previous.table.relfilenode != current.table.relfilenode
             })
             || Publication::read(conn, publication_name)? != self.publication)
     }
@@ -165,9 +165,8 @@ pub(super) fn prepare<'a>(
         followed.record_exclusion_lsns(table, wal_end);
         let previous_entry =
             journal.source.tables.iter().rfind(|it| it.collection == followed.collection);
-        // `membership` is the OID of the table's entry in the publication, or `None` if it is not followed.
         let table_gap_reason = |previous_entry: &FollowedTable| {
-            match previous_entry.membership {
+            match previous_entry.publication_entry_oid {
             _ if journal.source.publication.is_none() => {
                 Some("the slot was removed on request".to_owned())
             }
@@ -186,8 +185,7 @@ pub(super) fn prepare<'a>(
         }
         };
         let gap = slot_gap.clone().or_else(|| table_gap_reason(previous_entry?));
-        // `rows` says whether the stored rows are current, or why they need a new copy.
-        match gap.filter(|_| followed.rows != RowSyncState::Absent) {
+        match gap.filter(|_| followed.sync_state != RowSyncState::NotCopied) {
             Some(reason) => {
                 changes
                     .notes
@@ -202,7 +200,7 @@ pub(super) fn prepare<'a>(
         let is_dropped = |name: &String| table.columns.iter().all(|it| it.name != *name);
         // A journal lacks `has_coverage` if a follower of such a version has written it last.
         if !journal.position.has_coverage && followed.former_names.iter().any(is_dropped) {
-            followed.request_copy(RowSyncState::OtherColumns);
+            followed.request_copy(RowSyncState::NonKeyColumnsChanged);
         }
         let is_new = |name: &&str| {
             previous_entry.is_none_or(|it| it.table.columns.iter().all(|old| old.name != *name))
@@ -215,7 +213,7 @@ pub(super) fn prepare<'a>(
             let is_original = |other: &Table| {
                 let prefix = format!("{},", other.name);
                 let is_twin = |it: &(u32, String)| it.0 == table.oid && it.1.starts_with(&prefix);
-                journal.source.twins.iter().any(is_twin)
+                journal.source.suspected_copies.iter().any(is_twin)
                     && !selection.unrelated_lookalikes.contains(&table.oid)
             };
             let notes = marks.apply_to_new_columns(db, &followed, table, &new_columns, is_original);
@@ -236,8 +234,9 @@ pub(super) fn prepare<'a>(
         }
         let is_new_predecessor = |it: &&FollowedTable| {
             (it.table.oid == table.oid || is_partition_related(it, table))
-                && followed.predecessors.contains(&it.collection)
-                && previous_entry.is_none_or(|own| !own.predecessors.contains(&it.collection))
+                && followed.previous_collections.contains(&it.collection)
+                && previous_entry
+                    .is_none_or(|own| !own.previous_collections.contains(&it.collection))
         };
         for predecessor in Vec::from_iter(journal.source.tables.iter().filter(is_new_predecessor)) {
             changes.notes.extend(former_keys::track_predecessor(db, &mut followed, predecessor)?);
@@ -255,23 +254,22 @@ pub(super) fn prepare<'a>(
         }
         changes.report_table_changes(previous_entry, &followed, description, &selection.tables);
         let membership = publication.membership_oid(table.oid);
-        followed.membership = Some(
+        followed.publication_entry_oid = Some(
             membership
                 .ok_or_else(|| transient_error("a table was changed while it was published"))?,
         );
         changes.notes.extend(personal_data_marks::propagate_marks_if_permitted(db, &followed)?);
         tables.push(followed);
     }
-    // `twins` are the tables that have looked like copies of others, as in an online migration.
     let source = SourceState {
         identity: catalog.server.identity.clone(),
-        publication: Some((publication.oid, publication.changed_by.clone())),
+        publication: Some((publication.oid, publication.last_change_xid.clone())),
         tables,
         timelines: replication.timelines,
         listed: settings.parse_table_list()?.listed_names(),
         exclusions: selection.exclusions,
-        skipped: selection.excluded_tables,
-        twins: selection.lookalike_tables,
+        excluded_tables: selection.excluded_tables,
+        suspected_copies: selection.lookalike_tables,
         unfollowed: selection.unfollowed,
     };
     changes.report_source_changes(&journal.source, &source);
@@ -304,7 +302,10 @@ fn inspect_source(
     let replication = ReplicationState::read(conn, &settings.address, &server, name.clone())?;
     let ReplicationState { slot, publication, .. } = &replication;
     let mut problems = server.setting_problems(u32::from(slot.is_none()));
-    if slot.as_ref().is_some_and(|slot| existing_journal.is_none() || !slot.is_suitable) {
+    if slot
+        .as_ref()
+        .is_some_and(|slot| existing_journal.is_none() || !slot.is_pgoutput_of_this_database)
+    {
         problems.push(format!(
             "the slot {name} exists, but belongs to another history; use its --db and --prefix, choose another \
              --name, or remove it with --remove, which causes a gap in that history"
@@ -491,9 +492,8 @@ impl ChangeReport {
                 entry.table.oid = 0;
             }
             entry.retired_at.get_or_insert(wal_end);
-            // `copy` is the state of a copy of the table's existing rows.
-            entry.copy = None;
-            if entry.membership.take().is_some() && successor.is_none() {
+            entry.running_copy = None;
+            if entry.publication_entry_oid.take().is_some() && successor.is_none() {
                 self.events.push(JournalEvent::for_table("table_removed", &entry));
                 let name = &entry.table.name;
                 self.notes

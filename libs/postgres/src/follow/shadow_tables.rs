@@ -29,8 +29,11 @@ pub(super) fn protect_copied_rows(
     source_tables: &[TableDescription],
     selection: &mut TableSelection,
 ) -> Result<()> {
-    let known_lookalikes =
-        journal.source.twins.iter().filter(|_| journal.source.identity == server.identity);
+    let known_lookalikes = journal
+        .source
+        .suspected_copies
+        .iter()
+        .filter(|_| journal.source.identity == server.identity);
     let mut excluded = Vec::from_iter(source_tables.iter().map(|it| &it.table));
     excluded.retain(|table| selection.is_excluded(table));
     // The operator has chosen to store a lookalike.

@@ -168,7 +168,7 @@ pub(crate) fn is_erased_under_former_key(
     for former_key in &followed.former_keys {
         let Some(key) = former_key.record_key(&followed.table, row)? else { continue };
         if former_key.was_erased(db, followed, &key)?
-            || has_erased(db, &followed.predecessors, &key)?
+            || has_erased(db, &followed.previous_collections, &key)?
         {
             return Ok(true);
         }

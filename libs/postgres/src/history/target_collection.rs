@@ -48,7 +48,7 @@ pub(crate) fn has_erased<'n>(
 
 /// Also counts the erasures in `predecessors`, the other collections that have had this table.
 pub(crate) fn has_erased_rows(db: &Db, entry: &FollowedTable) -> Result<bool> {
-    for name in entry.predecessors.iter().chain([&entry.collection]) {
+    for name in entry.previous_collections.iter().chain([&entry.collection]) {
         if describe_collection(db, name)?.is_some()
             && !db.collection(name).erasures(LogBound::Open, LogBound::Open)?.is_empty()
         {
@@ -116,7 +116,6 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
     let current_entries = journal.source.newest_table_per_collection();
     for name in [&journal.name].into_iter().chain(current_entries.iter().map(|it| &it.collection)) {
         let collection = journal.db.collection(name);
-        // `journal()` names the journal of the follower that owns the collection. `claim` sets it.
         let claim_result = collection.follower_journal_name().and_then(|owning_journal| {
             if owning_journal.is_none() {
                 collection.claim_for_follower(&journal.name)
@@ -125,9 +124,9 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
             }
         });
         let Err(error) = claim_result else { continue };
-        let is_retired =
-            // `membership` is the entry of a table in the publication. A table without one is not followed any more.
-            current_entries.iter().any(|it| it.collection == *name && it.membership.is_none());
+        let is_retired = current_entries
+            .iter()
+            .any(|it| it.collection == *name && it.publication_entry_oid.is_none());
         match error.code() {
             // The collection of a former table can have been dropped, or be used for something else.
             Code::CollectionNotFound | Code::InvalidArgument | Code::PermissionDenied

@@ -37,9 +37,10 @@ impl Layout {
                 "only CSV has {EVENT_TIME_COLUMN}; name the field with the time"
             )));
         }
-        let presentation = match is_table && selection.try_describe_collection(options)?.is_some() {
-            true => RecordPresentation::load(&selection.collection)?,
-            false => RecordPresentation::default(),
+        let presentation = if is_table && selection.try_describe_collection(options)?.is_some() {
+            RecordPresentation::load(&selection.collection)?
+        } else {
+            RecordPresentation::default()
         };
         Ok(match (options.format, selected_columns) {
             (FileFormat::Csv, Some(selected_columns)) => {
@@ -50,7 +51,6 @@ impl Layout {
                 for record in records {
                     fields.add(&record?)?;
                 }
-                // `options.documents` selects only the documents, without key, revision and time.
                 Ok(Box::new(fields.into_columns(!options.documents)))
             })?),
             #[cfg(feature = "parquet")]
@@ -153,7 +153,6 @@ fn setup_to_export(
     selection: &RecordSelection,
     options: &ExportOptions,
 ) -> Result<Option<CollectionSetup>> {
-    // `LogBound::Open` means that this end of the range has no limit.
     let is_incomplete = (selection.after, selection.until) != (LogBound::Open, LogBound::Open)
         || (selection.omits_revisions() && !selection.has_one_record_per_key());
     if options.documents || options.extended_json || is_incomplete {

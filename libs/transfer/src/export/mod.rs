@@ -123,7 +123,6 @@ impl<'a> Export<'a> {
     /// Checks the options. For a table, this can read all records to find its columns.
     pub fn new(collection: &Collection, options: &'a ExportOptions) -> Result<Self> {
         options.check()?;
-        // `caller` is the interface, such as the command line, in whose words messages name the options.
         options.caller.run_as_caller(|| {
             let messages = MessageSink::new(options.observer.clone());
             let mut selection =
@@ -197,14 +196,15 @@ impl<'a> Export<'a> {
     ) -> TransferResult<ExportReport> {
         let selection = &self.selection;
         let messages = &self.messages;
-        let mut salvage = match self.options.skip_damaged {
-            true => Some(SalvageReader::new(
+        let mut salvage = if self.options.skip_damaged {
+            Some(SalvageReader::new(
                 &selection.collection,
                 selection.after,
                 selection.until,
                 messages,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         let records: Box<dyn Iterator<Item = Result<Record>> + '_> = match &mut salvage {
             Some(salvage) => Box::new(selection.filter_records(

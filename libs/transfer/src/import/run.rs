@@ -265,8 +265,7 @@ impl ImportRequest {
     fn read_profile(&mut self, db: &Db) -> Result<StoredTypesRegistration> {
         let collection = db.collection(&self.collection_name);
         self.stored_import_profile = StoredProfile::read(&collection)?;
-        // `inferred` has the column types that earlier imports have determined from values.
-        let mut types = self.stored_import_profile.profile.reading.inferred.clone();
+        let mut types = self.stored_import_profile.profile.read_options.inferred_types.clone();
         Ok(self.table_options.known.set_stored_types_loader(move || {
             types.extend(stored_field_types::stored_types(&collection));
             types
@@ -290,7 +289,6 @@ impl ImportRequest {
         let schema = info.and_then(|info| info.schema.as_ref()).filter(|_| !options.as_is);
         let parse_options = ParseOptions {
             key_field: options.key_field.clone().or_else(stored_key_field),
-            // `options.records` reads the input as an export of BlockDB.
             expects_records: options.records,
             as_is: options.as_is,
             rounds_decimals: options.round_decimals,
@@ -303,7 +301,7 @@ impl ImportRequest {
                 .map(Arc::new),
             date_rewrite: DateRewrite::from_options(options, info),
             derived_event_time: Arc::default(),
-            earlier_table_columns: self.stored_import_profile.profile.compared.clone(),
+            earlier_table_columns: self.stored_import_profile.profile.compared_columns.clone(),
             batch_size: options.batch,
             skips_unreadable_inputs: inputs.has_multiple_files && options.on_error == OnError::Skip,
             tracks_position: options.state.is_some(),
@@ -412,13 +410,14 @@ impl ImportRequest {
             .mark_missing
             .then(|| missing_records::prepare_soft_delete_field(&writer.collection))
             .transpose()?;
-        let mut missing_tracker = match options.mark_missing {
-            true => Some(MissingRecordTracker::new(
+        let mut missing_tracker = if options.mark_missing {
+            Some(MissingRecordTracker::new(
                 &writer.collection,
                 prepared.file_names,
                 options.missing_max,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         let setup = first_batch.and_then(|batch| batch.setup.clone()).filter(|_| info.is_none());
         prepared.remaining_batches.yields_empty_batch_on_pause =

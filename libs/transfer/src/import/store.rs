@@ -122,9 +122,10 @@ impl BatchWriter {
         let mut skipped =
             RejectedLines { count: batch.rejected.len() as u64, rejections: batch.rejected };
         self.rounded_count += batch.rounded_count;
-        let write_result = match has_only_new_documents {
-            true => self.insert(batch.items, next_batch, &mut skipped),
-            false => self.write_items(batch.items, &mut skipped),
+        let write_result = if has_only_new_documents {
+            self.insert(batch.items, next_batch, &mut skipped)
+        } else {
+            self.write_items(batch.items, &mut skipped)
         };
         self.reporter.report(skipped.rejections, skipped.count);
         write_result
@@ -253,8 +254,7 @@ impl BatchWriter {
             return Err(add_unknown_lines(error.without_bulk_stop(), unknown_lines));
         }
 
-        // `BulkStop` tells how far a failed bulk insert has come. The message must count from the beginning of the
-        // batch that has failed.
+        // The message must count from the beginning of the batch that has failed.
         if let Some(stop) = error.bulk_stop().filter(|_| processed_count > 0) {
             let item = stop.item.map(|item| item % batch_size as u64);
             error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });
@@ -347,9 +347,10 @@ pub(super) fn add_line_range(error: Error, first: &InputLine, last: &InputLine) 
         Some(_) => error,
         None => error.without_bulk_stop(),
     };
-    match is_item_error(error.code()) {
-        true => error.within(format!("in {}", first.describe_range_to(last))),
-        false => error,
+    if is_item_error(error.code()) {
+        error.within(format!("in {}", first.describe_range_to(last)))
+    } else {
+        error
     }
 }
 

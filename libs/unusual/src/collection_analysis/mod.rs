@@ -84,7 +84,7 @@ pub struct AnomalyReport {
     pub groups: u64,
     /// The groups that were only searched for days with far more records, because there are too many groups. They are
     /// those with the fewest records in their busiest hour.
-    pub coarse_groups: u64,
+    pub groups_judged_by_day: u64,
     /// The episodes, ordered by their start.
     pub episodes: Vec<Episode>,
 }
@@ -171,7 +171,7 @@ pub fn find_anomalies(collection: &Collection, query: &AnomalyQuery) -> Result<A
         skipped,
         analyzed_hours: if groups.is_empty() { 0 } else { hours_from(first_reported) },
         groups: groups.len() as u64,
-        coarse_groups: 0,
+        groups_judged_by_day: 0,
         episodes: Vec::new(),
     };
     if report.analyzed_hours == 0 {
@@ -194,7 +194,7 @@ pub fn find_anomalies(collection: &Collection, query: &AnomalyQuery) -> Result<A
     let mut large_groups: Vec<(usize, &HourlySeries)> = large_groups.enumerate().collect();
     large_groups.sort_by_cached_key(|(_, series)| Reverse(counts(series).into_iter().max()));
     let replayed_groups_max = (REPLAYED_HOURS_MAX / replayed_hour_count) as usize;
-    report.coarse_groups = large_groups.len().saturating_sub(replayed_groups_max) as u64;
+    report.groups_judged_by_day = large_groups.len().saturating_sub(replayed_groups_max) as u64;
     let mut episodes = BTreeMap::new();
     for (rank, (index, series)) in large_groups.into_iter().enumerate() {
         episodes.insert(index, series.episodes(window, rank < replayed_groups_max)?);
@@ -227,7 +227,7 @@ fn covered_hours(
     for (hour, count) in groups.iter().flat_map(|series| &series.counts) {
         *counts.entry(*hour).or_default() += count;
     }
-    // `time` names a field with the times. Without it, commit times are used.
+    // Without a field for the time, commit times are used.
     Ok(match query.aggregate.time {
         Some(_) => CoveredHours::without_outliers(&counts),
         None => CoveredHours::from_counts(&counts),
@@ -304,9 +304,12 @@ impl HourlySeries {
                 let late_surplus: f64 =
                     (hour + 1..=hour + RECORD_DELAY_HOURS_MAX).map(surplus).sum();
                 let is_only_delayed = baseline(hour) > 0.0 && late_surplus > baseline(hour) / 2.0;
-                let is_ongoing = |it: &OpenEpisode| match it.is_rise {
-                    true => count > RISE_MULTIPLE * baseline(hour).max(2.0),
-                    false => count <= DROP_SHARE * baseline(hour) && !is_only_delayed,
+                let is_ongoing = |it: &OpenEpisode| {
+                    if it.is_rise {
+                        count > RISE_MULTIPLE * baseline(hour).max(2.0)
+                    } else {
+                        count <= DROP_SHARE * baseline(hour) && !is_only_delayed
+                    }
                 };
                 if !last.is_some_and(is_ongoing) {
                     continue;

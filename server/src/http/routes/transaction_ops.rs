@@ -49,6 +49,7 @@ struct WriteOpFields<'a> {
     key: Option<String>,
     #[serde(borrow)]
     document: &'a RawValue,
+    /// The revision that must be the newest one.
     expect: Option<u64>,
 }
 
@@ -190,7 +191,6 @@ impl TransactionOp {
         };
         match self {
             TransactionOp::Insert { collection: name, key, document } => {
-                // `Keyed` is a document with an optional key.
                 let item = Keyed { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(write_result(name, key))

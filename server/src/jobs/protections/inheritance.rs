@@ -41,7 +41,7 @@ pub struct ProtectionVerdict {
 pub fn effective_config(local_config: &Config, inherited: &InheritedSettings) -> Result<Config> {
     let mut config = local_config.clone();
     for (protection, values) in inherited {
-        // Only a protection that is a job has a section of settings. `give_up` lists those that the operator waives.
+        // Only a protection that is a job has a section of settings.
         if let Some(section) = protection.section()
             && !local_config.server.give_up.contains(protection)
         {
@@ -65,8 +65,7 @@ impl ProtectionCheck<'_> {
                 (_, Some(section)) => {
                     self.compare_job(protection, section, requirement, &mut verdict.inherited)
                 }
-                // `wanted` has the protections that the server's own settings turn on.
-                _ if self.declaration.wanted.contains_key(name) => Ok(()),
+                _ if self.declaration.enabled.contains_key(name) => Ok(()),
                 (Protection::Tokens, None) => Err(missing_protection_error(
                     protection,
                     "clients need no token here; set auth.required and restart",
@@ -92,7 +91,6 @@ impl ProtectionCheck<'_> {
     ) -> Result<()> {
         // The site identifies the copy of the database that the server runs.
         let site = &self.declaration.site;
-        // `settings_for` adapts the recorded `requirement.settings` to the folder of this server.
         let settings = requirement.settings_for(site.folder.as_deref());
         let mut values = section.non_default_values(self.local_config);
         // These settings must be the same on all nodes. The first one turns the protection on.
@@ -162,11 +160,12 @@ impl ProtectionCheck<'_> {
             folder.parent().is_some_and(Path::is_dir)
                 && !is_on_same_device(&folder.to_string_lossy(), self.dir)
         };
-        match is_in_server_folder || folder.is_dir() || is_mounted() {
-            true => Ok(()),
-            false => Err(Error::invalid(format!(
+        if is_in_server_folder || folder.is_dir() || is_mounted() {
+            Ok(())
+        } else {
+            Err(Error::invalid(format!(
                 "the folder {destination} is missing on this machine; mount or create it"
-            ))),
+            )))
         }
     }
 }

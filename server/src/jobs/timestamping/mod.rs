@@ -214,9 +214,10 @@ async fn stamp_newest(
         if let Some(authority) = authority {
             migrate_legacy_stamp(&db, &collection, &authority)?;
         }
-        match db.database().timestamps().needs_timestamp(&collection)? {
-            true => db.collection(&collection).last_checkpoint(),
-            false => Ok(None),
+        if db.database().timestamps().needs_timestamp(&collection)? {
+            db.collection(&collection).last_checkpoint()
+        } else {
+            Ok(None)
         }
     });
     let Some(mut note) = checkpoint_to_stamp.await?.as_deref().map(Note::parse).transpose()? else {
@@ -240,7 +241,6 @@ async fn stamp_newest(
     run_blocking("keeping a time stamp", move || {
         db.database().timestamps().store(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
-        // `put` adds the signature line, or replaces the one of the same key.
         note.put(line)?;
         store_cosignatures(&db.collection(&name), &note.to_string(), &[], witnesses_min)
             .map(|_| Some(size))

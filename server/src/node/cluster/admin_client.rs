@@ -114,14 +114,13 @@ fn call_first_reachable<T>(
     timeout: Duration,
     call: impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<T> {
-    // `security` loads the token and the certificates that the options name.
     let security = options.security()?;
     let (urls, database_id) = split_database_id(urls)?;
     let credentials = security.credentials().for_database(database_id);
     let mut last_error = Error::invalid("no address of a server was given");
     let mut has_response = false;
     for url in split_addresses(urls) {
-        let status = match call_url(&url, (&security, &credentials), timeout, &call)? {
+        let status = match call_url(&url, &security, &credentials, timeout, &call)? {
             Ok(response) => return Ok(response),
             Err(status) => status,
         };
@@ -143,7 +142,6 @@ pub fn fetch_leader_status(urls: &str, options: &ConnectOptions) -> Result<Statu
     let mut status = send_node_request_with_options(urls, NodeAdminRequest::Status, options)?;
     let scheme = if urls.starts_with("https:") { "https" } else { "http" };
     let is_other_leader =
-        // The fields `node` and `leader` are node ids. `status.node` is the node that has responded.
         |node: &&NodeStatus| node.node == status.leader && node.node != status.node;
     let leader = status.nodes.iter().find(is_other_leader);
     let Some(url) = leader.map(|leader| format!("{scheme}://{}", leader.client_address)) else {
@@ -213,7 +211,6 @@ pub fn probe_quorum(
 fn has_majority(status: &StatusResponse) -> bool {
     let voters = || status.nodes.iter().filter(|node| ["leader", "voter"].contains(&&*node.role));
     let is_responsive = |node: &&NodeStatus| {
-        // `silent_ms` is the time since the leader last heard from the node.
         node.node == status.leader || node.silent_ms.is_some_and(|ms| ms < UNRESPONSIVE_AFTER_MS)
     };
     status.leader > 0 && voters().filter(is_responsive).count() > voters().count() / 2
@@ -221,7 +218,8 @@ fn has_majority(status: &StatusResponse) -> bool {
 
 fn call_url<T>(
     url: &str,
-    (security, credentials): (&ClientSecurity, &Credentials),
+    security: &ClientSecurity,
+    credentials: &Credentials,
     timeout: Duration,
     call: &impl AsyncFn(AdminClient) -> Result<Response<T>, Status>,
 ) -> Result<Result<T, Status>> {

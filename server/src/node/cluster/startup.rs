@@ -248,7 +248,6 @@ impl ClusterNode {
             node.clone(),
             read_index.clone(),
             database.clone(),
-            // The `gate` is what the handlers of Raft messages check while the node is still rejoining.
             (log.clone(), rejoin.gate().clone()),
             restart_sender.clone(),
             settings.prefers_lead,
@@ -344,8 +343,7 @@ impl ClusterNode {
         // A node that was removed must not offer its old data.
         self.membership_monitor.query_all_members().await;
         let database = &self.database;
-        // `seen` is the index of the log entry that this node must apply before its data may be read.
-        let seen = self
+        let min_readable_index = self
             .database
             .restart_point_member_state()
             .map_or(0, |member| member.min_readable_index);
@@ -361,13 +359,17 @@ impl ClusterNode {
             }
             // The folder may be an older copy, from before the other nodes have joined.
             database.check_healthy()?;
-            if database.status().applied_index >= seen {
+            if database.status().applied_index >= min_readable_index {
                 break;
             }
             if logged_at.elapsed() > WAIT_LOG_INTERVAL {
                 logged_at = Instant::now();
                 let applied = database.status().applied_index;
-                tracing::warn!(applied, seen, "waiting for the other nodes: {NO_QUORUM_ADVICE}");
+                tracing::warn!(
+                    applied,
+                    seen = min_readable_index,
+                    "waiting for the other nodes: {NO_QUORUM_ADVICE}"
+                );
             }
         }
         let database = self.database.clone();

@@ -134,9 +134,10 @@ fn conditions_compare_amounts_of_all_types_as_numbers() {
     let db = Db::open(":memory:").expect("it opens");
     let bills = collection_with_values(&db, values);
     compare_conditions(&bills, &cents, &mut rng, |operator, cents, rng| {
-        match matches!(operator, "$eq" | "$ne") || rng.below(2) == 0 {
-            true => single_field_object("$decimal", cents_as_text(cents)),
-            false => cents_as_float(cents).into(),
+        if matches!(operator, "$eq" | "$ne") || rng.below(2) == 0 {
+            single_field_object("$decimal", cents_as_text(cents))
+        } else {
+            cents_as_float(cents).into()
         }
     });
     let as_text = |cents: Option<&i64>| cents_as_text(*cents.expect("amounts"));
@@ -320,7 +321,6 @@ fn notes_suggest_conversions_and_are_missing_if_the_types_fit() {
     let notes = |values: &str, filter: &str, sort: &str| {
         let found = collection_from_json(&db, values).find(json(filter)).expect("a filter");
         let found = found.sort(sort).expect("a sort");
-        // `notes` returns advice about values that the query could not compare. Its argument has no effect.
         found.notes(found.count().expect("a count") > 0).expect("notes").join("\n")
     };
     let since = r#"{"v":{"$gte":{"$timestamp":"2026-01-01T00:00:00Z"}}}"#;

@@ -118,12 +118,11 @@ impl ForgedLog {
         let seq = self.add_leaf(LeafKind::Record, &document);
         let draft = self.open_block.last_mut().unwrap();
         draft.prev_seq = self.newest_seq_by_key.insert(key.to_owned(), seq);
-        match self.has_personal_keys {
-            true => {
-                // The body is a CBOR array of the key and the document.
-                draft.body = [&[0x82, 0x60 + key.len() as u8], key.as_bytes(), &draft.body].concat()
-            }
-            false => draft.key = Some(key.to_owned()),
+        if self.has_personal_keys {
+            // The body is a CBOR array of the key and the document.
+            draft.body = [&[0x82, 0x60 + key.len() as u8], key.as_bytes(), &draft.body].concat()
+        } else {
+            draft.key = Some(key.to_owned())
         }
         seq
     }
@@ -233,7 +232,6 @@ impl ForgedLog {
             .iter()
             .map(|runs| committed_map_from_runs(&runs[0].footer.definition, runs))
             .collect();
-        // `ends` has the sequence number at which each run of a map ends.
         let mut map_commitment = MapCommitment {
             end: *maps[0].ends.last().unwrap(),
             erased: self.erasures.records,
@@ -283,7 +281,6 @@ impl ForgedLog {
     ) -> AnswerHeader {
         let (leaves, path) =
             self.leaves_with_proof(&[committed.seq - 1, committed.seq, committed.seq + 1]);
-        // `since` is an optional consistency proof from a checkpoint that the client holds.
         AnswerHeader {
             question: query.clone(),
             map: map_index as u64,
@@ -324,7 +321,6 @@ impl ForgedLog {
         let head = self.proof_head(committed, map_index, query);
         let mut pages = Vec::new();
         let mut checker = Checker::new(&head, &self.checkpoint(self.size())).unwrap();
-        // `remaining_range` is the part of the query's range that no page has covered yet. `verify_page` checks the next page.
         while !checker.is_complete() {
             let page = self.proof_page(
                 &committed.runs[map_index],

@@ -29,21 +29,22 @@ impl CheckCommand {
     ) -> CommandResult {
         self.reject_checkpoint_options()?;
         let CheckRequest { bytes, checking_party: verifying_party, options, .. } = request;
-        // Check the proofs and the time stamps, and print the verdict. `of_answer` has the options for answers.
-        let mut evidence = self.of_answer.with_answer_options(
+        // Check the proofs and the time stamps, and print the verdict.
+        let mut evidence = self.answer_requirements.with_answer_options(
             verifying_party.keys,
             self.period_start(),
             options,
             |answer_options| {
-                let answer_options =
-                    self.of_answer.is_any_set(self.period_start()).then_some(answer_options);
+                let answer_options = self
+                    .answer_requirements
+                    .is_any_set(self.period_start())
+                    .then_some(answer_options);
                 blockdb_evidence::assess(bytes, &verifying_party, options, answer_options)
                     .map_err(to_command_failure)
             },
         )?;
         let timestamps = self.confirm_timestamps(&evidence.receipts)?;
         if let Some((time, authority)) = timestamps.iter().max_by_key(|(time, _)| time.micros()) {
-            // `check_commit_times` warns if a commit time does not agree with its time stamp.
             evidence.assessment.add_time_stamp(*time, authority);
         }
         let commit_times = evidence.findings.records.iter().map(|it| it.record.timestamp);
@@ -59,7 +60,7 @@ impl CheckCommand {
         let previous_documents = evidence.previous_documents()?;
         let previous_document = |seq: u64| previous_documents.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
-        if let Completeness::Period(verdict) = &findings.completeness
+        if let Completeness::ByLogPeriod(verdict) = &findings.completeness
             && verdict.period.count == 0
         {
             self.suggest_time_field(&verdict.period, output);
@@ -79,9 +80,9 @@ impl CheckCommand {
         })?;
         if output.is_json() {
             let completeness_json = match &findings.completeness {
-                // `Stated` relies on the operator's map commitment, while the log itself proves a `Period`.
-                Completeness::Stated(verdict) => Some(answer_json_field(verdict)),
-                Completeness::Period(verdict) => Some(period_json_field(verdict)),
+                // A period is proven by the log itself, and any other answer by the operator's map commitment.
+                Completeness::ByMapCommitment(verdict) => Some(answer_json_field(verdict)),
+                Completeness::ByLogPeriod(verdict) => Some(period_json_field(verdict)),
                 _ => None,
             };
             for (index, checked) in records.iter_mut().enumerate() {
@@ -126,7 +127,6 @@ impl CheckCommand {
 
     /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.
     pub(super) fn reject_checkpoint_options(&self) -> CommandResult {
-        // `state` is the file in which the user keeps verified checkpoints.
         if self.checkpoint_file().is_some() || self.state.is_some() {
             let detail = "an evidence file is only compared with the auditor's folder, or with a checkpoint in the file of your verifier keys; \
               check it without a file in --since, --state and BLOCKDB_STATE";
@@ -145,7 +145,7 @@ impl CheckCommand {
         let authority = TimestampAuthority::from_file(path)?;
         let confirm = |receipt: &Vec<u8>| match authority.confirm(&Receipt::decode(receipt)?) {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                Err(CommandFailure::Alarm(error))
+                Err(CommandFailure::AlarmWithAdvice(error))
             }
             result => Ok(result?),
         };
@@ -161,7 +161,6 @@ fn change_rows(
 ) -> blockdb::Result<Vec<Vec<String>>> {
     let row = record.document.try_to_object()?;
     let previous_row = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
-    // `committed` is the time of PostgreSQL's commit, and `author` the user whom the application has named.
     let time = committed(&record.document)?.unwrap_or(record.timestamp);
     let make_row = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
         let before: blockdb::Object =
@@ -222,7 +221,9 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
         (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => {
             CommandFailure::InvalidProof(error)
         }
-        (Code::IntegrityViolation, _) => CommandFailure::Alarm(error.note(FORGERY_ADVICE)),
+        (Code::IntegrityViolation, _) => {
+            CommandFailure::AlarmWithAdvice(error.note(FORGERY_ADVICE))
+        }
         _ => error.into(),
     }
 }
@@ -231,9 +232,8 @@ pub(super) fn to_command_failure(error: Error) -> CommandFailure {
 fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
     let mut rows = match &findings.completeness {
-        Completeness::Stated(verdict) => answer::detail_rows(verdict),
-        // `replaces` describes the earlier log that this one has replaced after a restore.
-        Completeness::Period(verdict) => verdict
+        Completeness::ByMapCommitment(verdict) => answer::detail_rows(verdict),
+        Completeness::ByLogPeriod(verdict) => verdict
             .replaces
             .iter()
             .map(|replacement| ("log replaces", replacement.to_string()))
@@ -246,10 +246,11 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
                 .collect()
         }
     };
-    if findings.records.is_empty() && matches!(findings.completeness, Completeness::Period(_)) {
+    if findings.records.is_empty() && matches!(findings.completeness, Completeness::ByLogPeriod(_))
+    {
         rows.push(("records", "the file has none".to_owned()));
     }
-    rows.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
+    rows.extend(findings.signer_fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
     rows
 }
 
@@ -257,7 +258,6 @@ fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
 pub(super) fn period_json_field(verdict: &PeriodVerdict) -> String {
     let period = &verdict.period;
     let query = &verdict.period.question;
-    // `replaced` counts the records that are left out because they have a later revision.
     let other_fields = serde_json::json!({
         "origin": verdict.checkpoint.origin,
         "form": query.form.as_str(),
@@ -281,7 +281,6 @@ fn answer_json_field(verdict: &AnswerVerdict) -> String {
     let checked = CheckedAnswer::of(verdict.clone());
     let filter = checked.filter.to_json();
     let time = checked.time.to_string();
-    // `covered` is the number of leaves of the log for which the answer is complete.
     let other_fields = serde_json::json!({
         "origin": checked.origin,
         "form": checked.form,

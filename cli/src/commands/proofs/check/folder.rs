@@ -29,14 +29,14 @@ impl CheckCommand {
             if is_of_verified_history { folder.save_checkpoint(note) } else { Ok(()) }
         };
         let mut check = |keys: &VerifierKeys| {
-            // `memory` is the history that the auditor has verified before.
             let reader = Reader { memory: Some(folder), ..Reader::new(keys) };
             self.check_with_reader(reader, &save_checkpoint, path, output)
         };
         let keys = folder.trusted_keys()?;
         let mut result = check(&keys);
         // A restore can explain another history. A round names it, and follows a log that has lost no record.
-        if let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+        if let Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) =
+            &result
             && error.reason() == Some(Reason::OtherHistory)
         {
             folder.verify_new_entries()?;
@@ -52,7 +52,7 @@ impl CheckCommand {
         };
         let recorded = match &result {
             Ok(()) => headline.take().map_or(Ok(()), |it| record(&it)),
-            Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) => {
+            Err(CommandFailure::AlarmWithAdvice(error) | CommandFailure::InvalidProof(error)) => {
                 let is_failed = error.code() == Code::IntegrityViolation
                     && !matches!(
                         error.reason(),

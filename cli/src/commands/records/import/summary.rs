@@ -17,7 +17,6 @@ impl ImportCommand {
         report: &ImportReport,
         seconds: f64,
     ) -> std::io::Result<()> {
-        // `ended` counts the records that `--mark-missing` has soft-deleted.
         let ImportReport {
             read,
             left_out,
@@ -59,9 +58,10 @@ impl ImportCommand {
             "inserted {inserted}, {comparison_text}{soft_deleted_text}rejected {rejected}, {left_out_text}{rounded}in {seconds:.1} s"
         );
         // With --acks, stdout contains only line numbers.
-        match self.acks {
-            true => print_note(output.format(), &summary_line),
-            false => output.write_line(&summary_line)?,
+        if self.acks {
+            print_note(output.format(), &summary_line)
+        } else {
+            output.write_line(&summary_line)?
         }
         Ok(())
     }
@@ -115,7 +115,6 @@ pub fn print_preview(preview: &ImportPreview, output: &mut Output) -> std::io::R
     output.write_line("")?;
 
     let is_terminal = output.is_terminal();
-    // `first` has the first three documents of the input.
     let sample_rows = preview.first.iter().map(|record| {
         let mut text = record.document.to_json();
         if is_terminal && let Some((end, _)) = text.char_indices().nth(DOCUMENT_CHARS_MAX) {

@@ -83,10 +83,8 @@ impl RestoreCommand {
         }
 
         // A damaged backup can still give a database with all that is intact.
-        // `is_earlier` means that the backup has later leaves, so the restored database cannot continue it.
         let continuable_backup = match &result {
             Ok(report) => {
-                // `lacks` describes what a partial restore is missing; it is `None` for a complete one.
                 report.source.as_deref().filter(|_| !report.is_earlier && report.lacks.is_none())
             }
             Err(error)
@@ -122,11 +120,10 @@ impl RestoreCommand {
 
         result.iter().try_for_each(|report| self.print_report(report, cli, output))?;
         for step in &next_steps {
-            match output.is_json() {
-                true => print_note(cli.output, step),
-                false => step
-                    .lines()
-                    .try_for_each(|line| output.write_line(&escape_control_chars(line)))?,
+            if output.is_json() {
+                print_note(cli.output, step)
+            } else {
+                step.lines().try_for_each(|line| output.write_line(&escape_control_chars(line)))?
             }
         }
         output.flush()?;

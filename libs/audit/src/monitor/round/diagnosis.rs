@@ -27,12 +27,13 @@ impl RoundWorker<'_> {
         let is_hidden = self.task.has_auditor_folder
             && missing.iter().any(|it| LogName::of(it).collection() == SYSTEM_COLLECTION_NAME);
         for origin in missing {
-            self.emit(match is_hidden {
-                true => RoundEvent::Failed {
+            self.emit(if is_hidden {
+                RoundEvent::Failed {
                     collection: LogName::of(origin).collection().to_owned(),
                     error: Error::new(Code::PermissionDenied, HIDDEN_LOG_MESSAGE),
-                },
-                false => RoundEvent::LogMissing { origin: origin.clone() },
+                }
+            } else {
+                RoundEvent::LogMissing { origin: origin.clone() }
             })?;
         }
         if is_hidden { Ok(()) } else { self.report_vanished_unwitnessed() }
@@ -89,11 +90,9 @@ impl RoundWorker<'_> {
         if matches!(self.is_fork(name, &server_checkpoint), Ok(true)) {
             return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE));
         }
-        // `OtherHistory` means that the server's log does not continue the verified one.
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
         }
-        // `name` is the origin of a log without its generation, and `number` is that generation.
         let same_name_logs =
             self.known_origins().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
         if log.collection() != name

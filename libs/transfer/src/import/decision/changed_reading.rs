@@ -31,9 +31,12 @@ impl ImportRequest {
     ) -> ReadingChanges {
         let options = &self.options;
         let profile = &self.stored_import_profile.profile;
-        let reading = &profile.reading;
+        let reading = &profile.read_options;
         let has_number_change = options.decimal.is_some_and(|it| Some(it) != reading.decimal)
-            || options.types.iter().any(|(name, kind)| reading.declared.get(name) != Some(kind));
+            || options
+                .types
+                .iter()
+                .any(|(name, kind)| reading.declared_types.get(name) != Some(kind));
         let has_encoding_change = options
             .encoding
             .map(|it| it.name())
@@ -45,7 +48,6 @@ impl ImportRequest {
                 .is_some_and(|(new, old)| new != old);
         // A text stays packed if its JSON needs an option that the import lacks.
         let unpacks_differently = options.unpack.is_some()
-            // `keep_all` stores values that would be rejected in another form, mostly as text.
             && (options.keep_all != profile.keep_all
                 || options.round_decimals != profile.round_decimals);
         // Without either option, a long decimal is rejected, so no record has it.
@@ -56,16 +58,15 @@ impl ImportRequest {
                 || options.expand_dots != profile.expand_dots
                 || unpacks_differently
                 || rounds_differently);
-        match leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
-            // `numbers`: a type or the decimal mark has changed. `letters`: the encoding has. `nesting`: the unpacking
-            // of a field, the expansion of dots or the rounding has.
-            true => ReadingChanges {
-                before_seq: leaf_count,
-                numbers: has_number_change,
-                letters: has_encoding_change,
-                nesting: has_nesting_change,
-            },
-            false => ReadingChanges { nesting: has_nesting_change, ..Default::default() },
+        if leaf_count > 0 && (has_number_change || has_encoding_change || has_date_change) {
+            ReadingChanges {
+                log_size_at_last_change: leaf_count,
+                has_number_change,
+                has_encoding_change,
+                has_nesting_change,
+            }
+        } else {
+            ReadingChanges { has_nesting_change, ..Default::default() }
         }
     }
 }

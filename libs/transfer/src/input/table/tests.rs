@@ -88,11 +88,13 @@ fn a_table_gives_the_same_documents_in_every_layout() {
         ("\t", "\r", false),
         ("|", "\n", true),
     ] {
-        let quote_if_needed =
-            |value: &str| match quotes_all || value.contains([',', ';', '\t', '|', '"']) {
-                true => format!("\"{}\"", value.replace('"', "\"\"")),
-                false => value.to_owned(),
-            };
+        let quote_if_needed = |value: &str| {
+            if quotes_all || value.contains([',', ';', '\t', '|', '"']) {
+                format!("\"{}\"", value.replace('"', "\"\""))
+            } else {
+                value.to_owned()
+            }
+        };
         let line = |fields: &[&str], between: &str| -> String {
             fields.iter().map(|value| quote_if_needed(value)).collect::<Vec<_>>().join(between)
         };
@@ -213,8 +215,7 @@ fn options_replace_what_cannot_be_detected() {
     let columns = vec!["id".to_owned(), "name".to_owned()];
     let options = TableOptions { columns, ..TableOptions::default() };
     assert_eq!(read("id,name\n1,a\n", 9, &options).unwrap().len(), 1);
-    // `header` is the number of the line that has the header.
-    let options = TableOptions { header: Some(2), ..TableOptions::default() };
+    let options = TableOptions { header_line: Some(2), ..TableOptions::default() };
     let rows = read("from,to\n2024,2025\n1,2\n", 1000, &options).unwrap();
     assert_eq!(rows, [(3, Ok(json!({ "2024": 1, "2025": 2 })))]);
     let options = TableOptions { format: Some(InputFormat::Csv), ..TableOptions::default() };
@@ -357,9 +358,10 @@ proptest! {
         let mut expected = Vec::new();
         for row in &rows {
             let fields: Vec<String> = row.iter().map(|value| {
-                match value.contains([',', ';', '"', '\n', '\r']) {
-                    true => format!("\"{}\"", value.replace('"', "\"\"")),
-                    false => value.clone(),
+                if value.contains([',', ';', '"', '\n', '\r']) {
+                    format!("\"{}\"", value.replace('"', "\"\""))
+                } else {
+                    value.clone()
                 }
             }).collect();
             text += &(fields.join(&separator.to_string()) + "\n");

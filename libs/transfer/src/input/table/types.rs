@@ -194,7 +194,6 @@ impl Column {
                 let parse_with_other_mark =
                     || amount.parse(self.decimal.other_mark()).filter(|_| self.mixes_decimals);
                 let parsed = amount.parse(self.decimal).or_else(parse_with_other_mark)?;
-                // `has_amount_notation` means that the notation excludes a version, a telephone number and an address.
                 let is_meant_as_number = parsed.has_amount_notation
                     || parsed.has_thousands_marks
                     || self.places == DecimalPlaces::Any;
@@ -238,9 +237,10 @@ impl Column {
         // A float would drop the leading zero of a code.
         let is_amount = number::strip_accounting_notation(value).parse(self.decimal).is_some();
         let float_advice =
-            match self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
-                true => format!("{} reads it, and ", format_type_option(name, ColumnType::Float)),
-                false => String::new(),
+            if self.kind == ColumnType::Number && (is_amount || is_missing_value_word(value)) {
+                format!("{} reads it, and ", format_type_option(name, ColumnType::Float))
+            } else {
+                String::new()
             };
         Error::invalid(format!(
             "the column {name:?} has {expected}, but this value is {:?}; correct it, store it as text with {KEEP_ALL_OPTION}, or change the type for all later files: {float_advice}with {}, all values are text",
