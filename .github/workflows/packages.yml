@@ -1,4 +1,4 @@
-# Tests BlockDB on machines of each platform, and builds the packages there. A tag such as v0.2.0 attaches them to the
+# Tests BlockDB on machines of each platform, and builds the packages there. A tag such as v0.3.0 attaches them to the
 # release of this name. To build them without a release, start the workflow by hand.
 #
 # Only Linux x64 must succeed. The other platforms are experimental: one that fails uploads no packages, and the release

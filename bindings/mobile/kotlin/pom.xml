@@ -7,7 +7,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>blockdb</groupId>
   <artifactId>blockdb</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <name>BlockDB</name>
   <description>The append-only document database that can prove what it stores</description>
   <licenses>

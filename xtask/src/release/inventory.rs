@@ -162,7 +162,7 @@ impl Inventory {
     }
 }
 
-/// The version in the name of a package, such as `0.2.0` in `blockdb-linux-x64-0.2.0.tgz`.
+/// The version in the name of a package, such as `0.3.0` in `blockdb-linux-x64-0.3.0.tgz`.
 fn version_in(file_name: &str) -> Option<&str> {
     let mut parts = file_name.split('-').map(|part| {
         part.trim_end_matches(|character: char| character.is_ascii_alphabetic() || character == '.')

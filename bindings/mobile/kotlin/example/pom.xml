@@ -24,7 +24,7 @@
         <dependency>
           <groupId>blockdb</groupId>
           <artifactId>blockdb</artifactId>
-          <version>0.2.0</version>
+          <version>0.3.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -35,7 +35,7 @@
         <dependency>
           <groupId>blockdb</groupId>
           <artifactId>aar-classes</artifactId>
-          <version>0.2.0</version>
+          <version>0.3.0</version>
           <scope>system</scope>
           <systemPath>${project.basedir}/aar/classes.jar</systemPath>
         </dependency>
