@@ -26,8 +26,8 @@ fn catch_up(db: &Db) -> Result<i64> {
     let stored = totals.get_or_insert("orders", Total::default().to_document()?)?;
     let mut total: Total = stored.document.deserialize()?;
 
-    // `changes` ends at the present. `watch` would wait for further records.
-    // Without a cursor, `parse_given` returns no bound, so the read begins at the first record.
+    // `changes` ends at the present, while `watch` would wait for further records. Without a cursor, the read begins at
+    // the first record.
     let start_bound = LogBound::parse_given(total.cursor.as_deref())?;
     for record in db.collection("orders").changes(start_bound, None)? {
         let record = record?;

@@ -19,7 +19,6 @@ const ERROR_PATTERNS: &[(Reason, &str)] = &[
     (Reason::KeyExists, "* with a different document*"),
     (Reason::KeyErased, "* belongs to the erased record *"),
     (Reason::TimeAhead, "* ahead of the clock of its leader*"),
-    // `OtherHistory` means that a log does not continue the one that the reader knows, as after a restore.
     (Reason::OtherHistory, ACCEPT_ADVICE_PATTERN),
     (Reason::OtherGroup, "* is not in this group of the cluster*"),
     (Reason::ArchiveUnavailable, "*the archive * is not available: *"),
@@ -54,7 +53,6 @@ pub fn infer_bulk_stop(detail: &str) -> Option<BulkStop> {
     let text = without_quoted_text(detail);
     let remark = text.rsplit_once(BULK_STOP_MARKERS[1])?.0.rsplit_once("; ")?.1;
     let Some(numbers) = remark.strip_prefix(BULK_STOP_MARKERS[0]) else {
-        // `item` is the position of the item that has failed, and `inserted` the number stored before it.
         return Some(BulkStop { item: None, inserted: remark.parse().ok()? });
     };
     let (item, inserted) = numbers.split_once(", ")?;
@@ -73,7 +71,6 @@ pub fn backfill_verify_report(report: &mut VerifyReport) {
         NOT_COMPARED_PATTERNS.iter().any(|pattern| matches_pattern(pattern, description)).then(
             || NotCompared {
                 collection: collection.to_owned(),
-                // `what` is the description of the evidence that was not compared.
                 what: description.to_owned(),
                 is_unaudited: matches_pattern(NOT_AUDITED_PATTERN, description),
             },

@@ -67,7 +67,6 @@ pub(crate) fn write_token_file(database: &Database, token: &str) -> Result<PathB
         file.sync_data()?;
         vfs.sync_dir(path.parent().unwrap_or(&env.dir))
     };
-    // `IoResultExt::during` adds the operation and the path to an I/O error.
     write().during("write", &path)?;
     Ok(path)
 }

@@ -128,7 +128,6 @@ pub struct AuditLog {
 }
 
 fn audit_write_error(error: Error) -> Error {
-    // `within` puts this text in front of the message.
     error.within("the audit log cannot be written")
 }
 

@@ -62,7 +62,6 @@ pub(super) struct RepeatSummary {
 
 /// Everything that distinguishes events of one user, except for their details.
 fn event_key(event: &AuditEvent<'_>) -> String {
-    // `from` is the address of the client, and `hold` the name of the legal hold that the operation concerns.
     let AuditEvent { operation, outcome, object, index, hold, from, .. } = event;
     format!("{outcome:?} {operation} {object:?} {index:?} {hold:?} {from:?}")
 }

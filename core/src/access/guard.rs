@@ -47,7 +47,6 @@ impl AccessGuard {
         let Principal { name, tenant, .. } = &*self.principal;
         let tenant = tenant.as_ref().map(|tenant| tenant.name.as_str());
         let client_address = self.client_address.as_deref();
-        // `object_name` is what the operation acts on: a collection, a backup folder, a token, a role or a tenant.
         AuditEvent {
             object: object_name,
             from: client_address,
@@ -129,7 +128,6 @@ impl AccessGuard {
         }
         self.audit_log.check_not_throttled(&self.principal.name)?;
         if self.current_principal()?.meets_requirement(requirement, collection) {
-            // `Permission::Follow` allows reading the change feed.
             let is_read = matches!(
                 requirement,
                 AccessRequirement::Single(
@@ -277,7 +275,6 @@ impl AccessGuard {
             }
             _ => return error,
         };
-        // `reduced_to` replaces the message, and drops the reason, which would reveal the same.
         error.reduced_to(detail)
     }
 }

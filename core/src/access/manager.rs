@@ -209,7 +209,6 @@ impl<'a> AccessManager<'a> {
         if built_in_grants(name).is_some() {
             return Err(Error::invalid(format!("role {name:?} is built in; choose another name")));
         }
-        // `may` lists the permissions of a grant.
         if grants.is_empty() || grants.iter().any(|grant| grant.may.is_empty()) {
             let detail = "a role needs at least one permission, such as read";
             return Err(Error::invalid(detail));

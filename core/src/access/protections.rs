@@ -18,7 +18,6 @@ impl Database {
         let state = self.shard.snapshot();
         let record = state.collections[&state.system_collection_id]
             .get(PROTECTIONS_RECORD_KEY.as_bytes(), None)?;
-        // The `body_slot` of a leaf has its document, or says why there is none.
         match record.map(|leaf| leaf.body_slot) {
             Some(LedgerBodySlot::Live { body, .. }) => Document::from_canonical(body).map(Some),
             _ => Ok(None),

@@ -102,7 +102,6 @@ impl AccessTable {
     }
 
     fn set_token(&mut self, mut stored: StoredToken) {
-        // `seeded_bug!` is true only in test builds that contain this seeded defect.
         if seeded_bug!("revocation_forgotten") {
             stored.revoked_at = None;
         }

@@ -55,7 +55,6 @@ impl Fixture {
         let roles = roles.iter().map(|role| (*role).to_owned()).collect();
         self.issue_token(NewToken {
             name: name.to_owned(),
-            // `on` lists the collections in which the roles apply.
             roles,
             on: patterns,
             ..NewToken::default()

@@ -140,7 +140,6 @@ impl CheckedAnswer {
 
     /// The result of a check that [`proof::answer`](crate::proof::answer) has made. Its assessment is empty.
     pub fn of(verdict: AnswerVerdict) -> CheckedAnswer {
-        // `claim` has the query (`question`), the definition of its map, and the part of the log that is covered.
         let AnswerVerdict { claim, collection, checkpoint, totals, .. } = verdict;
         let mut records = Vec::new();
         let mut erased_revisions = Vec::new();
@@ -162,11 +161,9 @@ impl CheckedAnswer {
             erased_revisions,
             sum: totals_and_sum_field.map(|(Totals { sum, .. }, _)| sum.to_string()),
             sum_field: totals_and_sum_field.map(|(_, field)| field.to_owned()),
-            // `covered` is the number of leaves for which the result is complete.
             covered: claim.covered,
             time: Timestamp::from_micros(claim.time_us),
             size: checkpoint.size,
-            // `statement` is the map commitment.
             statement_seq: claim.statement.seq,
             erased: claim.erased,
             witnesses: verdict.witnesses.len(),
@@ -268,12 +265,10 @@ pub fn check_answer_of(
 ) -> Result<CheckedAnswer> {
     let now_us = Some(Host::real().clock.wall_us());
     let complete_until_us = complete_until.map(|time| time.micros());
-    // A `Reader` is the party that checks a proof, with its keys and expectations.
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(keys) };
     let filter = options.filter.map(|it| EventTime::resolve_filter(it.try_to_object()?, None));
     let filter = filter.transpose()?.as_ref().map(Document::from_value).transpose()?;
     let options = AnswerOptions { filter: filter.as_ref(), ..options };
-    // `answer` verifies the completeness proof, and assesses it by the reader's expectations.
     let (verdict, assessment) = reader.answer(answer, options)?;
     assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))
 }

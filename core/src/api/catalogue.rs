@@ -11,7 +11,6 @@ pub use crate::api::operation::{OperationSpec as Operation, OperationTarget};
 /// `collection` only creates a handle, `transaction` is a loop around `begin` and `commit`, and `close` and
 /// `repair` are for the process that has the files.
 pub const OPERATIONS: &[Operation] = &{
-    // `facts` is the specification of a registered operation.
     let mut listed = [operation::ALL_OPERATIONS[0].facts; LISTED_COUNT];
     let mut count = 0;
     let mut index = 0;
@@ -56,7 +55,6 @@ pub const fn required_permissions(target: OperationTarget, name: &str) -> Access
     let mut index = 0;
     while index < OPERATIONS.len() {
         let operation = &OPERATIONS[index];
-        // `on` is the kind of object that the operation is called on.
         if operation.on as u8 == target as u8 && str_eq(operation.name, name) {
             return operation.needs;
         }
@@ -65,7 +63,6 @@ pub const fn required_permissions(target: OperationTarget, name: &str) -> Access
     panic!("the operation is not in the list")
 }
 
-// `Single` requires exactly this permission.
 use AccessRequirement::Single;
 use Permission::{Grant, Operate, Purge};
 

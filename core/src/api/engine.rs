@@ -29,7 +29,6 @@ use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{Event, LogBound, LogSpan};
-// `Keyed` is a document to insert, with an optional key.
 use crate::api::range::Keyed;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;

@@ -33,7 +33,6 @@ impl Collection {
     pub fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
         let revision = match options.revisions {
             ErasedRevisions::One(revision) => Some(revision),
-            // `Only` means the only revision of a key. If the key has several, the erasure is refused.
             ErasedRevisions::Only | ErasedRevisions::All => None,
         };
         self.perform(&EraseRecords {
@@ -62,7 +61,6 @@ impl Collection {
         until: LogBound,
         request: ListErased,
     ) -> impl Iterator<Item = Result<ErasureInfo>> + Send + use<> {
-        // `LogBound::Open` means that the range has no such bound.
         let [after, until] =
             [after, until].map(|bound| (bound != LogBound::Open).then(|| bound.to_string()));
         let mut next_request =

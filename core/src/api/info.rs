@@ -9,7 +9,6 @@ use crate::database::archive::ArchiveInfo;
 use crate::database::schema_and_indexes::{IndexProgress, index_build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
-// A `Definition` has the fields by which a map is sorted, and the field that it sums up.
 use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
 use crate::query::{EventTime, Warning};
@@ -254,7 +253,6 @@ pub struct SettingsInfo {
 impl SettingsInfo {
     /// Whether its revisions have the form and the times of a table of PostgreSQL.
     pub fn is_followed(&self) -> bool {
-        // `ENDED` is the path of the field with which a follower marks deleted rows.
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 

@@ -94,7 +94,6 @@ impl OperationList {
         let text = strip_bom(text.as_bytes());
         let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> =
             serde_json::from_slice(text).map_err(|error| {
-                // `explain` describes why the JSON parser has refused the text.
                 Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
             })?;
         let raw = raw.into_items("the number of operations in a transaction")?;
@@ -392,7 +391,6 @@ impl ListEntry {
         let name = &self.collection;
         match &self.op {
             RecordOp::Insert(key, document) => {
-                // `Keyed` is a document to insert, with an optional key.
                 let item = Keyed { key: key.clone(), document: document.clone() };
                 session.insert(name, item).map(|_| None)
             }

@@ -82,7 +82,6 @@ impl LogPosition {
         if let Ok(seq) = text.parse() {
             return Ok(LogPosition::Seq(seq));
         }
-        // `parse_loosely` also accepts other notations with a zone, such as `2026-03-05 04:00 UTC`.
         Timestamp::parse_loosely(text).map(LogPosition::Time).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid position {text:?}; use a sequence number or a time such as 2026-01-31T12:00:00Z"

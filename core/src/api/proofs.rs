@@ -11,8 +11,6 @@ use crate::database::Database;
 use crate::database::proofs::keyring::{KEY_OVERLAP_DEFAULT, KeyPair, KeySource};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
-// `CheckpointRelation` is the relation of a checkpoint to one that the reader already has. A `Reader` checks proofs
-// with the keys of an auditor, and a `Verdict` has the facts that it has found in a receipt.
 use crate::proof::{
     Assessment, CheckOptions, CheckpointRelation, CoseStatus, Reader, Receipt, Replacement,
     Verdict, VerifierKey, VerifierKeys,
@@ -186,7 +184,6 @@ fn with_audit_log(
     if database.shard.snapshot().by_name(AUDIT_COLLECTION_NAME).is_err() {
         return run_operation();
     }
-    // `Begun` records that the operation is allowed and about to run.
     let event = AuditEvent::new(None, operation, AuditOutcome::Begun);
     AuditLog::new(database).run_audited(&AuditEvent { object, ..event }, run_operation)
 }
@@ -203,7 +200,6 @@ impl Db {
                 Err(error) if error.code() == Code::ReadOnly => collection.last_checkpoint()?,
                 note => Some(note?),
             };
-            // `keep` adds the signed checkpoint to the file.
             note.iter().try_for_each(|note| file.keep(note))?;
         }
         Ok(file)

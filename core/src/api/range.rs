@@ -200,7 +200,6 @@ impl<I> ItemConverter<I> {
         let stop_position =
             BulkStop { item: Some(self.converted_count), inserted: result.inserted };
         match self.failure {
-            // `ending_bulk` adds to the error how far the bulk insert has come.
             Some(error) => Err(error
                 .ending_bulk(stop_position)
                 .with_unknown_items(self.converted_count..self.converted_count)),

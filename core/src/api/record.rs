@@ -47,8 +47,7 @@ impl Record {
         if leaf.kind != LeafKind::Record {
             return Ok(None);
         }
-        // The record takes over the reference to the document.
-        // `body_slot` has the body of the leaf, or says why it has none. `Skipped` is only a placeholder here.
+        // The record takes over the reference to the document, and leaves a placeholder.
         let body = match std::mem::replace(&mut leaf.body_slot, LedgerBodySlot::Skipped) {
             LedgerBodySlot::Live { body, .. } => Some(body),
             _ => None,
@@ -97,7 +96,7 @@ impl Record {
                 schema: leaf.schema_version.filter(|version| *version > 0),
                 transaction: leaf.txn.as_deref().map(format_transaction_id),
                 actor: leaf.actor,
-                // `from_trusted` does not validate the bytes, because they were validated when they were stored.
+                // The bytes were validated when they were stored.
                 document: Document::from_trusted(body),
             })),
             _ => Record::from_leaf(collection, leaf),

@@ -117,7 +117,6 @@ pub struct BulkError {
     /// The error code.
     pub code: Code,
     /// The reason of the error, if it has one.
-    // `if_known` reads a reason that this version does not know as `None`.
     #[serde(default, deserialize_with = "Reason::if_known")]
     pub reason: Option<Reason>,
     /// The error message.

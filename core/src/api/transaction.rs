@@ -230,7 +230,6 @@ impl Transaction {
         session: Box<dyn TransactionSession>,
         options: TransactionOptions,
     ) -> Self {
-        // `pace` returns the clock and the random source for the pauses between attempts.
         let retries = RetryState::begin(session.pace(), options.timeout_ms);
         Transaction { session, retries, write_order: Mutex::default(), name: None }
     }
@@ -508,7 +507,6 @@ fn reject_historical_query(as_of: LogBound, all_revisions: bool) -> Result<()> {
         LogBound::Open if all_revisions => Err(Error::invalid(
             "a transaction cannot search all revisions; make this call outside of it",
         )),
-        // `LogBound::Open` means that no moment is given, which is the present.
         LogBound::Open => Ok(()),
         _ => Err(Error::invalid(
             "a transaction cannot read an earlier point in time; make this call outside of it",

@@ -197,7 +197,6 @@ fn common_size(
     let proof = needs_proof(trusted, received)
         .then(|| collection.consistency(min_size, max_size))
         .transpose()?;
-    // `held_size` is the size of the checkpoint that the client already trusts.
     let proof = proof.map(|proof| ConsistencyProof { held_size: trusted.size, ..proof });
     compare_in_history(trusted, received, proof.as_ref()).map(|_| min_size)
 }

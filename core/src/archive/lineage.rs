@@ -89,8 +89,6 @@ impl Archive {
         is_new_backup: bool,
     ) -> Result<()> {
         let ArchiveClaims { claims, backups, has_claimed, .. } = self.claims()?;
-        // `place` is the configured object store. `has_claimed` is whether this folder or its original ever claimed
-        // one.
         if claims.is_empty()
             && (has_claimed || self.settings.place.is_empty() || self.identity().is_cluster_node)
         {

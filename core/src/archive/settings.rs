@@ -99,7 +99,6 @@ impl ArchiveSettings {
             return Ok(ArchiveSettings::default());
         };
         let read = || {
-            // `decode_text` accepts UTF-8 and UTF-16, with or without a byte-order mark.
             let file: SettingsFile = toml::from_str(&crate::text::decode_text(&bytes)?)
                 .map_err(|error| Error::invalid(error.message()))?;
             file.archive.check().map(|()| file.archive)

@@ -113,7 +113,6 @@ impl<'a> FolderBackup<'a> {
         }
         first_failure.map(|()| {
             (
-                // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
                 BackupPassOutcome::from_fetched_blocks(has_fetched_blocks),
             )
@@ -185,7 +184,6 @@ impl<'a> FolderBackup<'a> {
                 return Err(history_mismatch_error(dir, format!("collection {id} is missing")));
             }
             let mut lacks_documents = false;
-            // `left_out` counts the purged collections that the backup skips, because their logs cannot be read.
             report.left_out = 0;
             for (id, end_seq) in &snapshot.end_seqs {
                 let view = &snapshot.state.collections[id];

@@ -204,7 +204,6 @@ impl BackupMirror {
                 if kind == LeafKind::Erasure {
                     appender.first_erasure_seq.get_or_insert(leaf.seq);
                 }
-                // `is_marked_in_leaf` is true if the leaf has the form of a map commitment.
                 appender.has_map_commitment |= kind == LeafKind::Settings
                     && salted_body
                         .as_ref()
@@ -410,7 +409,6 @@ impl BackupMirror {
         self.finish_encryption()?;
         first_failure.map(|()| {
             (
-                // `referred` counts the records that the backup has only as references to the archive.
                 BackupReport { referred: referenced_records, ..report },
                 BackupPassOutcome::from_fetched_blocks(has_fetched),
             )

@@ -159,7 +159,6 @@ impl BackupManager<'_> {
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
-        // `Error::place` returns the file and the offset of a storage fault.
         let is_in_backup =
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
         self.repair_and_add_state(dir, retention, skipped_groups).map_err(|error| match error.code() {

@@ -108,7 +108,6 @@ pub(super) fn register_pending_groups(
     let successors: BTreeMap<u32, u32> =
         restored_groups.zip(old_directory.last_group_number + 1..).collect();
     for (number, successor) in &successors {
-        // `wanted` is the replication factor, and `lead_in` the region that should have the leader.
         let GroupRecord { wanted, lead_in, election_ms, .. } =
             GroupRecord::clone(&old_directory.groups[number]);
         let restore = Some(PendingRestore { group: *number, ..pending_restore.clone() });
@@ -125,9 +124,8 @@ pub(super) fn register_pending_groups(
     let generation = database.restore_generation();
     for (name, placement) in &old_directory.placements {
         let Some(&group) = successors.get(&placement.group) else { continue };
-        // The stamp is a fencing token that grows with each revision. The retirement has used the next one.
+        // The retirement has used the next fencing token.
         let stamp = placement.stamp + 2;
-        // `incarnation` is the log generation.
         let placement = Placement {
             group,
             incarnation: generation,

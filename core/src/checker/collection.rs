@@ -145,7 +145,6 @@ impl LogChecker<'_> {
             let text = format!(
                 "{missing_count} documents of {name:?} are gone, but its erasures count only {erased_count}"
             );
-            // `CheckStatus::Open` means that nothing proves or contradicts the statement.
             report.assessment.add_notice("erasures", CheckStatus::Open, text);
         }
         report.collections.push(VerifiedCollection {

@@ -123,7 +123,6 @@ impl LogChecker<'_> {
         for pinned in self.pinned_checkpoints.iter().filter(|it| it.collection() == log.name) {
             self.check_consistency(pinned, log, &mut report)?;
             if let Some(fault) = report.faults.pop() {
-                // `what` is the description of the fault, and `within` puts a context before the text of an error.
                 let error =
                     Error::new(Code::IntegrityViolation, fault.what).with_reason(fault.reason);
                 return Err(error.within("compared with the checkpoint in your file"));

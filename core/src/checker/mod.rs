@@ -218,7 +218,6 @@ impl<'a> LogChecker<'a> {
         let faults_before = report.faults.len();
         self.pinned_checkpoints = keys::verify_claims(claims, &keys, report)?;
         if let Some(fault) = report.faults.get(faults_before) {
-            // `what` is the description of the fault. `within` puts the context before the message.
             return Err(Error::new(Code::IntegrityViolation, &*fault.what)
                 .within("a checkpoint in your file"));
         }

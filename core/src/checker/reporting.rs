@@ -1,5 +1,4 @@
-//! Reports which collections a run has read, and why it could not read the others. Findings with
-//! `CheckStatus::Open` are neither proven nor contradicted.
+//! Reports which collections a run has read, and why it could not read the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +43,6 @@ impl LogChecker<'_> {
         report: &mut VerifyReport,
         progress: Progress<'_>,
     ) -> Result<()> {
-        // A claim is a checkpoint, a receipt or a completeness proof that the caller wants compared with the log.
         let claims_on_collection = || self.claims.iter().filter(|it| it.collection() == name);
         if report.interrupted.is_some() {
             report

@@ -22,7 +22,6 @@ impl Db {
         }
         let mut report = self.verify_at_file_owner(options, progress)?;
         // The owner of a shared folder is a process of the same user, which has read the caller's own files.
-        // `shared_folder` is `Some` for a local client of a shared folder.
         let source = if self.engine.shared_folder().is_some() {
             ReportSource::LocalFiles
         } else {

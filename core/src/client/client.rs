@@ -48,13 +48,12 @@ impl RemoteEngine {
         startup_timeout: Duration,
     ) -> Result<RemoteEngine> {
         let transport = Arc::new(ClientTransport::new(urls, timeout, reads, security)?);
-        // `Reads` is the read consistency. Any node can serve `Local` and `Session` reads.
+        // Any node can serve `Local` and `Session` reads.
         let needs_leader = !matches!(reads, Some(Reads::Local | Reads::Session));
         let connect_result = wait_for_server(&transport, needs_leader, startup_timeout)
             .and_then(|()| transport.check_same_database());
         let addresses =
             split_database_id(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
-        // `shows` says whether the text of the error already contains the address.
         connect_result.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
             true => error,
             false => error.note(format!("address: {urls}")),
@@ -110,7 +109,6 @@ impl RemoteEngine {
 
     /// Fails if the server is older than queries for an earlier moment.
     pub(super) fn check_as_of_supported(&self, name: &str, as_of: LogBound) -> Result<()> {
-        // `LogBound::Open` means that no bound is given, so the query reads the present.
         if as_of == LogBound::Open {
             return Ok(());
         }

@@ -190,7 +190,6 @@ impl Engine for RemoteEngine {
             let collection = name.to_owned();
             let key = key.to_owned();
             let destination = transport.leader_destination(name);
-            // `wire::document` encodes the document as a message.
             let document = Some(wire::document(&document));
             async move {
                 let put = |id| {
@@ -289,7 +288,7 @@ impl Engine for RemoteEngine {
     ) -> Result<Page> {
         self.check_query_supported(name, query)?;
         let warnings = query.warnings.clone();
-        // `wire::query` builds the request. Its last argument is the id of a transaction.
+        // The last argument is the id of a transaction.
         let query = wire::query(name, query, None)?;
         let cursor = cursor.map(str::to_owned);
         self.transport
@@ -303,7 +302,6 @@ impl Engine for RemoteEngine {
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
-        // `LogBound::Open` means that no bound is given, so the present is counted.
         let as_of = query.map_or(LogBound::Open, |query| query.as_of);
         query.map_or(Ok(()), |query| self.check_query_supported(name, query))?;
         let request = v1::CountRequest {
@@ -312,7 +310,6 @@ impl Engine for RemoteEngine {
             transaction: None,
             as_of: wire::encode_log_bound(as_of),
             all_revisions: query.is_some_and(|query| query.all_revisions),
-            // `left_out` is the old word for values that the query has skipped.
             count_left_out: query.is_some_and(|query| query.warnings.is_some()),
         };
         let response = read_rpc!(self.transport, name, count, request)?;

@@ -49,7 +49,6 @@ pub enum FeedCursor {
 
 impl FeedCursor {
     /// Sets the position of a feed that was requested from the next commit on.
-    // `LogBound::Place` is a sequence number or a time, which is valid in any log.
     fn start_at(&mut self, time: Timestamp) {
         match self {
             FeedCursor::Collection(_, after) => *after = LogBound::Place(LogPosition::Time(time)),

@@ -91,7 +91,6 @@ async fn get_many_attempt(
             cursor: cursor.clone(),
         };
         let part = reader.read(name, grpc_call_fn!(get_many, request)).await?;
-        // `found` has one entry for each key of this part, also if the key has no record.
         let part_record_count = part.found.len();
         for entry in part.found {
             records.push(entry.record.map(wire::decode_record).transpose()?);
@@ -159,7 +158,6 @@ pub async fn page(
         let remaining = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: remaining, cursor };
         let part = reader.read(&query.collection, grpc_call_fn!(find_page, request)).await?;
-        // `has_skipped` confirms that the server has applied `skip`. `left_out` has warnings about skipped values.
         wire::check_skip_applied(query.skip, part.has_skipped)?;
         let part_record_count = part.records.len() as u64;
         wire::collect_warnings(part.left_out, warnings.as_ref());

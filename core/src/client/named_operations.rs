@@ -34,14 +34,12 @@ fn retry_policy(spec: &OperationSpec) -> RetryPolicy {
 
 /// Executes an operation on the server.
 pub fn perform(transport: &Arc<ClientTransport>, execution: &dyn OperationExecution) -> Result<()> {
-    // `facts` returns the static description of the operation.
     let spec = execution.facts();
     let request = v1::PerformRequest {
         operation: execution.path(),
         arguments: Some(wire::document(&execution.arguments()?)),
     };
     // The deadline applies to the whole response, unless the operation reports its progress or is a declaration.
-    // `is_of_node` means that the receiving node executes the operation itself, also if it does not lead.
     let reads_to_end = !spec.reports_progress;
     let is_node_local = spec.is_of_node;
     let collection = execution.collection().filter(|_| !is_node_local);
@@ -74,7 +72,6 @@ pub fn perform(transport: &Arc<ClientTransport>, execution: &dyn OperationExecut
             let (metadata, mut parts, extensions) = response.into_parts();
             let mut json = String::new();
             while reads_to_end && let Some(part) = parts.message().await? {
-                // `answer` is the next piece of the JSON response.
                 json.push_str(&part.answer);
             }
             Ok(Response::from_parts(metadata, Some((json, parts, in_flight)), extensions))

@@ -70,7 +70,6 @@ struct AbortState {
 
 impl AbortState {
     fn abort_error(&self) -> Option<Error> {
-        // `Error::again` clones an error.
         self.abort_error.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
     }
 
@@ -158,7 +157,6 @@ impl RemoteSession {
         options: TransactionOptions,
         previous_id: Option<String>,
     ) -> Result<Box<dyn TransactionSession>> {
-        // `again` names the aborted attempt that this one repeats.
         let request = v1::BeginRequest {
             options: Some(wire::encode_transaction_options(&options)),
             again: previous_id,

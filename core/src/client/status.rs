@@ -43,7 +43,6 @@ pub fn status_from_error(error: &Error) -> Status {
     };
     let reason = error.reason().filter(|reason| reason.code() == code).map_or("", Reason::as_str);
     let mut metadata = HashMap::from([(REASON_KEY.to_owned(), reason.to_owned())]);
-    // `BulkStop` says at which item a bulk insert has ended, and how many it had inserted.
     if let Some(BulkStop { item, inserted }) = error.bulk_stop() {
         metadata.insert(INSERTED_KEY.to_owned(), inserted.to_string());
         metadata.extend(item.map(|item| (ITEM_KEY.to_owned(), item.to_string())));
@@ -55,7 +54,6 @@ pub fn status_from_error(error: &Error) -> Status {
     // The "place" of an error is the file and the byte offset of a storage fault.
     // The client counts the unknown items itself, because it has sent more than the server has read.
     let mut detail = truncate_message(&error.again().without_unknown_items().detail_with_place());
-    // `errors` lists the schema rules that a document violates.
     let violations = error.errors();
     if !violations.is_empty() {
         let length =
@@ -425,8 +423,6 @@ mod tests {
     fn a_reason_survives_rewording_and_the_wire_but_not_a_reduction() {
         let stop = BulkStop { item: Some(3), inserted: 2 };
         for reason in Reason::ALL.iter().copied().filter(|it| it.code().http_status() > 0) {
-            // `ending_bulk` adds the progress of a bulk insert, `within` puts a context before the text, and `again`
-            // clones.
             let sent = Error::because(reason, "why").ending_bulk(stop).within("line 1").again();
             let sent = sent.with_code(reason.code());
             for received in [
@@ -436,7 +432,6 @@ mod tests {
                 assert_eq!((received.reason(), received.bulk_stop()), (Some(reason), Some(stop)));
                 assert_eq!(received.without_bulk_stop().detail(), "line 1: why");
             }
-            // `reduced_to` replaces the text, and keeps only the code, the remarks and the progress of a bulk insert.
             let reduced = sent.reduced_to("no");
             assert_eq!((reduced.reason(), reduced.bulk_stop()), (None, Some(stop)));
             assert_eq!(sent.with_code(Code::Internal).reason(), None);

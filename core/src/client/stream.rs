@@ -91,7 +91,6 @@ impl RecordStream {
                     prefetched.records.extend(next.records);
                     prefetched.left_out.extend(next.left_out);
                     prefetched.snapshot = prefetched.snapshot.or(next.snapshot);
-                    // `has_skipped` confirms that the server has applied the `skip` of the query.
                     prefetched.has_skipped |= next.has_skipped;
                     if !has_small_limit || prefetched.encoded_len() > PREFETCH_BYTES {
                         return Ok((prefetched, Some(stream), None));

@@ -86,7 +86,6 @@ pub(super) fn verify_checkpoint(
             received_size.max(trusted_size),
         )
     };
-    // `observe` verifies the checkpoint and its consistency with the remembered one, and remembers the newer one.
     Ok(trust.observe(&origin, note, fetch_consistency_proof)?.checkpoint)
 }
 

@@ -9,7 +9,6 @@ use crate::api::info::BlockInfo;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
-// `Keyed` is a document with an optional key.
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
@@ -135,7 +134,6 @@ pub fn decode_item(item: v1::Item) -> Result<Keyed> {
 /// servers of earlier versions read.
 pub fn encode_log_bound(bound: LogBound) -> Option<v1::Place> {
     use v1::place::Place::{Seq, TimeUs};
-    // `Open` means that no bound is given. `Place` is a sequence number or a time, which is valid in any log.
     let (position, record) = match bound {
         LogBound::Open => return None,
         LogBound::Place(LogPosition::Seq(seq)) => (Seq(seq), None),

@@ -1,5 +1,4 @@
-//! The setting `columns`: the fields that always have columns, and those that never have. A `Target` is a
-//! field of the document, or a property of the record such as `$key` or `$time`.
+//! The setting `columns`: the fields that always have columns, and those that never have.
 
 use crate::error::{Error, Result, check_limit};
 use crate::limits::NAMED_COLUMNS_MAX;

@@ -82,7 +82,6 @@ impl IndexDescriptor {
 
     /// Its map, if it is provable. A map has no directions.
     pub fn map_definition(&self) -> Result<Option<Definition>> {
-        // A `Definition` has the fields by which a map is sorted, and the field that it sums up.
         let fields: Vec<&str> =
             self.fields.iter().map(|it| it.strip_prefix('-').unwrap_or(it)).collect();
         self.provable.then(|| Definition::new(&fields, self.sum_field.as_deref())).transpose()

@@ -57,7 +57,6 @@ fn push_descriptor(text: &mut String, descriptor: &CollectionDescriptor, table_p
     if let Some(field) = &settings.key_field {
         push_line("key_field", quoted(field));
     }
-    // `ended_field` is the field that marks soft-deleted records.
     if let Some(field) = &settings.ended_field {
         push_line("ended_field", quoted(field));
     }

@@ -90,7 +90,6 @@ impl CollectionSettings {
 
     /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
     pub fn is_postgres_capture(&self) -> bool {
-        // `ENDED` is the field with which a follower marks the records of deleted rows.
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
     }
 
@@ -358,7 +357,6 @@ impl CollectionSettings {
 
 /// The value of a setting that names a field. Refuses values that are computed from a field.
 fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
-    // `argument` returns the text between the parentheses if the field has the form `name(...)`.
     let is_computed = |field: &str| {
         ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
     };

@@ -218,7 +218,6 @@ impl Database {
             dropped_us: self.shard.env.commit_clock.now_us(),
             size: position.end_seq,
             root: proof::root_at(&view.collection.ledger.tiles(), position.end_seq)?,
-            // `erased` says that no file contains the documents any more.
             erased: false,
         };
         let mut descriptor = CollectionDescriptor::clone(&view.descriptor);

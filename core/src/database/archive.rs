@@ -110,7 +110,6 @@ impl Options {
 
 /// The warning for a program that writes to a database with an archive, and cannot reach it.
 pub(super) fn unreachable_archive_warning(archive: &Archive) -> Option<String> {
-    // `place` is the address of the object store.
     let address = &archive.settings().place;
     (!address.is_empty() && !archive.can_open_stores()).then(|| {
         format!("this program cannot open the archive {address} of {ARCHIVE_SETTINGS_FILE}: no segment moves, and archived ones cannot be read")

@@ -51,7 +51,6 @@ impl Database {
         let _collection_guard = view.collection.collection_lock.write();
         self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let journal = Some(journal.to_owned());
-        // `LogFacts` is the body of a leaf that states properties of the log for auditors.
         let body = LogFacts { journal: journal.clone(), ..LogFacts::default() }.to_document()?;
         let descriptor = CollectionDescriptor {
             follower_journal: journal,
@@ -114,7 +113,6 @@ impl Database {
                 .extend(self.find_undated_erasure(&view, time)?.map(CoverageWarning::Erased));
         }
         coverage_warnings.dedup();
-        // `Behind` has the time up to which the follower has captured changes.
         let to_warning = |coverage_warning| match coverage_warning {
             CoverageWarning::Behind(Some(end)) if has_ended => {
                 Warning::for_time_after_history_end(end, name)

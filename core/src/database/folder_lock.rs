@@ -27,7 +27,6 @@ pub(super) fn no_database_error(dir: &Path) -> Error {
 /// Whether a process has the database open for writing.
 pub(crate) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
     let path = dir.join("LOCK");
-    // `during` adds the operation and the path to an I/O error.
     vfs.is_locked(&path).during("look at the lock", &path)
 }
 

@@ -270,7 +270,6 @@ impl Database {
         defer_if_disk_full(env, self.shard.toml_renderer.render_at_opening(self.shard.context()))?;
         // This looks for lost checkpoint files. A purge makes a restart point, after which all of them count as
         // durable.
-        // `created` says whether this opening has created the database.
         self.shard.signer.queue_unsigned(&self.shard, self.recovery.created);
         defer_if_disk_full(env, self.shard.purger.resume_after_recovery(&self.shard))?;
         self.shard.removal_queue.complete_all_removals(&self.shard)?;

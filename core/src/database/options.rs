@@ -101,7 +101,6 @@ impl Default for Options {
             archive: None,
             store_factory: None,
             local_client_server: None,
-            // `Program` is an application that embeds the database, as opposed to a command or a server.
             process_kind: ProcessKind::Program,
             is_mobile_app: false,
             is_disk_full: false,

@@ -87,7 +87,6 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     };
     // Refuse options that do not fit the folder, and decide what has to be rebuilt.
     check_group_identity(dir, restart_point.parent_database, group_identity)?;
-    // `clean` reports whether the last process has closed the database.
     report.clean = restart_point.clean_shutdown;
     let is_cluster_folder = restart_point.member_state.is_some();
     if is_cluster_folder != options.is_cluster_member && !options.read_only {
@@ -464,7 +463,6 @@ fn missing_file_as_corrupt(error: Error) -> Error {
     let is_not_found = source
         .and_then(|source| source.downcast_ref::<std::io::Error>())
         .is_some_and(|source| source.kind() == std::io::ErrorKind::NotFound);
-    // `place` returns the file and the byte offset that the error names.
     match error.place() {
         Some((path, _)) if is_not_found => Error::corrupt(path, 0, "the file is missing"),
         _ => error,

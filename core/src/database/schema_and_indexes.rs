@@ -345,7 +345,6 @@ fn find_violations(
             violations.push(Violation {
                 path: first_error.map(|first_error| first_error.path.clone()).unwrap_or_default(),
                 rule: first_error.map(|first_error| first_error.rule.clone()).unwrap_or_default(),
-                // `found` is the readable description of what violates the rule.
                 found: format!(
                     "record {key:?}: {}",
                     first_error.map_or(error.detail(), |first_error| &first_error.found)

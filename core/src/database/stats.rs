@@ -270,7 +270,6 @@ mod tests {
             for key in ["a", "z"] {
                 events.insert((format!("{key}{round}"), doc! { "round": round })).unwrap();
             }
-            // `rotate` flushes the memtables to tables, and `settle` waits until the background work has ended.
             db.rotate("events").unwrap();
             db.settle().unwrap();
         }

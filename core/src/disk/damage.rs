@@ -67,7 +67,6 @@ impl DamageRegistry {
 
     /// Notes the file of an error with the code `corrupt`. Ignores other errors.
     pub fn report(&self, error: &Error) {
-        // `place` returns the file and the byte offset that the error names.
         let Some((file, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return;
         };

@@ -172,7 +172,6 @@ impl<'a> BulkInsert<'a> {
     ) -> Option<(PreparedBatch, BatchMeta)> {
         let target = self.target;
         let collection = self.view.collection.clone();
-        // `batch` is the number of items per batch, and `skip_policy` says which rejected items do not end the call.
         let batch_size = self.options.batch.max(1);
         let capacity = items.size_hint().1.unwrap_or(usize::MAX).min(batch_size).min(4096);
         let item_indexes = Vec::with_capacity(capacity);

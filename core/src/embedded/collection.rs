@@ -55,7 +55,6 @@ impl CollectionRef<'_> {
     /// [`CollectionRef::resolved_view`] for a read that ends at `until`. The records of a prepared transaction get
     /// later times and positions than all applied entries. So a read that ends within these entries does not wait.
     fn resolved_view_until(&self, scope: ReadScope<'_>, until: LogBound) -> Result<CollectionView> {
-        // `LogBound::Open` means that no bound was given, so the read goes up to the present.
         if until == LogBound::Open {
             return self.resolved_view(scope);
         }
@@ -64,7 +63,6 @@ impl CollectionRef<'_> {
         let view = state.by_name(self.name)?;
         let is_applied = match until {
             LogBound::Open => false,
-            // A `Place` is a bare time or sequence number. A `Record` or an `Event` names an entry of one log.
             LogBound::Place(LogPosition::Time(time)) => time.micros() <= state.last_time_us,
             LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => {
                 seq < view.end_seq

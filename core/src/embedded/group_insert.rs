@@ -21,7 +21,6 @@ use crate::transaction::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 #[derive(Clone, Debug)]
 pub struct InsertWithRequestId {
     /// The document and, if given, its key.
-    // `Keyed` is a document with an optional key.
     pub item: Keyed,
     /// The request id, if given.
     pub request: Option<RequestId>,

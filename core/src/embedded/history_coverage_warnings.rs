@@ -19,14 +19,12 @@ pub fn check_coverage(
 ) -> Result<()> {
     let Some(warnings) = warnings else { return Ok(()) };
     let as_of_time = match as_of {
-        // `LogBound::Place` is a bound at a position in the log: a sequence number or a time.
         LogBound::Place(LogPosition::Time(time)) => Some(time),
         _ => None,
     };
     if as_of_time.is_some() {
         warnings.add(target.database.coverage_warnings(target.name, as_of_time, as_of_time)?);
     }
-    // `followed::TIME` is the field with the time of PostgreSQL's commit.
     if !filter.constrains_time_field(followed::TIME) {
         return Ok(());
     }

@@ -99,7 +99,6 @@ impl Fixture {
         let collection = self.db.create_collection("another", Default::default()).unwrap();
         for round in 0..40 {
             insert_numbers(&self.db, "another", round * 10..round * 10 + 10);
-            // `rotate` flushes the memtables of the collection to tables.
             self.db.rotate("another").unwrap();
         }
         collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
@@ -167,7 +166,6 @@ fn a_write_that_has_waited_for_the_archive_meets_the_rules_that_were_set_meanwhi
         old.create_index("by_new", &["new"], options).unwrap();
     };
     assert_eq!(fixture.while_hanging(revise, create_index).unwrap().revision, 2);
-    // `settle` waits until the background work has ended.
     fixture.db.settle().unwrap();
     let index = old.indexes().unwrap().pop().unwrap();
     assert_eq!((&*index.name, &*index.state, index.entries), ("by_new", "ready", 201));
@@ -217,7 +215,6 @@ fn the_expiry_of_archived_records_delays_neither_blocks_nor_other_operations() {
     let expire = || {
         fixture.clock.advance_us(2 * DAY_US);
         // A round that ends just after this jump has seen no expired record, and the next one is due an hour later.
-        // `while_hanging` reports it if no request hangs.
         let _ = wait::retry_within(wait::TIMEOUT, || {
             fixture.check_hanging().inspect_err(|()| {
                 fixture.clock.advance_us(DAY_US / 24);

@@ -15,7 +15,6 @@ pub fn idempotency_key(id: &RequestId, content: &[&[u8]]) -> IdempotencyKey {
     let id = if content.is_empty() { *id } else { id.with_content_hash(content) };
     let RequestId {
         lane: request_slot,
-        // `number` counts the requests of the slot.
         number,
         keep_seconds: ttl_seconds,
         content_hash: digest,

@@ -27,7 +27,6 @@ pub fn validated_first_seq_after(
     after: LogBound,
     default_seq: u64,
 ) -> Result<u64> {
-    // `LogBound::Place` is a plain sequence number or time, which does not identify a log.
     if let LogBound::Place(LogPosition::Seq(seq)) = after {
         check_before_log_end(database, view, seq, None)
             .map_err(|error| defer_to_leader_error(database, error))?;
@@ -43,7 +42,6 @@ pub fn seq_after(
     bound: LogBound,
     default_seq: u64,
 ) -> Result<u64> {
-    // `LogBound::Open` means that no bound was given. `LogBound::Event` is the cursor of a feed's event.
     let seq = match bound {
         LogBound::Open => return Ok(default_seq),
         LogBound::Place(LogPosition::Time(time)) => {

@@ -94,7 +94,6 @@ impl ServerEngine for EmbeddedEngine {
         guard: Option<&AccessGuard>,
     ) -> Result<()> {
         // After a stall, a server can receive a client's cancelled request together with its next one.
-        // `facts` returns the specification of the operation.
         if execution.facts().writes {
             supervision::check_caller_connected()?;
         }

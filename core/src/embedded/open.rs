@@ -76,7 +76,6 @@ impl Options {
     /// is a client, or if the options are not for a shared folder.
     #[doc(hidden)]
     pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
-        // `embedded` returns the database if this process has opened it, and `None` for a client of a server.
         let Some((database, server)) =
             db.engine.embedded().zip(self.local_client_server.as_deref())
         else {

@@ -41,7 +41,7 @@ impl Snapshot {
         keys: &[&str],
         cursor: Option<&str>,
     ) -> Result<Self> {
-        // `resolved_view` waits until prepared transactions that write these keys are committed or aborted.
+        // This waits until prepared transactions that write these keys are committed or aborted.
         let mut view =
             CollectionRef { database, name, actor: &None }.resolved_view(ReadScope::Keys(keys))?;
         if let Some(cursor) = cursor {
@@ -123,7 +123,6 @@ impl Snapshot {
         let newest_leaf = newest_leaf.ok_or_else(|| {
             Error::new(Code::Corrupt, format!("the log of collection {:?} is empty", self.name))
         })?;
-        // `LogBound::Event` is the position of one leaf, as the cursor of a feed names it.
         Ok(LogBound::Event(FeedPosition {
             time_us: newest_leaf.time_us,
             id: collection.id,
@@ -167,7 +166,6 @@ impl Revisions {
             }
             last_returned_revision = cursor_leaf.revision.unwrap_or(1);
         }
-        // In the entries of a key, `rank` is the revision number.
         let newest_revision = view
             .collection
             .newest_revision(key.as_bytes(), view.end_seq)?

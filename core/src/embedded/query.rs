@@ -45,7 +45,6 @@ pub fn find_with_view(
 ) -> Result<(CollectionView, Records)> {
     let has_small_limit =
         query.limit_including_skip().is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
-    // `LogBound::Open` means that no moment was given, so the query reads the present.
     if query.as_of != LogBound::Open || !has_small_limit {
         non_blocking::check_may_block()?;
     }
@@ -181,8 +180,7 @@ pub fn page(
             let end_seq = view.end_seq;
             let last_seq = last.seq;
             let last_position = Vec::new();
-            // `last_position` is the sort key of the last record. If it is empty, it is computed from the record
-            // `last_seq`.
+            // If the sort key of the last record is empty, it is computed from that record.
             Some(QueryCursor { query_hash: hash, end_seq, last_position, last_seq }.encode()?)
         }
     };

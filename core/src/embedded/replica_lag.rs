@@ -20,7 +20,6 @@ pub struct AppliedHorizon<'a> {
 impl<'a> AppliedHorizon<'a> {
     /// The horizon for reading up to `bound`. `None` if nothing has to be checked.
     pub fn capture(shard: &'a Shard, bound: LogBound) -> Option<Self> {
-        // `LogBound::Open` means that no bound was given, so the read has no moment to check.
         (bound != LogBound::Open && shard.is_replica()).then(|| {
             let is_leader = shard.is_leader();
             AppliedHorizon {
@@ -38,7 +37,6 @@ impl<'a> AppliedHorizon<'a> {
             return Ok(());
         }
         let moment_us = match bound {
-            // `LogBound::Place` is a bound at a position of the log, here at a time.
             LogBound::Place(LogPosition::Time(time)) => time.micros(),
             _ if end_seq > view.end_seq => i64::MAX,
             // More records can have the commit time of the last one.

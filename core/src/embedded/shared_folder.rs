@@ -100,7 +100,6 @@ impl SharedFolder {
         let lock_wait = Duration::from_millis(options.lock_wait_ms);
         // The messages of a command have the path that the user has typed.
         let (path, timeout) = match options.process_kind {
-            // `Program` is a user's program that embeds the library, as opposed to the command or a server.
             ProcessKind::Program if lock_wait.is_zero() => (&*folder.dir, OPEN_TIMEOUT),
             ProcessKind::Program => (&*folder.dir, lock_wait),
             _ => (path, lock_wait.max(COMMAND_OPEN_TIMEOUT)),

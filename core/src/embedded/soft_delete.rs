@@ -113,7 +113,6 @@ impl SoftDeleteFilter {
 /// Whether a search for rows of a followed table would find the record that lists the gaps of its history. A filter
 /// only on keys, positions or commit times reads the raw log, as evidence does.
 fn matches_gap_list(view: &CollectionView, filter: &Filter) -> Result<bool> {
-    // `ENDED` is the field that marks the deleted rows of a followed table.
     let includes_deleted =
         view.shows_all_revisions || filter.references_field(&FieldPath::parse(ENDED)?);
     Ok(includes_deleted

@@ -213,7 +213,6 @@ impl engine::TransactionSession for EmbeddedSession {
         RetryTimer::from_host(&self.database.shard.env.host)
     }
 
-    // `enter` and `leave` mark the time in which this thread runs the caller's transaction function.
     fn enter(&self) {
         self.session.enter_function();
     }

@@ -49,7 +49,6 @@ fn verify_checkpoint(
     let prove_consistency = |trusted_size, received_size: u64| {
         consistency_proof(view, received_size.min(trusted_size), received_size.max(trusted_size))
     };
-    // `observe` verifies the note, and checks that it is consistent with the remembered checkpoint.
     Ok(trust.observe(&origin, &note.text, prove_consistency)?.checkpoint)
 }
 
@@ -80,7 +79,6 @@ pub fn scan(
 ) -> Result<Records> {
     trust.require_key()?;
     let view = collection_ref.database.shard.current_state().by_name(collection_ref.name)?.clone();
-    // `LogBound::Open` means no bound, and `LogBound::Place` a position that is valid in any log.
     let after = after.map_or(LogBound::Open, |seq| LogBound::Place(LogPosition::Seq(seq)));
     let first_seq = validated_first_seq_after(collection_ref.database, &view, after, 0)?;
     let end_seq = until.map_or(view.end_seq, |until| until.saturating_add(1)).min(view.end_seq);
@@ -199,7 +197,6 @@ impl VerifiedScan {
         let collection = self.view.collection.clone();
         let descriptor = self.view.descriptor.clone();
         for leaf in &collection.erasures_including_pending().leaves {
-            // `first` and `last` are the first and the last record that the erasure names.
             if missing.meets(leaf.first, leaf.last + 1) && self.proven_seqs.insert(leaf.seq) {
                 let erased_positions = collection.erasure_at(leaf.seq)?.positions;
                 match self.prove_erasure(leaf.seq) {

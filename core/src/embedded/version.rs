@@ -77,7 +77,6 @@ pub fn get(
     key: &str,
     revision: Option<u64>,
 ) -> Result<Option<(Record, Version)>> {
-    // `LogBound::Open` means no bound, so this reads the present.
     get_with_version(database, name, key, revision, LogBound::Open)
 }
 
@@ -171,7 +170,6 @@ fn expected_revision(
     condition: &PutCondition,
 ) -> Result<Option<u64>> {
     let newest = || -> Result<u64> {
-        // In the entries of a key, `rank` is the revision number.
         Ok(view.collection.newest_revision(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
     };
     let precondition_error = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));

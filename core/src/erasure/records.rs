@@ -55,7 +55,6 @@ impl Eraser<'_> {
             })?;
         }
         let selection = ErasureSelection::Revisions(options.revisions);
-        // `requested_reason` trims the reason, and marks it if it would look like the reason of an expiry.
         let reason = &requested_reason(&options.reason);
         let logged_erasure =
             transaction::erase(self.shard, self.locks, &view, keys, selection, reason, caller);
@@ -84,7 +83,6 @@ impl Eraser<'_> {
     /// and the caller takes this error as the proof that nothing is left of it.
     fn finish_earlier_erasures(&self, view: &CollectionView, not_found: Error) -> Result<Error> {
         let ids = [view.collection.id];
-        // `leaves` are the erasure leaves of the collection.
         if view.collection.erasures.load().leaves.is_empty() {
             return Ok(not_found);
         }
@@ -152,7 +150,6 @@ fn check_not_resurrected(view: &CollectionView, keys: &[&str]) -> Result<()> {
         seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
     }
     let erased = Positions::from_runs(seqs);
-    // `within` keeps the positions in this half-open range.
     for seq in erased.within(collection.ledger.archived_end_seq()?, view.end_seq).iter() {
         if !collection.read(seq)?.is_erased() {
             let detail = "a file is from before the erasure, and has the document; `blockdb repair` removes it";

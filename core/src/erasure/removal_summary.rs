@@ -27,7 +27,6 @@ pub fn summarize_erasures(database: &Database, name: &str, key: Option<&str>) ->
     }
     let revisions = key.map(|key| view.revision_entries(key.as_bytes())).transpose()?;
     let mut removals = Removals::default();
-    // `leaves` are the erasure leaves. `first` and `last` are the lowest and highest position that one erases.
     for leaf in
         view.collection.erasures.load_full().leaves.iter().filter(|it| it.seq < view.end_seq)
     {
@@ -42,7 +41,6 @@ pub fn summarize_erasures(database: &Database, name: &str, key: Option<&str>) ->
             erasure.records = seqs.filter(|it| erasure.positions.contains(*it)).count() as u64;
         }
         let mut newest_erased_time_us = None;
-        // `expiry_days` is the age that the reason of an expiry states. It is `None` for other reasons.
         match erasure.positions.last().filter(|_| expiry_days(&erasure.reason).is_some()) {
             Some(seq) => {
                 newest_erased_time_us = Some(view.collection.read_leaf_without_body(seq)?.time_us)

@@ -67,7 +67,6 @@ impl Eraser<'_> {
         check_reason(reason)?;
         let searched_ids = RefCell::new(Vec::new());
         let has_concurrent_revision = Cell::new(false);
-        // `requested_reason` trims the reason, and marks it if it would look like the reason of an expiry.
         let reason = &requested_reason(reason);
         let erase = |view: &CollectionView, matches: &SubjectMatches| {
             self.erase_matches(view, matches, reason, actor)?;
@@ -140,7 +139,6 @@ impl Eraser<'_> {
         let mut report = SubjectReport {
             reason: reason_text,
             not_searched,
-            // `on` lists the collections to which the search is limited.
             on: collection_patterns,
             is_dry_run,
             ..SubjectReport::default()

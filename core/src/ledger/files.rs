@@ -383,7 +383,7 @@ impl LedgerFiles {
     /// Whether a read with a view of this replacement count may have failed only because files or objects were
     /// replaced since. If a file is being replaced at the moment, this waits for the new view.
     pub fn should_retry(&self, error: &Error, replacement_count: u64) -> bool {
-        // `needs_blocking_retry` means that a non-blocking attempt has given up, so that the read runs again anyway.
+        // After a non-blocking attempt has given up, the read runs again anyway.
         if !matches!(error.code(), Code::Corrupt | Code::Unavailable)
             || non_blocking::needs_blocking_retry()
         {

@@ -80,7 +80,6 @@ impl BlockInspection {
     }
 
     fn add_fault(&mut self, offset: u64, seq: Option<u64>, error: &Error) {
-        // `place` is the file and the offset of the damage.
         let offset = error.place().and_then(|(_, offset)| offset).unwrap_or(offset);
         let detail = match error.code() {
             Code::Corrupt => error.detail().to_owned(),

@@ -35,10 +35,8 @@ fn the_text_of_a_duplicate_gives_its_reason_whatever_the_key_is() {
         assert_eq!(bulk_error.bulk_stop(), Some(BulkStop { item: Some(1), inserted: 1 }));
         assert_reason_inferred(&bulk_error, Reason::KeyExists);
     }
-    // `replaced_log` is the error for a log that is shown as current although a later one has replaced it.
     assert_reason_inferred(&replaced_log("a/b", "a/b~2"), Reason::OtherHistory);
     let stop = BulkStop { item: None, inserted: 5 };
-    // `ending_bulk` adds to the error how far the bulk insert has come.
     assert_eq!(infer_bulk_stop(Error::invalid("no").ending_bulk(stop).detail()), Some(stop));
 }
 
@@ -97,7 +95,6 @@ fn the_reports_of_released_servers_get_their_typed_fields() {
         let mut report = VerifyReport { not_checked: vec![line.to_owned()], ..Default::default() };
         backfill_verify_report(&mut report);
         assert_eq!(report.is_clean(), report.not_compared.is_none());
-        // `not_compared` is set if a given checkpoint or completeness proof could not be compared with the database.
         report.not_compared.map(|it| it.is_unaudited)
     };
     assert_eq!(

@@ -194,7 +194,6 @@ pub(super) fn merge_tables(inputs: &[Arc<Table>], mode: TableReadMode) -> Result
 /// Divides the tables into as few runs as possible. Each run is sorted and disjoint.
 fn disjoint_runs(tables: &[Arc<Table>]) -> Vec<Vec<Arc<Table>>> {
     let mut sorted = tables.to_vec();
-    // The `size_optimized_sort_by` methods sort like those of `std`, but compile to less code.
     sorted.size_optimized_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
     let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();
     for table in sorted {

@@ -94,7 +94,6 @@ fn write_and_sync_tables(
     if let Some(last) = writer {
         tables.push(last.finish()?);
     }
-    // `seeded_bug!` is true only in a test build with this seeded defect.
     if !tables.is_empty() && !seeded_bug!("publish_table_early") {
         let dir = files.dir();
         files.pool().vfs().sync_dir(dir).during("sync", dir)?;

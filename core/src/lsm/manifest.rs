@@ -126,7 +126,6 @@ impl TableManifest {
 
     /// Replaces the manifest in `dir`. The table files that it names must be durable.
     pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, collection_id: [u8; 16]) -> Result<()> {
-        // `seeded_bug!` is true only in a test build with this seeded defect.
         let sync_mode =
             if seeded_bug!("skip_dir_sync") { ReplaceSync::ContentOnly } else { ReplaceSync::All };
         FileReplacement::new(&dir.join(MANIFEST_NAME))
@@ -262,12 +261,10 @@ impl_binary_field! {
 /// `last - first`. Then follow the number of runs of erased records, and per run `first` after the last run, and
 /// `last - first`. All are varints.
 fn encode_erasures(erasures: &Erasures, out: &mut Vec<u8>) {
-    // `records` is the number of erased records, and `keys` that of the keys whose newest revision is erased.
     varint::encode(out, erasures.records);
     varint::encode(out, erasures.keys);
     varint::encode(out, erasures.leaves.len() as u64);
     let mut previous = 0;
-    // `first` and `last` are the sequence numbers of the first and the last record that the leaf erases.
     for ErasureLeaf { seq, first, last } in &erasures.leaves {
         put_varints(out, [seq - previous, seq - last, last - first]);
         previous = *seq;

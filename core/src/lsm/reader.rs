@@ -251,7 +251,6 @@ impl Table {
         }
         let offset = file_bytes - FOOTER_BYTES as u64;
         let mut bytes = [0; FOOTER_BYTES];
-        // `reading` turns an early end of the file into a `corrupt` error with this message.
         file.read_exact_at(&mut bytes, offset).reading(&path, offset, TRUNCATED_MESSAGE)?;
         let crc = self.meta.checksum;
         let footer = TableFooter::decode(&bytes, self.checksum_seed(), file_bytes, crc, &path)?;

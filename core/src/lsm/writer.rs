@@ -202,7 +202,6 @@ impl<'a> TableWriter<'a> {
         let (bytes, checksum) = footer.encode(self.checksum_seed);
         self.buffer.extend_from_slice(&bytes);
         self.write_buffer()?;
-        // `seeded_bug!` is true only in a test build with this seeded defect.
         if !seeded_bug!("publish_table_early") {
             self.file.sync_data().during("sync", &self.path)?;
         }

@@ -359,7 +359,6 @@ impl RunChunk<'_> {
         let start = self.batch.value_bytes.len();
         let encoded =
             definition.encode_value(document, leaf.actor.as_deref(), &mut self.batch.value_bytes);
-        // The amount is the value of the field that the map sums up.
         let amount = encoded.and_then(|()| definition.amount(document));
         let amount =
             amount.map_err(|error| Error::invalid(format!("leaf {seq}: {}", error.detail())))?;
@@ -370,7 +369,6 @@ impl RunChunk<'_> {
 
 /// The map that consists of `runs`, as a map commitment has it.
 pub fn committed_map_from_runs(definition: &Definition, runs: &[Arc<MapRun>]) -> StatedMap {
-    // `ValueKinds` is a bit set of the kinds of values that occur in a field.
     let kinds = |field_index: usize| {
         ValueKinds(runs.iter().fold(0, |all, run| all | run.value_kinds[field_index].0))
     };

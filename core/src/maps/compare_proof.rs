@@ -78,7 +78,7 @@ impl ProvenResult {
                 cancel.check()?;
                 continue;
             }
-            // `form` is the kind of query. A history has all revisions, and the others only the newest ones.
+            // A history has all revisions, and the other forms only the newest ones.
             if let Some(prev_seq) = leaf.prev_seq.filter(|_| query.form != Form::History) {
                 amounts_by_matching_seq.remove(&prev_seq);
                 diff.replaced_seqs.extend(proven_seqs.get(&prev_seq));
@@ -180,7 +180,6 @@ fn soft_delete_field(leaf: &StoredLeaf) -> Option<Option<String>> {
 fn map_entry(definition: &Definition, leaf: &StoredLeaf) -> Option<(Bound, Amount)> {
     if definition.is_key_map() {
         let bytes = key_bound(std::str::from_utf8(leaf.key.as_deref()?).ok()?).bytes;
-        // The amount is what the record adds to the sum of a query.
         return Some((Bound { bytes, seq: leaf.seq }, Amount::default()));
     }
     let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { return None };

@@ -1,7 +1,6 @@
-//! The entries of a map in memory, and their hashes. A *map* is an index from which completeness proofs are
-//! made; it consists of sorted *runs*. Many entries are hashed side by side, which is several times as fast.
-//! The functions of `hashes` return the message to hash, and `secret_of` is the first half of a hash.
-//! The *amount* of a record is the value of the field that the map sums up.
+//! The entries of a map in memory, and their hashes. A *map* is an index from which completeness proofs are made; it
+//! consists of sorted *runs*. Many entries are hashed side by side, which is several times as fast. The *amount* of a
+//! record is the value of the field that the map sums up.
 
 use std::ops::Range;
 
@@ -175,7 +174,6 @@ impl MapEntryBatch {
 }
 
 fn entry_ref<'b>(bytes: &'b [u8], range: &Range<u32>, meta: &MapEntryMeta) -> Entry<'b> {
-    // `by` is the position of the revision that supersedes the record, or 0.
     Entry {
         value: &bytes[range.start as usize..range.end as usize],
         seq: meta.seq,

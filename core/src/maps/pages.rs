@@ -95,11 +95,9 @@ pub fn encode_entries(
         varint::encode(out, shared_len as u64);
         put_length_prefixed(&entry.value[shared_len..], out);
         varint::encode(out, meta.seq);
-        // `replaced_by` is the position of the next revision if the entry cancels a replaced record, and otherwise 0.
-        // `blinding` is the secret that hides the entry in its hash.
+        // The position is 0 unless the entry cancels a replaced record.
         varint::encode(out, meta.replaced_by << 1 | u64::from(meta.blinding.is_some()));
         out.extend(meta.blinding.iter().flatten());
-        // `sum` is the field whose values (the amounts) the map sums up. An amount is `digits` times a power of ten.
         if definition.sum().is_some() {
             let Amount { digits, power } = meta.amount;
             let zigzag = (digits << 1 ^ digits >> 127) as u128;

@@ -1,9 +1,7 @@
 //! Makes the pages of an answer (a completeness proof) from the runs of a map. Of an entry next to the queried
 //! range, a page reveals only the shortest prefix that proves its position.
 //!
-//! A *window* is the range of map entries that a page covers. The `Shown` types are what a proof reveals of a
-//! run, an entry and a leaf. `is_key_map` is true for the map of the records' keys. A query's `Form` says
-//! whether it asks for the newest records, a history or totals.
+//! A *window* is the range of map entries that a page covers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -110,7 +108,6 @@ pub fn mismatched_types_line(
 ) -> Result<Option<NoteSignature>> {
     let readers: Vec<MapRunReader<'_>> = runs.iter().map(|run| MapRunReader::new(run)).collect();
     query.types_line(map, &|prefix| {
-        // `after` is the bound after all values that begin with the prefix.
         let end = after(&prefix);
         let merged = MergeIterator::new(&readers, &(Bound::before(prefix)..end))?;
         Ok(merged.remaining.iter().any(|remaining| !remaining.is_empty()))
@@ -171,7 +168,6 @@ impl MapProver<'_> {
                 next = merged.next()?;
             }
             let entries: Vec<Entry<'_>> = group.iter().map(PageEntryRef::entry).collect();
-            // `results` selects the entries whose records answer the query.
             results(self.query, definition, &entries)?
                 .iter()
                 .try_for_each(|it| self.add_record(it.seq, leaves))?;
@@ -203,7 +199,6 @@ impl MapProver<'_> {
     /// Adds the record at `seq`. If it is erased, also adds the leaf that says so.
     fn add_record(&self, seq: u64, leaves: &mut PageLeaves) -> Result<()> {
         let record = self.read_leaf(seq)?;
-        // `leaves_about` lists the erasure leaves that may name the record, newest first.
         let mut erasure_seqs =
             self.erasures.leaves_about(seq).filter(|leaf| *leaf < self.tree_size);
         while record.is_erased() && !leaves.proven_erased.contains(seq) {
@@ -247,8 +242,7 @@ impl MapProver<'_> {
         for position in positions.iter().copied() {
             let (page, index_in_page) = reader.entry(position)?;
             let (Entry { value, seq, by: replaced_by }, meta) = page.entries.get(index_in_page);
-            // The blinding is a secret in the hash of an entry, so that hidden values cannot be guessed. `hashes::blind`
-            // builds a message, and `secret_of` takes the first half of its hash.
+            // A secret in the hash of an entry ensures that hidden values cannot be guessed.
             let blinding = meta.blinding.unwrap_or_else(|| {
                 secret_of(&hash(&hashes::blind(&footer.map_key, &[0; 16], seq, replaced_by)))
             });
@@ -260,7 +254,7 @@ impl MapProver<'_> {
                     .zip(prefix_len_proving_below(value, &window.end))
                     .map(|(a, b)| a.max(b)),
             };
-            // `Cut` reveals a prefix of the value, and the hash chain of the rest.
+            // Disclose a prefix of the value, and the hash chain of the rest.
             let content = match prefix_len.map(|length| value.split_at(length)) {
                 Some((bytes, rest)) => {
                     let rest =
@@ -271,7 +265,6 @@ impl MapProver<'_> {
                     Content::Whole { value: value.to_vec(), seq, by: replaced_by, blind: blinding }
                 }
             };
-            // `Open` reveals the totals and their mask, and `Hidden` only their hash.
             let running_totals = match footer.masks() {
                 None => RunningTotals::Absent,
                 Some(masks)
@@ -289,7 +282,6 @@ impl MapProver<'_> {
             entries.push(ShownEntry { content, running: running_totals });
         }
         let path = multi_path(reader, &positions, footer.entry_count)?;
-        // `below` is the position of the entry before the window, and `inside` the number of entries in it.
         Ok(ShownRun {
             count: footer.entry_count,
             below: predecessor_position,
@@ -337,7 +329,6 @@ pub fn prove_leaves<'l>(
     for stored_leaf in leaves {
         let mut leaf = Vec::new();
         stored_leaf.encode(ledger.collection_id(), &mut leaf)?;
-        // An `Opening` is the salt and the body that the commitment in a leaf covers.
         let opening = match (&stored_leaf.body_slot, stored_leaf.body()) {
             (LedgerBodySlot::Live { salt, .. }, Some(body)) => {
                 Some(Opening { salt: *salt, body: body.into() })

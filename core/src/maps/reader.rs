@@ -202,7 +202,6 @@ impl<'r> MapRunReader<'r> {
         if height == 0 {
             let totals_before =
                 pages::decode_entries(content, &footer.definition, &mut page.entries)?;
-            // The masks are the secrets that hide the running totals in the hashes of the entries.
             let masks = footer.masks();
             let totals_start = masks.as_ref().map(|masks| RunningTotalsStart {
                 masks,

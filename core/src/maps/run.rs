@@ -131,7 +131,6 @@ impl MapRun {
                 put_length_prefixed(field.as_bytes(), out);
                 out.push(kinds.0);
             }
-            // `sum` is the field that the map sums up.
             put_length_prefixed(definition.sum().unwrap_or_default().as_bytes(), out);
             out.extend(map_key.iter().chain(log_root));
             pages::encode_child(&self.root_page.handle, out);

@@ -180,14 +180,12 @@ impl EventTime {
     fn parse_value(&self, value: &Value) -> Option<ParsedTime> {
         let formatted = match (self.format.as_deref(), value) {
             (Some(UNIX_TIME_FORMAT), _) => {
-                // `Coercion::Time` converts a value to a timestamp, as `$time(…)` does.
                 nanos(&Coercion::Time.coerce(value)).map(ParsedTime::Instant)
             }
             (Some(format), Value::String(text)) => parse_with_format(format, text.trim()),
             (Some(format), Value::Int(digits)) => parse_with_format(format, &digits.to_string()),
             _ => None,
         };
-        // `nanos` accepts a timestamp, a time text with an offset or a Unix time.
         formatted.or_else(|| nanos(value).map(ParsedTime::Instant)).or_else(|| {
             let text = value.as_str()?;
             let time = parse_local_time(text)?;

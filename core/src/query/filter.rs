@@ -58,7 +58,7 @@ pub(super) enum FilterNode {
     Or(Vec<FilterNode>),
     /// The node must not accept.
     Not(Box<FilterNode>),
-    /// One condition on one value. The `Target` is a field of the document, or metadata such as `$key`.
+    /// One condition on one value.
     Condition(Target, ValueTest),
     /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
     Words(Option<FieldPath>, Phrase),

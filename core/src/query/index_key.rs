@@ -187,7 +187,6 @@ impl IndexFields {
         match self.keys_without_array_objects(document, &actor) {
             Ok((keys, false)) => Ok(keys),
             Ok((_, true)) => Ok(self.keys_with_array_objects(document, &actor)),
-            // `to_legacy` gives the paths the meaning of earlier versions, whose records must remain valid.
             Err(error) => match self.to_legacy().keys_without_array_objects(document, &actor) {
                 Ok(_) => Ok(self.keys_with_array_objects(document, &actor)),
                 Err(_) => Err(error),

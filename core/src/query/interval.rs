@@ -226,7 +226,6 @@ pub(super) fn for_value_test(test: &ValueTest) -> Vec<Interval> {
             points
         }
         ValueTest::Compare(_, Value::Object(_)) | ValueTest::Mismatch(_) => Vec::new(),
-        // `Moment` compares the event time with an instant.
         ValueTest::Moment(op, nanos, _) => vec![for_time_comparison(*op, *nanos)],
         ValueTest::Compare(op, operand) => {
             match operand.as_str().and_then(Timestamp::nanos_of_text) {

@@ -37,7 +37,6 @@ impl Projection {
         check_limit("the number of fields to show", fields.len(), PROJECTION_FIELDS_MAX)?;
         let mut paths = Vec::new();
         for text in fields {
-            // A target is a field of the document, or metadata such as `$key`.
             let target = Target::parse(text)
                 .map_err(|error| error.note("it was given as a field to show"))?;
             paths.extend(target.field().cloned());
@@ -64,7 +63,6 @@ impl Projection {
         if self.selects_all {
             return document.clone();
         }
-        // A route is one way to match a path against field names, which can themselves contain dots.
         let routes: Vec<Route<'_>> = self.paths.iter().flat_map(FieldPath::routes).collect();
         select_fields(document, &routes)
     }

@@ -74,7 +74,6 @@ fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_an
             }));
         }
         threads.push(thread_body(|harness| {
-            // `rotate` freezes the memtable of the collection, so that it is flushed.
             harness.db.rotate("a").expect("nothing fails");
             harness.db.make_restart_point().expect("nothing fails");
             harness.db.rotate("a").expect("nothing fails");
@@ -85,7 +84,6 @@ fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_an
             }
         }));
         harness.run_threads(threads);
-        // `settle` waits until the background work is done.
         harness.db.settle().expect("nothing fails");
         harness.close_and_verify();
     });
@@ -152,7 +150,7 @@ fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
                 let inserts = keys.into_iter().map(|key| Ok(insert(key)));
                 let database = harness.db.database();
                 let group = InsertGroup::new(database, "a".to_owned(), None, inserts.collect());
-                // An `CommitTurn` commits all writes of the database until it is dropped. Other writers wait for it.
+                // Other writers wait until this turn is dropped.
                 let outcomes = CommitTurn::new(database).insert(vec![group], &|_| Ok(())).remove(0);
                 for (key, outcome) in keys.into_iter().zip(outcomes) {
                     match outcome {

@@ -11,7 +11,6 @@ use crate::collection::descriptor::SchemaVersion;
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-// `seeded_bug!` is true only in test builds that seed the named defect on purpose.
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::Ordering;
 use crate::proof::{LeafKind, Positions};
@@ -248,7 +247,6 @@ impl Shard {
         let view = state.collections.get_mut(&id).expect("looked up above");
         view.end_seq = progress.next_seq;
         view.key_count = progress.key_count;
-        // `keys` counts the keys whose newest revision is erased.
         if changes_erasures {
             view.erased_key_count = collection.erasures.load().keys;
         }

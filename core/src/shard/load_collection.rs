@@ -83,7 +83,6 @@ impl ShardRecovery {
                 result => return result,
             };
             shard.env.file_pool.damage_registry().report(&error);
-            // `place` is the damaged file and the offset in it.
             let is_first_attempt =
                 repaired_files.insert(error.place().map(|(file, _)| file.to_owned()));
             if shard.env.read_only

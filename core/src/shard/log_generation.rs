@@ -204,7 +204,6 @@ pub(in crate::shard) fn record_lost_purges(
             let dropped_us = admin_op.shard.env.commit_clock.now_us();
             let size = view.end_seq;
             let root = proof::root_at(&view.collection.ledger.tiles(), size)?;
-            // `erased` would say that no file contains the documents any more.
             descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;

@@ -304,7 +304,6 @@ impl OpenCollection {
 
     /// Fails with `corrupt` if some keys are unknown.
     pub fn check_no_lost_keys(&self) -> Result<()> {
-        // `again` clones the error for another caller.
         self.lost_keys_error.get().map_or(Ok(()), |error| Err(error.again()))
     }
 

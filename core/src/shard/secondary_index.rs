@@ -371,7 +371,6 @@ pub fn index_recovered_record(
 }
 
 fn with_index_name(name: &str, error: Error) -> Error {
-    // `within` puts this text and a colon before the message.
     error.within(format!("index {name:?}"))
 }
 

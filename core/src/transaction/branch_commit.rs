@@ -31,7 +31,6 @@ impl TransactionSession {
         self.run_call(|inner| {
             inner.write_set.remove_empty_collections();
             let collections = inner.write_set.collections();
-            // A gate is the lock of a collection, held shared.
             let _gates = self.acquire_gates(inner, &collections).map_err(not_leader_to_conflict)?;
             for part in inner.write_set.iter() {
                 let replaced_documents = self.read_replaced_documents(part)?;

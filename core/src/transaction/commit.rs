@@ -203,7 +203,6 @@ impl TransactionSession {
     }
 
     pub(super) fn encode_proposal(&self, inner: &mut SessionInner) -> Proposal {
-        // `seeded_bug!` is true only in a test that injects the defect with this name.
         let permit = match seeded_bug!("permit_after_read") {
             true => self.shard.write_permit().unwrap_or(self.permit),
             false => self.permit,

@@ -60,7 +60,6 @@ impl<'a> DuplicateChecker<'a> {
             Some(false) => None,
             _ => view.collection.newest_revision(item.key.as_bytes(), view.end_seq)?,
         };
-        // In the key tables, the `rank` of a hit is the revision of the record.
         let revision = newest_hit.as_ref().map_or(0, |hit| hit.rank);
         precondition.check(&view.collection, item, revision, newest_hit.as_ref())?;
         self.check_unique(view, indexes, item, index_keys)?;

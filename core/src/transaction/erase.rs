@@ -232,7 +232,6 @@ fn find_erasable(
         );
         return Err(Error::new(Code::PreconditionFailed, detail));
     }
-    // The record `GAPS_KEY` lists the gaps in the changes that were captured from PostgreSQL.
     if view.descriptor.settings.is_postgres_capture() && keys.contains(&GAPS_KEY) {
         let detail =
             format!("{GAPS_KEY} lists the gaps of {name} for its proofs, and cannot be erased");

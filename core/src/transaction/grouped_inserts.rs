@@ -117,7 +117,6 @@ impl ValidatedInserts {
     ) -> Self {
         let mut index = 0;
         while let Some(insert) = self.inserts.get(index) {
-            // `try_reserve` takes the request slot. It returns `None` if the request was executed or is in progress.
             match insert.idempotency_key.map(|key| key.try_reserve(shard)) {
                 Some(None) => {
                     self.inserts.remove(index);

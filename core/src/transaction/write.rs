@@ -315,7 +315,6 @@ impl EvaluatedItems<'_> {
 impl AcceptedItem {
     /// The revision that the item becomes.
     fn revision(&self) -> u64 {
-        // In the key tables, the `rank` of a hit is the revision of the record.
         self.newest_record.map_or(1, |hit| hit.rank + 1)
     }
 

@@ -168,6 +168,5 @@ pub(super) fn prepare_record(
 }
 
 fn with_key_context(key: &str, error: Error) -> Error {
-    // `within` puts this context before the message.
     error.within(format!("key {key:?}"))
 }

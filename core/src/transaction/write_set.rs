@@ -151,7 +151,6 @@ impl CollectionWrites {
     ) -> Vec<(&'p [u8], &'p Document)> {
         let new_documents =
             self.newest_writes().map(|staged| (staged.item.key.as_bytes(), &staged.item.document));
-        // `seeded_bug!` is true only in a test that injects the defect with this name.
         let old_documents = replaced.iter().filter(|_| !seeded_bug!("forget_what_leaves"));
         new_documents.chain(old_documents.map(|(key, document)| (*key, document))).collect()
     }

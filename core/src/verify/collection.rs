@@ -43,7 +43,6 @@ impl Verification<'_> {
         // which they refer.
         let mut signature_check =
             self.begin_signature_check(view, &pass.keys, &mut faults, report)?;
-        // A claim is a checkpoint, a receipt or an answer (a query result with its proof) of the caller.
         let collection_claims =
             || pass.claims.iter().filter(|(id, _)| *id == collection.id).map(|(_, claims)| claims);
         signature_check.add_expected_roots(
@@ -157,7 +156,6 @@ impl Verification<'_> {
                 report,
             )?;
         } else if let Some(answer) = completeness_proof {
-            // `covered` is the number of leaves for which the proof claims to be complete.
             let detail = format!(
                 "the answer given of {} leaves was not audited, because the collection was purged",
                 answer.claim.covered
@@ -304,7 +302,6 @@ impl Verification<'_> {
             let dropped_at = Timestamp::from_micros(tombstone.dropped_us);
             let purge_suffix = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {dropped_at}{purge_suffix}");
-            // A notice does not count for the verdict. `CheckStatus::Open` means neither proven nor refuted.
             report.assessment.add_notice("drops", CheckStatus::Open, text.as_str());
             report.events.push((name.clone(), RetentionEvent::of_drop(&view.descriptor, text)));
         }

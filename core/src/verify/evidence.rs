@@ -152,7 +152,6 @@ pub(crate) fn retain_claims_of_this_database(
         let text = format!(
             "this is {database}; your file also has checkpoints of other databases, which were not compared"
         );
-        // `add_notice` adds a warning that does not count for the verdict. `Open` means neither proven nor refuted.
         report.assessment.add_notice(TOPIC_OTHER_DATABASE_CHECKPOINTS, CheckStatus::Open, text);
     }
 }
@@ -271,7 +270,6 @@ impl VerifiedClaim {
     /// The text of the fault if `origin` is another log of its name, and lacks this checkpoint.
     pub fn fork_description(&self, origin: &str) -> Option<String> {
         let claimed_origin = &self.checkpoint.origin;
-        // The `number` of a log is its generation.
         let error = match LogName::of(claimed_origin).number < LogName::of(origin).number {
             true => second_history(&self.checkpoint, origin),
             false => replaced_log(origin, claimed_origin),

@@ -67,7 +67,6 @@ impl VerifiedClaim {
 /// The erasure of the record at `seq`. `None` if it was not erased.
 fn find_erasure(view: &CollectionView, seq: u64) -> Result<Option<ErasedBy>> {
     let collection = &view.collection;
-    // `leaves_about` lists the erasure leaves that may name the record, newest first.
     for erasure_seq in collection.erasures.load_full().leaves_about(seq) {
         let erasure = collection.erasure_at(erasure_seq)?;
         if erasure.positions.contains(seq) {
@@ -181,8 +180,6 @@ impl Verification<'_> {
             (Some(id), Some((live_id, live_origin))) if id != live_id => {
                 let earlier_log = LogName::of(origin);
                 let later_log = LogName::of(&live_origin);
-                // `separates` is true if the caller's keys accept that the two logs are different histories. Otherwise
-                // `second_history` builds the error.
                 if !keys.trusted.as_ref().is_some_and(|keys| keys.separates(earlier_log, later_log))
                 {
                     let error = second_history(&claim.checkpoint, &live_origin);

@@ -199,7 +199,6 @@ impl TableEntryCheck for IndexCheck {
         let has_key = index_keys.is_ok_and(|index_keys| {
             index_keys.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
         });
-        // In the tables of an index, the `rank` of an entry is its sequence number.
         Ok(has_key && entry.rank == entry.seq)
     }
 }

@@ -115,7 +115,6 @@ fn successor_keys(
     let is_same = |trusted_key: &VerifierKey, key: &VerifierKey| {
         trusted_key.kind() == key.kind() && trusted_key.public_bytes() == key.public_bytes()
     };
-    // `until` is the largest checkpoint size for which a revoked key is trusted, and `None` for other keys.
     let needs_no_successor = |trusted_key: &VerifierKey| {
         is_same(trusted_key, new) || (is_same(trusted_key, old) && trusted_key.until().is_some())
     };
@@ -149,7 +148,6 @@ impl Verification<'_> {
                 .and_then(|()| check_revocation(pair, later_pairs))
                 .and_then(|()| check_revisions(system, pair));
             let Err(error) = result else { continue };
-            // `place` is the file and the offset of a storage fault.
             if error.place().is_some() {
                 // The ledger or a table is damaged. The verification of that file reports it.
                 continue;

@@ -146,7 +146,6 @@ impl MapCheck {
                 "the completeness proof is only about the first {} leaves; {later_change_count} later records match its query or revise one that does",
                 expected_result.end_seq()
             );
-            // A notice does not count for the verdict. `Open` means neither proven nor refuted.
             report.assessment.add_notice("completeness", CheckStatus::Open, text);
         }
         report.not_checked.extend(not_checked.into_iter().map(|note| format!("{name}: {note}")));
@@ -165,7 +164,6 @@ impl MapCheck {
         let (older_seqs, newest_seqs) = self
             .commitment_seqs
             .split_at(self.commitment_seqs.len().saturating_sub(AUDITED_COMMITMENTS_MAX));
-        // The `claim` has the query of the answer, and its map commitment as `statement`.
         let requested_seq = expected_result.map(|it| it.claim.statement.seq);
         let should_audit = |seq: u64| newest_seqs.contains(&seq) || requested_seq == Some(seq);
         let is_small = log.leaf_count_and_bytes.0 <= IN_MEMORY_LEAVES_MAX
@@ -244,7 +242,6 @@ fn compare_answer(
             );
         }
     }
-    // `end` is the number of leaves that the map commitment covers.
     let is_erased_since = (log.may_be_erased_after)(claim.statement.end);
     if let Some(totals) = comparison.actual_totals {
         let actual_totals =

@@ -117,7 +117,6 @@ impl VerifyReport {
         self.not_checked
             .retain(|line| !is_replaced(line) && !later_report.not_checked.contains(line));
         self.not_checked.extend(later_report.not_checked);
-        // `not_compared` says why a log was not compared with the caller's checkpoints or receipt.
         let unaffected = self.not_compared.take().filter(|it| !names.contains(&it.collection));
         self.not_compared = unaffected.or(later_report.not_compared);
         self.assessment.requirements.extend(later_report.assessment.requirements);

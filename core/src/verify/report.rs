@@ -112,7 +112,6 @@ impl VerifyReport {
     /// Whether the run has ended without a fault, and has proven everything that the caller has asked for. Without
     /// keys and files, a server's claim is enough. `assessment` has the details.
     pub fn is_clean(&self) -> bool {
-        // `requirements` has an entry for everything that the check has looked at.
         let is_proven = self.assessment.requirements.is_empty()
             // Standings are ordered from the best to the worst: proven, claimed by the server, open, failed.
             || self.assessment.standing() <= CheckStatus::Claimed;
@@ -174,7 +173,6 @@ pub(crate) fn error_to_fault(collection: &str, path: &Path, error: Error) -> Res
     if !is_damage_error(&error) && error.code() != Code::StorageFailed {
         return Err(error);
     }
-    // `place` is the file and the offset of a storage fault.
     let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
     let collection = Some(collection.to_owned());
     Ok(Fault { offset, collection, reason: error.reason(), ..Fault::new(file, error.detail()) })

@@ -117,7 +117,6 @@ impl Verification<'_> {
                 let system = &state.collections[&state.system_collection_id];
                 let name = &system.descriptor.name;
                 // Errors without a file come from parsing the records.
-                // `place` is the file and the offset of a storage fault.
                 let is_parse_error = error.place().is_none();
                 let error =
                     if is_parse_error { Error::new(Code::Corrupt, error.detail()) } else { error };
@@ -378,7 +377,6 @@ impl SignatureCheck {
                 is_from_caller,
             } = expected;
             let fault = |description: String| Fault {
-                // `OtherHistory` marks a fork: the checkpoint is of another log with the same name.
                 reason: fork_message.as_ref().map(|_| Reason::OtherHistory),
                 ..Fault::in_file(
                     view,
@@ -481,7 +479,6 @@ impl SignatureCheck {
             let text = format!(
                 "no signature covers the last {unsigned_count} entries of {name:?}, so anyone with access to the folder can have added them"
             );
-            // `add_notice` adds a warning. `Open` means neither proven nor refuted.
             report.assessment.add_notice("signature", proof::CheckStatus::Open, text);
             // A process that was killed a moment ago signs them at its next start.
             let is_signature_required =

@@ -1,7 +1,5 @@
-//! Adds up the findings of a verification to its [`Assessment`]. `add_required` adds a line that decides the
-//! verdict, `add_notice` a warning, and `add_caveat` a line that only informs. `Claimed` means that only the
-//! server says so, and `Open` that nothing proves or refutes it. The option `against` has the checkpoints
-//! that the caller has kept, and `expect` a receipt or a completeness proof.
+//! Adds up the findings of a verification to its [`Assessment`]. The option `against` has the checkpoints that the
+//! caller has kept, and `expect` a receipt or a completeness proof.
 
 use crate::error::{Reason, Result};
 use crate::proof::CheckStatus::{Claimed, Failed, Open, Proven};

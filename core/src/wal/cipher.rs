@@ -49,7 +49,6 @@ impl SegmentPreamble {
                 let (key, bytes) = preamble::create_preamble(header, keys, random);
                 SegmentPreamble {
                     bytes: bytes.to_vec(),
-                    // `newest` returns the number of the newest folder key, and that key.
                     cipher: Some(SegmentCipher { key, folder_key_number: keys.newest_key().0 }),
                 }
             }

@@ -166,7 +166,6 @@ fn frame_at(
     let Some(frame_bytes) = reader.frame_bytes_within_file(&header, offset) else {
         return Ok(Err("a frame that is longer than the rest of the file"));
     };
-    // `seeded_bug!` is true only while a test has switched on the deliberate bug of this name.
     let skips_checksum =
         seeded_bug!("drop_last_checksum") && is_last_frame(reader, offset + frame_bytes as u64)?;
     let start = WalPosition { generation: reader.generation, offset };

@@ -51,7 +51,6 @@ impl SharedSyncState {
     pub fn sync(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
         let _guard = self.sync_lock.lock();
         self.check_not_poisoned()?;
-        // `seeded_bug!` is true only while a test has switched on the deliberate bug of this name.
         if seeded_bug!("skip_log_sync") {
             return Ok(());
         }

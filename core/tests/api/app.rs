@@ -42,7 +42,6 @@ fn a_write_that_is_cancelled_before_it_has_its_lock_cannot_replace_a_later_one()
             }
             let tx = worker_db.begin(Default::default())?;
             tx.collection("notes").put("n", doc! { "text": "old" }, None)?;
-            // `commit_now` commits a transaction that is only borrowed.
             tx.commit_now().map(drop)
         };
         let call_handle =

@@ -68,7 +68,6 @@ fn a_query_on_a_property_of_the_record_gets_the_right_name() {
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(doc! { "n": 1 }).unwrap();
     let warnings = QueryWarnings::default();
-    // `tallying` makes the query collect its warnings in `warnings`.
     let find = |filter| events.find(filter).unwrap().tallying(&warnings);
     find(doc! {}).sort("-timestamp").unwrap().all().unwrap();
     assert!(warnings.take()[0].message.ends_with("did you mean \"$time\"?"));

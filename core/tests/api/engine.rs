@@ -28,7 +28,6 @@ fn records_survive_closing_and_reopening() {
     assert_eq!(events.count().unwrap_err().code(), Code::Closed);
 
     let db = Db::open(&path).unwrap();
-    // `clean` means that the last run has closed the database.
     assert!(db.recovery().unwrap().clean);
     let events = db.collection("events");
     assert_eq!(events.count().unwrap(), 3000);
@@ -96,7 +95,6 @@ fn an_unclosed_database_recovers_what_was_acknowledged() {
     let db = Db::open(&copy).unwrap();
     assert!(!db.recovery().unwrap().clean);
     assert_eq!(db.collection("events").count().unwrap(), 5000);
-    // `settle` waits for the background work.
     db.settle().unwrap();
     assert_verifies_clean(&db);
 }
@@ -177,7 +175,6 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         // A record is cached by key when its block is in the ledger. The second read finds it.
         for is_flushed in [false, true] {
             if is_flushed {
-                // `rotate` starts a new memtable, and `settle` waits for the flush of the old one.
                 db.rotate("notes").unwrap();
                 db.settle().unwrap();
             }

@@ -11,5 +11,4 @@ mod feeds;
 mod memory;
 // The Rust names that programs for version 0.1 rely on.
 mod promised;
-// A subject is the person whom records are about.
 mod subjects;

@@ -38,7 +38,6 @@ fn a_database_in_memory_can_do_what_one_on_a_disk_can() {
     let erase_options = EraseOptions { reason: "request 1".to_owned(), ..Default::default() };
     events.erase(&["e-0001"], &erase_options).unwrap();
     assert_eq!(events.get("e-0001").unwrap_err().code(), Code::Erased);
-    // `settle` waits for the background work.
     db.settle().unwrap();
     assert_verifies_clean(&db);
 

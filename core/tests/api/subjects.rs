@@ -108,8 +108,6 @@ fn a_dry_run_counts_what_the_erasure_then_does() {
     for report in [preview, report] {
         assert_eq!(report.outcome, SubjectOutcome::PartlyRetained);
         let other_revisions = report.collections[0].other_revisions;
-        // `retained` counts the held record, `earlier_revisions` the revision of a personal key that is erased with
-        // a later one, and `other_revisions` the one that stays because it does not name the person.
         assert_eq!((report.retained(), report.earlier_revisions, other_revisions), (1, 1, 1));
     }
 }
@@ -126,7 +124,6 @@ fn only_addresses_match_in_any_letter_case() {
     assert_eq!(exported_keys(&db, "jörg@example.org"), [values[1]]);
     assert!(exported_keys(&db, "\u{212a}im@example.org").is_empty());
     let report = db.erase_subject("cus_Ab1", "request 1").unwrap();
-    // `other_case` counts the records that stay because they have the subject in another letter case.
     assert_eq!((report.records(), report.collections[0].other_case), (1, 1));
     assert_eq!(db.erase_subject("nobody", "request 2").unwrap().outcome, SubjectOutcome::NotFound);
 }
@@ -148,7 +145,6 @@ fn records_that_only_mention_the_person_stay_and_are_counted() {
         users.insert((key, document)).unwrap();
     }
     let report = db.erase_subject(ADA, "request 1").unwrap();
-    // `mentions` counts the records that stay: they have the subject only in the key, or within a marked value.
     assert_eq!((report.records(), report.collections[0].mentions), (1, 4));
     assert!(report.to_string().contains("within a marked field, which stay: 4"), "{report}");
     assert_eq!(users.count().unwrap(), 5);
@@ -175,7 +171,6 @@ fn keys_that_stay_are_reported_and_a_reason_must_not_name_the_person() {
     }
     db.erase_subject("17", "request 2026-17").unwrap();
     let report = db.erase_subject(ADA, "request 1").unwrap();
-    // `lasting_keys` counts the keys that name the person and stay in the log.
     let lasting_key_counts: Vec<u64> =
         report.collections.iter().map(|collection_report| collection_report.lasting_keys).collect();
     assert_eq!((report.records(), lasting_key_counts), (4, vec![0, 1, 1]));

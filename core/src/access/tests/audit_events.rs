@@ -19,7 +19,6 @@ const SECOND_US: i64 = 1_000_000;
 impl Fixture {
     /// Creates a role with these permissions, and logs in with it.
     fn login_with_permissions(&self, name: &str, permissions: &[Permission]) -> Db {
-        // `may` lists the permissions, and `on` selects the collections in which they apply.
         let grants = vec![Grant { may: permissions.to_vec(), on: CollectionPattern::all() }];
         self.db.manage_access(&AccessRequest::SetRole { name: name.to_owned(), grants }).unwrap();
         self.login(&self.create_token(name, &[name], &[]))
@@ -323,7 +322,6 @@ fn a_verifier_key_names_only_the_collections_that_the_caller_sees() {
         collection.insert(doc! {}).unwrap();
         collection.checkpoint().unwrap();
     }
-    // `log` is the key of the pair that signs checkpoints.
     let first_key_id = fixture.db.database().keys().recorded_key_pairs().unwrap()[0].log.id();
     fixture.db.rotate_key().unwrap();
     fixture.db.database().keys().revoke(first_key_id).unwrap();

@@ -23,7 +23,6 @@ impl Collection {
 
     /// Returns a page of the query.
     pub async fn page(&self, query: FindQuery, limit: u64, cursor: Option<&str>) -> Result<Page> {
-        // `find_as` takes a complete query, and not only a filter.
         self.find_as(query).page(limit, cursor).await
     }
 

@@ -336,7 +336,7 @@ impl Collection {
     /// Returns a range of the log, and verifies each record ([`crate::Collection::scan_verified`]).
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
         let inner = self.0.clone();
-        // `run_blocking` lets the waits of several requests block the thread, so that the call never runs again.
+        // With `run_blocking`, the call never runs again, although it waits for several requests.
         Stream::lazy(move || run_blocking(|| inner.scan_verified(after, until)))
     }
 

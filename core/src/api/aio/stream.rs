@@ -138,7 +138,6 @@ impl From<api::Watch> for Watch {
     fn from(mut watch: api::Watch) -> Self {
         let stopper = watch.stopper();
         let reader = PagedReader::new(move |_| {
-            // `page` waits for the next event, and returns it with those that are available after it.
             let events = watch.page(Duration::MAX)?;
             let is_last = events.is_empty();
             Ok(StreamPage { items: events.into_iter().map(Ok).collect(), is_last })

@@ -90,7 +90,6 @@ impl Transaction {
     where
         F: Future<Output = T>,
     {
-        // `inside` lists the transactions that enclose the function: those of this thread, and this one.
         let enclosing_transactions = self.0.inside();
         let mut function = pin!(enclosing_transactions.clone().run_within(function));
         poll_fn(|context| {
@@ -174,7 +173,6 @@ impl TransactionCollection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). Returns the key, which must be new.
     pub async fn insert(&self, item: impl IntoItem) -> Result<String> {
         let TransactionCollection { transaction, collection_name } = self.clone();
-        // `Keyed` is a document with an optional key.
         let item = Keyed::try_from_item(item)?;
         offload_resumable(move || transaction.collection(&collection_name).insert(item.clone()))
             .await

@@ -224,7 +224,6 @@ impl Task {
             let step = Mutex::new(Some(step));
             let phase = Mutex::new(TaskPhase::New);
             Task {
-                // `BlockingLimit` says how long the call may block its thread for a server's response before it is suspended.
                 call: ResumableCall::with_blocking_limit(BlockingLimit::Long, wake),
                 step,
                 phase,

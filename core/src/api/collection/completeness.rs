@@ -105,8 +105,6 @@ impl Collection {
         filter: impl IntoFilter,
         options: ProveFindOptions,
     ) -> Result<ProveFind> {
-        // `since` is an earlier checkpoint, from which a consistency proof is added. `last` uses an existing map
-        // commitment instead of writing a new one.
         let ProveFindOptions { history, totals, sum, as_of_seq, since, last } = options;
         let collection = self.name.clone();
         let filter = Document::from_value(&filter.into_filter()?)?;
@@ -196,7 +194,6 @@ impl VerifiedRecords {
             let mut decoder = AnswerDecoder(&bytes);
             let head = decoder.read_header()?;
             let origin = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?.origin;
-            // `held` returns the largest checkpoint of this log that the client has verified.
             let trusted_size = trust
                 .held(&origin)
                 .map_or(0, |trusted_checkpoint| trusted_checkpoint.checkpoint().size);
@@ -209,8 +206,7 @@ impl VerifiedRecords {
                 AnswerOptions { sum: request.sum.as_deref(), ..expected },
                 &checker,
             )?;
-            // `covered` is the log size up to which the answer is complete. If the answer is older than the trusted
-            // checkpoint, request it once more before refusing it.
+            // If the answer is older than the trusted checkpoint, request it once more before refusing it.
             if checker.claim.covered < trusted_size && trusted_size_before.is_none() {
                 trusted_size_before = Some(trusted_size);
                 continue;
@@ -251,7 +247,6 @@ impl VerifiedRecords {
         }
         let mut records = Vec::new();
         for page in decoder {
-            // `page` verifies one page, and returns its records.
             let found_records = self.checker.verify_page(&page?)?.into_iter();
             records.extend(
                 found_records

@@ -11,7 +11,6 @@ use crate::proof::answer::followed::GAPS;
 use crate::query::Warning;
 
 fn time_us(bound: LogBound) -> Option<i64> {
-    // `LogBound::Place` is a sequence number or a time, which is valid in any log.
     if let LogBound::Place(LogPosition::Time(time)) = bound { Some(time.micros()) } else { None }
 }
 
@@ -56,7 +55,6 @@ impl Collection {
                     self.name
                 );
                 let is_followed = self.describe()?.settings.is_followed();
-                // `GAPS` is the path of the field that lists the periods whose changes can be missing.
                 Ok(Vec::from_iter(
                     is_followed.then(|| Warning::new("unknown_coverage", GAPS, message)),
                 ))

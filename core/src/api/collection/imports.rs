@@ -27,7 +27,6 @@ impl Collection {
     /// The keys of the records that were erased after a position in the log, unless they are personal.
     pub fn erased_keys(&self, after: LogBound) -> impl Iterator<Item = Result<String>> + use<> {
         let request = ListErased { by_key: true, ..ListErased::default() };
-        // `LogBound::Open` means no bound, so the range ends at the present.
         let erasures = self.list_erased(after, LogBound::Open, request);
         erasures.filter_map(|erasure| erasure.map(|it| it.key).transpose())
     }

@@ -203,7 +203,6 @@ impl Collection {
         as_of: LogBound,
     ) -> Result<Option<Record>> {
         match (revision, as_of) {
-            // `LogBound::Open` means that no moment is given, which is the present.
             (revision, LogBound::Open) => self.engine.get(&self.name, key, revision),
             (None, as_of) => self.engine.get_as_of(&self.name, key, as_of),
             (Some(_), _) => Err(Error::invalid(
@@ -276,7 +275,6 @@ impl Collection {
         let collection = self.name.clone();
         let query = query.clone();
         let group_list = self.perform(&AggregateRecords { collection, query })?;
-        // `left_out` has the warnings about fields whose values were skipped.
         tally.add(group_list.left_out);
         Ok(group_list.groups)
     }

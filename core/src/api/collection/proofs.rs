@@ -5,7 +5,6 @@ use std::path::Path;
 use super::Collection;
 use crate::api::engine::Progress;
 use crate::api::info::BlockInfo;
-// `Block` and `Checkpoint` are the operations that fetch a block header and a signed checkpoint.
 use crate::api::operation::proofs::{
     Block, Checkpoint, GetOrigin, SealBlock, fetch_consistency_path, prove,
 };
@@ -78,7 +77,6 @@ impl Collection {
     /// section 2.1.4). Both sizes must be in the ledger.
     pub fn consistency(&self, from_size: u64, to_size: u64) -> Result<ConsistencyProof> {
         let path = fetch_consistency_path(&*self.engine, &self.name, from_size, to_size)?;
-        // `held_size` is the size of the checkpoint that the verifier already has.
         Ok(ConsistencyProof { held_size: from_size, path })
     }
 

@@ -111,7 +111,6 @@ impl Collection {
             let document = existing
                 .or_else(|| default.clone())
                 .ok_or_else(|| key_not_found_error(name, key))?;
-            // `run` refuses calls of `change` that would wait for the locks of this transaction.
             let new_document = tx.run_as_body(|| change(document))?;
             collection_in_tx.put(key, new_document, None)?;
             tx.commit_record(name, key)

@@ -4,9 +4,7 @@ use super::Collection;
 use crate::api::engine::Records;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::record::Record;
-// `Observed` is a verified checkpoint with its relation to the largest one that the client had verified.
 use crate::api::trust::Observed;
-// `AgainstReport` is the result of comparing the log with a checkpoint from another source.
 use crate::api::trust::external_checkpoint::AgainstReport;
 use crate::api::witnessed;
 use crate::error::Result;

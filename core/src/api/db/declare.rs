@@ -106,7 +106,6 @@ impl Db {
         };
         let update = CreateCollection { update: true, ..declaration.clone() };
         self.perform(&update).map_err(|error| match error.code() {
-            // `within` puts a text before the message, and `note` appends one.
             Code::PermissionDenied => {
                 error.within(mismatch_error.detail()).note("nothing was changed")
             }

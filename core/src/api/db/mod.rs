@@ -185,7 +185,6 @@ impl Db {
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
     pub fn manage_access(&self, request: &AccessRequest) -> Result<AccessResult> {
-        // `act` is the requested action.
         self.perform(&ManageAccess { act: request.clone() })
     }
 

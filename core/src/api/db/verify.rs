@@ -131,8 +131,6 @@ impl Db {
         if required_count == 0 {
             let text = "the witnesses in the verifier keys are not required, so they may not have signed, and this can be a second \
                         history; add --witnesses 1, or the line `witnesses 1` to the keys";
-            // `add_notice` adds a finding that the caller has not asked for, and `add_required` one that it has.
-            // `CheckStatus::Open` means that nothing proves or contradicts it.
             assessment.add_notice("witnesses", CheckStatus::Open, text);
             return Ok(());
         }

@@ -103,7 +103,6 @@ impl RevisionComparison {
         };
         let kind = match self.from_revision {
             _ if is_soft_deleted(document) && !is_soft_deleted(&self.first_document) => {
-                // `Ended` means soft-deleted.
                 ChangeKind::Ended
             }
             0 => ChangeKind::Added,

@@ -159,7 +159,6 @@ impl Collection {
     /// is the state before the first one. Errors: `not_found` or `erased` for the revision `to`; `invalid_argument` if `from`
     /// is not below it.
     pub fn diff_revisions(&self, key: &str, from: Option<u64>, to: Option<u64>) -> Result<Change> {
-        // `get_given` reads the revision `to`, or the newest one. `LogBound::Open` means that no moment is given.
         let Some(last) = self.get_given(key, to, LogBound::Open)? else {
             let revision = to.map(|to| format!("revision {to} of ")).unwrap_or_default();
             let detail = format!("there is no {revision}key {key:?} in {:?}", self.name());
@@ -204,7 +203,6 @@ impl Collection {
         let erasures = first_erasure.map(Ok).into_iter().chain(erasures);
 
         let mut filter = key_filter(key);
-        // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
         filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
         // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
         let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
@@ -273,7 +271,6 @@ impl Collection {
 
 /// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.
 fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
-    // `committed` is the commit time in PostgreSQL. It is `None` if no follower has written the revision.
     if is_followed && let Some(time) = followed::committed(&record.document)? {
         record.timestamp = time;
         record.actor = followed::revision_author(&record.document.try_to_object()?);
@@ -303,7 +300,6 @@ fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
     let seq_operand = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
     let (name, value) = match after {
         LogBound::Open => return None,
-        // `Place` is a plain time or sequence number, and `Event` the cursor of an event in a feed.
         LogBound::Place(LogPosition::Time(time)) => ("$time", Value::Timestamp(time)),
         LogBound::Place(LogPosition::Seq(bound_seq)) | LogBound::Record { seq: bound_seq, .. } => {
             seq_operand(bound_seq)

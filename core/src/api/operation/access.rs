@@ -61,8 +61,7 @@ impl OperationResponse for access::AccessResult {}
 impl Operation for ManageAccess {
     type Answer = access::AccessResult;
 
-    // `FACTS` is the specification of the operation. The scope `Directory` is the data that group 0 stores for
-    // all groups: names of collections, tokens, roles and tenants.
+    // Group 0 stores the names of collections, and the tokens, roles and tenants, for all groups.
     const FACTS: OperationSpec =
         database_operation_spec("manage_access", "Manages tokens, roles and tenants.")
             .needs(Permission::Grant)
@@ -73,7 +72,6 @@ impl Operation for ManageAccess {
             .grpc("ManageAccess");
 
     fn facts(&self) -> OperationSpec {
-        // `words` returns the name of the action in the audit log, and the name of its object.
         let name = self.act.audit_operation_and_object().0;
         let writes = self.act.is_change();
         OperationSpec { name, writes, can_repeat: !writes, ..Self::FACTS }

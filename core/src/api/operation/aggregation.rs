@@ -43,7 +43,6 @@ pub struct GroupList {
 impl OperationResponse for GroupList {}
 
 impl Operation for AggregateRecords {
-    // `Answer` is the type of the response, and `FACTS` the static description of the operation.
     type Answer = GroupList;
 
     const FACTS: OperationSpec = collection_operation_spec(

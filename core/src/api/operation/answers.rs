@@ -135,7 +135,7 @@ impl Operation for ProveFind {
         Some(&self.collection)
     }
 
-    // `check_limits` also checks the further permissions that these arguments need.
+    // These arguments can need further permissions.
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         match self.proven_query()?.key() {
             Some(_) => Ok(()),
@@ -281,7 +281,6 @@ impl Operation for MakeProvable {
             context.database.make_provable(collection, index, sum.as_deref(), context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
-            // `reduced_to` replaces the message, and drops the details that would reveal the record.
             [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
                 "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
             )),

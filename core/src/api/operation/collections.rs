@@ -89,7 +89,6 @@ impl CreateCollection {
     pub(crate) fn from_options(name: &str, options: CollectionOptions) -> Self {
         CreateCollection {
             name: name.to_owned(),
-            // `changes` are the settings that the caller has given, in order.
             settings: options.changes().iter().cloned().collect(),
             schema: options.schema,
             if_not_exists: options.if_not_exists,
@@ -111,7 +110,6 @@ impl CreateCollection {
     }
 }
 
-// `hide` removes the keys and values of records that the caller may not read.
 impl OperationResponse for CollectionInfo {
     fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
         let name = &self.name;

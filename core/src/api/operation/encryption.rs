@@ -29,7 +29,6 @@ pub struct GetEncryptionStatus {}
 impl Operation for GetEncryptionStatus {
     type Answer = EncryptionStatus;
 
-    // `FACTS` is the static description of the operation. `database_operation_spec` begins one for a whole database.
     const FACTS: OperationSpec =
         database_operation_spec("encryption", "Returns whether the files are encrypted.")
             .needs(Permission::Operate)

@@ -100,14 +100,13 @@ impl Operation for ListErased {
         let after = self.after.as_deref();
         let until = self.until.as_deref();
         let first_seq =
-            // `parse_given` turns a missing position into an open bound. The last argument is the result for that case.
+            // The last argument is the result if no position is given.
             validated_first_seq_after(context.database, &view, LogBound::parse_given(after)?, 0)?;
         let end_seq = seq_after(context.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
         let key_revisions =
             self.key.as_ref().map(|key| view.revision_entries(key.as_bytes())).transpose()?;
         let mut page = ErasedPage::default();
         let mut remaining_capacity = PAGE_RECORDS_MAX;
-        // `guard` has the rights of the caller. It is `None` for a caller that has the files of the database.
         let shows_reasons = context
             .guard
             .is_none_or(|it| it.principal.has_permission(Permission::Prove, &self.collection));
@@ -117,7 +116,6 @@ impl Operation for ListErased {
             // This fails if the caller no longer needs the result.
             supervision::check_cancelled()?;
             let is_leaf_in_range = erasure_leaf.seq < end_seq;
-            // `first` and `last` are the sequence numbers of the first and the last record that this erasure names.
             let erases_in_range =
                 self.by_key && erasure_leaf.first < end_seq && erasure_leaf.last >= first_seq;
             if !is_leaf_in_range && !erases_in_range {

@@ -234,7 +234,6 @@ pub struct HoldInfo {
     pub records: Option<u64>,
 }
 
-// `hide` removes what the caller may not read from the response.
 impl OperationResponse for HoldList {
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {

@@ -29,7 +29,6 @@ impl OperationResponse for ExpiryReport {}
 impl Operation for ExpireRecords {
     type Answer = ExpiryReport;
 
-    // `FACTS` is the static description of the operation: its name, permission, HTTP route and command.
     const FACTS: OperationSpec = database_operation_spec(
         "expire",
         "Counts the records and dropped collections that are due. With `confirm`, trusts the clock and erases them.",

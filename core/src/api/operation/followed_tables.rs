@@ -32,7 +32,6 @@ pub struct ClaimForFollower {
 }
 
 impl Operation for ClaimForFollower {
-    // `Answer` is the type of the result, and `FACTS` is the specification of the operation.
     type Answer = ();
 
     const FACTS: OperationSpec =

@@ -22,7 +22,6 @@ impl OperationResponse for ImportProfile {
     /// With the secret, a reader could test guesses of an erased row against its key.
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.principal.has_permission(Permission::Write, name)) {
-            // `secret` is the key for the hashes of imported files and rows.
             self.secret.clear();
         }
     }

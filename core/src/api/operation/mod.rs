@@ -21,7 +21,6 @@
 
 pub mod access;
 pub mod aggregation;
-// An *answer* is a completeness proof.
 pub mod answers;
 pub mod archive;
 pub mod collections;

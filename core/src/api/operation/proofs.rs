@@ -16,8 +16,6 @@ use crate::error::{Code, Result};
 use crate::proof::Hash;
 
 /// The operations of this file.
-// `dispatched_by_name` registers an operation that is dispatched by its name, and `implemented_by_engine` one that is a typed
-// method of `Engine`.
 pub const OPERATIONS: &[OperationRegistration] = &[
     OperationRegistration::dispatched_by_name::<SealBlock>(),
     OperationRegistration::dispatched_by_name::<Block>(),
@@ -56,10 +54,8 @@ pub struct SealResponse {
 impl OperationResponse for SealResponse {}
 
 impl Operation for SealBlock {
-    // `Answer` is the type of the response.
     type Answer = SealResponse;
 
-    // `FACTS` is the static description of the operation: its permission, and its name in each interface.
     const FACTS: OperationSpec = collection_operation_spec("seal", "Seals the open block.")
         .needs(Permission::Write)
         .writes_idempotently()

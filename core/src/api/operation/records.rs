@@ -4,7 +4,6 @@
 use super::{
     OperationRegistration, collection_operation_spec, database_operation_spec, on_transaction,
 };
-// `Follow` is the permission to read changes and feeds.
 use crate::access::Permission::{Follow, Prove, Read, Write};
 
 /// The operations of this file.

@@ -72,7 +72,6 @@ impl OperationRegistration {
             answer: SchemaGenerator::subschema_for::<O::Answer>,
         };
         // An operation without a gRPC method of its own is executed with the one for all of them.
-        // `FACTS` is the specification of the operation. `is_of_node` means that the receiving node executes it.
         let spec = match (O::FACTS.grpc, O::FACTS.is_of_node) {
             (Some(_), _) => O::FACTS,
             (None, false) => O::FACTS.grpc(GRPC_PERFORM_METHOD),

@@ -47,7 +47,6 @@ impl OperationResponse for SetSchemaResponse {}
 impl Operation for SetSchema {
     type Answer = SetSchemaResponse;
 
-    // `FACTS` is the static description of the operation: its permission, its routes and its errors.
     const FACTS: OperationSpec =
         collection_operation_spec("set_schema", "Sets the schema for new documents.")
             .needs(Permission::Configure)
@@ -100,11 +99,9 @@ pub struct CreateIndex {
     pub if_not_exists: bool,
 }
 
-// `hide` removes the keys and values of records that the caller may not read.
 impl OperationResponse for IndexInfo {
     fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
-            // `found` is the offending value of a record.
             self.errors.iter_mut().for_each(|error| error.found = REDACTED_TEXT.to_owned());
         }
     }
@@ -151,7 +148,6 @@ impl Operation for CreateIndex {
             context.database.create_index(collection, name, &fields, &options, context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names existing records.
-            // `reduced_to` replaces the message, and drops the details that would reveal the records.
             [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
                 "index {name:?} cannot contain all records of {collection:?}: {REDACTED_TEXT}"
             )),

@@ -123,7 +123,6 @@ impl OperationSpec {
             on: target,
             name,
             about: summary,
-            // `Authenticated` requires only an authenticated caller.
             needs: AccessRequirement::Authenticated,
             writes: false,
             can_repeat: true,

@@ -43,7 +43,6 @@ impl EraseSubject {
         database: &Database,
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
-        // `FACTS` is the static specification of an operation: its name, its permission and its routes.
         let requirement = (Self::FACTS.name, Permission::Erase);
         let patterns =
             permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
@@ -51,8 +50,6 @@ impl EraseSubject {
     }
 }
 
-// `complete` fills the fields that the response of an earlier server lacks, and `hide` removes the keys that
-// the caller may not read.
 impl OperationResponse for SubjectReport {
     fn complete(&mut self) {
         legacy_messages::backfill_damaged_collections(

@@ -28,7 +28,6 @@ impl AgainstReport {
         current: &Checkpoint,
         keys: &VerifierKeys,
     ) -> Result<AgainstReport> {
-        // A `LogName` is an origin, split into its name and its `number`, which is the log generation.
         let external_log = LogName::of(&external.origin);
         let current_log = LogName::of(&current.origin);
         let mismatch_detail =

@@ -122,7 +122,6 @@ impl StateFile {
 
 /// Reads a file of at most `max_bytes` bytes; returns `None` if it does not exist, and `too_large` if it is larger.
 pub(crate) fn read_bounded(vfs: &dyn Vfs, path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>> {
-    // `during` converts an I/O error, and adds the operation and the path to it.
     let file = if_exists(vfs.open(path, FileAccess::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let size = file.size().during("read", path)?;

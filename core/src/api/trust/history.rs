@@ -10,8 +10,6 @@ use super::state_contents::{StateContents, StateEntry};
 use super::{Trust, integrity_error};
 use crate::error::Result;
 use crate::host::bugs::seeded_bug;
-// `given_up_log` and `replaced_log` build errors. A log is *given up* if the owner of the verifier keys has
-// accepted an earlier log instead of it. `LogName::number` is the log generation.
 use crate::proof::history::{given_up_log, replaced_log};
 use crate::proof::{LogName, VerifiedCheckpoint};
 
@@ -78,7 +76,6 @@ impl Trust {
             let other = LogName::of(&verified.checkpoint().origin);
             other.name == log.name
                 && (other.number > log.number || (is_first && other.number < log.number))
-                // `separates` is true if the owner of the keys has accepted that the two logs are different histories.
                 && !self.keys.separates(log, other)
                 && !self.seen_logs.has_drop_between(log, other)
                 && !seeded_bug!("second_history_accepted")

@@ -50,7 +50,6 @@ use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
 use crate::limits::TRUST_CACHED_NOTE_BYTES_MAX;
-// `succession` orders two checkpoints of different logs with one name. It returns `None` for other pairs.
 use crate::proof::history::{
     compare_in_history, needs_proof, replaced_log, second_history, succession,
 };
@@ -484,7 +483,6 @@ impl Trust {
             return Ok(StateEntry::Verified(trusted));
         }
         let location = format!("{} line {}", file.path().display(), stored.first_line_number);
-        // `logs` returns the keys that may sign the checkpoints of this origin.
         if self.keys.logs(stored.origin).is_empty() {
             check_note_without_key(stored)
                 .map_err(|error| integrity_error(format!("{location}: {}", error.detail())))?;

@@ -22,7 +22,6 @@ struct LogGenerations {
 impl SeenLogs {
     /// Records that a log was seen.
     pub fn record(&self, origin: &str) {
-        // The `number` of a log is its log generation.
         let LogName { name, number } = LogName::of(origin);
         self.0.write().entry(name.to_owned()).or_default().generations.insert(number);
     }

@@ -110,7 +110,6 @@ pub fn trusted_note_in_state_file(text: &str, path: &Path, origin: &str) -> Resu
     let log = LogName::of(origin);
     let notes = parse(text.as_bytes(), path)?.into_iter();
     let notes = notes.filter(|stored| LogName::of(stored.origin).name == log.name);
-    // `number` is the log generation.
     let trusted = notes.max_by_key(|it| (it.origin == origin, LogName::of(it.origin).number));
     Ok(trusted.map(|stored| stored.note.to_owned()))
 }

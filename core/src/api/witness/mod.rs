@@ -84,7 +84,6 @@ impl Cosigned {
     pub fn check(&self, witnesses_min: usize) -> Result<()> {
         let is_violation = |(_, error): &&(String, Error)| error.code() == Code::IntegrityViolation;
         if let Some((_, error)) = self.failures.iter().find(is_violation) {
-            // `again` clones the error.
             return Err(error.again());
         }
         let signed_count = self.witnesses.len();
@@ -154,7 +153,6 @@ impl Witness {
             let name = witness.key.name().to_owned();
             match witness.cosign(collection, &note.to_string()) {
                 Ok(signature) => {
-                    // `put` adds the signature line, or replaces that of the same key.
                     note.put(signature)?;
                     cosigned.witnesses.push(name);
                 }
@@ -283,7 +281,6 @@ impl CosignExchange {
                 .note(advice)
         };
         match reply.status {
-            // `cosignature_in` and `size_in` parse the body of a response with this status.
             200 => cosignature_in(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
             409 => {
                 let size = size_in(&reply.body);
@@ -342,7 +339,6 @@ impl CosignExchange {
         let origin = &self.checkpoint.origin;
         let stale_copy_advice = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
                      make a backup of this one and restore it, which begins logs that the witness's owner can accept";
-        // `number` is the log generation, and an `Acceptance` is the line that accepts a later generation.
         match LogName::of(origin).number {
             1 => stale_copy_advice.to_owned(),
             _ => format!(

@@ -29,7 +29,6 @@ impl FakeWitness {
 
     fn respond(&self, body: &str) -> WitnessReply {
         let mut last_checkpoints = self.last_checkpoints.lock();
-        // A `Submission` is a request to cosign. `logs` returns the keys that may sign checkpoints of an origin.
         let parsed_submission = Submission::read(body, |origin| self.log_keys.logs(origin));
         let checked = parsed_submission.and_then(|submission| {
             submission

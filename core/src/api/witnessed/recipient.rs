@@ -43,7 +43,6 @@ impl ProofRecipient<'_> {
         options: &ProveOptions,
     ) -> Result<IssuedProof<Vec<u8>>> {
         let mut options = ProveOptions {
-            // `since` is the checkpoint that the reader already has, as a signed note.
             since: self.base_checkpoint(collection, &options.since)?,
             ..options.clone()
         };
@@ -68,7 +67,6 @@ impl ProofRecipient<'_> {
             ..options.clone()
         };
         self.issue_witnessed_proof(collection, |use_last_cosigned| {
-            // `last` requests the last map commitment that witnesses have cosigned, instead of a new one.
             options.last |= use_last_cosigned;
             let proof_bytes = collection.prove_find(filter.clone(), &options)?;
             let note = AnswerDecoder(&proof_bytes).read_header()?.checkpoint;

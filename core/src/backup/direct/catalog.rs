@@ -131,7 +131,6 @@ impl CatalogLog {
         if source.is_purged() && !self.source.is_purged() {
             self.pieces.clear();
         }
-        // `meets` is true if one of the positions is in this range.
         self.pieces.retain(|first_seq, piece| !erased_positions.meets(*first_seq, piece.end_seq));
         if source.end_seq > self.source.end_seq
             && let Some(last) = self.pieces.last_entry()

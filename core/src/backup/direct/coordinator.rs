@@ -483,7 +483,6 @@ impl<'a> BackupRun<'a> {
             for piece in self.catalog_log_mut(source.descriptor.id).pieces.values() {
                 report.records += piece.record_count;
                 // A segment without records needs the archive too.
-                // `referred` counts the records that the backup has only as references to the archive.
                 report.referred +=
                     if piece.is_archive_reference() { piece.record_count.max(1) } else { 0 };
             }

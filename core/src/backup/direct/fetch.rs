@@ -93,7 +93,6 @@ impl Options {
         };
         let check_state = |catalog: &BackupCatalog, state: &BackupSnapshot| {
             let complete_us = catalog.last_complete_time_us(state.time_us);
-            // `partial` says what the state lacks, if its backup has skipped groups.
             self.check_partial_state_accepted(state.partial.as_ref(), state.time_us, complete_us)?;
             match self.restore_cluster_node_count.is_some()
                 && state.other_group_descriptors().is_empty()

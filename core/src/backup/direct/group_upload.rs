@@ -146,7 +146,6 @@ fn erased_positions(
     let erasures = collection.erasures_including_pending();
     let mut erased = Positions::default();
     for leaf in &erasures.leaves {
-        // `first` and `last` are the sequence numbers of the first and the last record that this erasure names.
         if is_selected(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
             erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
         }

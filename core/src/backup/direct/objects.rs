@@ -88,7 +88,6 @@ impl<'a> ObjectUnpacker<'a> {
         };
         let unwrapped_key =
             host.vfs.encryption().map(|it| it.open_backup_key(wrapped_key)).transpose()?;
-        // `master` is the id of the master key that has wrapped the key of the backup.
         let key = unwrapped_key.flatten().ok_or_else(|| {
             Error::invalid(format!(
                 "the backup in {} is encrypted with the master key {}, which is missing here; set the environment variable \

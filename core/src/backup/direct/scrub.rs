@@ -39,7 +39,6 @@ impl Scrubber {
         slice: &ScrubSlice,
     ) -> Result<ScrubOutcome> {
         let mut outcome = ScrubOutcome::default();
-        // `master` is the id of the master key.
         outcome.report.master_key = head.key.as_ref().map(|key| key.master.clone());
         outcome.next_cursor = Some(slice.start_cursor.clone());
         match self.read_objects(bucket, head, slice, &mut outcome) {

@@ -168,7 +168,6 @@ impl Options {
         target_ledgers.store_restart_point(&restart_point, system_id)?;
 
         // Copy one ledger after the other, and collect their ends in the new restart point.
-        // `lacks` describes what the restored database is missing. `since` has the sentences about later changes.
         let time = Timestamp::from_micros(target_state.last_time_us).to_string();
         let missing_parts = target_state.partial_backup.as_ref().map(partial::describe_missing);
         let mut report = RestoreReport { time, lacks: missing_parts, ..RestoreReport::default() };
@@ -256,7 +255,6 @@ impl Options {
             }
             // A log that ends within a block gets a header of its own, in the place of a later leaf.
             let end_seq = copied_end.end_seq.min(end_seq);
-            // `is_earlier` means that the backup has later leaves than the restored state.
             report.is_earlier |= copied_end.head_hash != source_ledger.position().head_hash;
             if end_seq < target_position.end_seq && erased_seqs_if_truncated.is_some() {
                 // Its last checkpoint is for more leaves.

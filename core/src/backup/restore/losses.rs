@@ -37,7 +37,6 @@ impl RestoreLosses {
 
     /// Records the leaves that the first opening could not read.
     pub fn add_unreadable(&mut self, repaired: &RepairedCollection) {
-        // `lost` lists the unreadable ranges, and `leaves` is the length of a range.
         let lost_seqs = Positions::from_runs(
             repaired
                 .lost

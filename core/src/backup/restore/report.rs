@@ -19,7 +19,6 @@ impl RestoreReport {
         if let Some(requested_time) =
             requested_time.filter(|requested_time| state_time_us < requested_time.micros())
         {
-            // `is_earlier` means that the backup has later leaves. `since` has the sentences about later changes.
             let cause = match self.is_earlier {
                 true => "only the stored states of this backup are consistent",
                 false => "the backup ends there, and all of it was restored",
@@ -69,7 +68,6 @@ impl RestoreReport {
             for leaf in &collection.erasures.load_full().leaves {
                 let erased_record_count = collection.erasure_at(leaf.seq)?.records;
                 restored.records = restored.records.saturating_sub(erased_record_count);
-                // `leaves` counts the leaves of the restored state.
                 if leaf.seq >= restored.leaves {
                     later_erased_count += erased_record_count;
                 }

@@ -55,7 +55,6 @@ impl LedgerRestore<'_> {
     pub fn copy(&self, losses: &mut RestoreLosses) -> Result<RestoredLedger> {
         // First try to copy all blocks.
         let is_purged_since_backup = self.has_purged_objects && !self.is_purged;
-        // `Error::again` clones an error.
         let copy_result = match self.truncation_cause {
             Some(cause) => Err(cause.again()),
             None if is_purged_since_backup => Err(Error::new(

@@ -34,7 +34,6 @@ impl DamageMark {
     pub fn add(self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         // The files with the keys may be the damaged ones.
         let raw_vfs = vfs.encryption().map_or(vfs, |encryption| &**encryption.inner());
-        // `during` adds the operation and the path to an I/O error.
         let path = self.path(dir);
         match raw_vfs.create(&path, false) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),

@@ -106,7 +106,6 @@ impl Scrubber {
     }
 
     fn mark_damage(&self, dir: &Path, mark: DamageMark, report: &mut VerifiedBackup) {
-        // `not_marked` is the reason for which the damage could not be marked.
         if let Err(error) = mark.add(&*self.host.vfs, dir) {
             report.not_marked = Some(error.detail_with_place());
         }

@@ -193,7 +193,6 @@ fn damage_to_fault(path: &Path, error: Error) -> Result<Fault> {
     if error.code() != Code::Corrupt && !is_bad_sector {
         return Err(error);
     }
-    // `place` returns the file and the byte offset of a storage fault.
     let (file, offset) = error.place().unwrap_or((path, None));
     Ok(Fault { offset, ..Fault::new(file, error.detail()) })
 }

@@ -156,7 +156,6 @@ impl BackupManager<'_> {
             }
             faults = remaining_faults;
         }
-        // `what` is the description of the fault.
         faults.first().map_or(Ok(()), |fault| {
             Err(Error::corrupt(&fault.file, fault.offset.unwrap_or(0), &*fault.what))
         })

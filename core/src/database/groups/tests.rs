@@ -45,11 +45,9 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
 
     let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     let receipt = events.prove("e-1").unwrap();
-    // `check` verifies a receipt offline.
     check(&receipt, &keys).unwrap();
     let orders_origin = db.collection("orders").origin().unwrap();
     assert_eq!(events.origin().unwrap(), orders_origin.replace("orders", "events"));
-    // `expect` is a receipt that the verified log must contain.
     let verify_options = VerifyOptions { expect: Some(receipt), ..VerifyOptions::default() };
     let report = db.database().verify(&verify_options, &|_, _| {}).unwrap();
     assert!(

@@ -147,7 +147,6 @@ impl Prover<'_> {
             note_lines.into_iter().try_for_each(|line| signed_note.put(line))?;
             header.checkpoint = signed_note.to_string();
         }
-        // `since` is the consistency proof from the caller's checkpoint.
         header.since = caller_checkpoint
             .map(|caller_checkpoint| {
                 self.consistency_since(&view, &note.tree_head, &caller_checkpoint)
@@ -276,7 +275,6 @@ impl Prover<'_> {
             query: &header.question,
             records_max: PAGE_RECORDS_MAX.min(collection.leaves_per_shortest_run() as usize / 2),
         };
-        // `rest` is the range of the map that the query selects and that no page has shown yet.
         let page = prover.prove_page(checker.remaining_range())?;
         checker.verify_page(&page).map_err(explain_error)?;
         let cursor = (!checker.is_complete()).then(|| {
@@ -299,7 +297,7 @@ fn as_of_date_line(view: &CollectionView, as_of_seq: u64, tree_size: u64) -> Res
     }
     let (mut leaves, path) =
         prove_leaves(&collection.ledger, [collection.read(seq)?].iter(), tree_size)?;
-    // The opening is the salt and the body of a leaf. The date needs neither.
+    // The date needs neither the salt nor the body.
     leaves[0].opening = None;
     Ok(as_of_time_line(&leaves, &path))
 }
@@ -312,7 +310,6 @@ fn build_head(
     tree_size: u64,
 ) -> Result<AnswerHeader> {
     let collection = &view.collection;
-    // `end` is the number of leaves that the maps cover.
     let end_seq = commitment.content.end;
     let maps = commitment.content.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
     let map_index = request.choose_map(maps)?.ok_or_else(|| {
@@ -357,13 +354,11 @@ impl CompletenessProofRequest<'_> {
         });
         let best = candidates
             .min_by_key(|(_, (map, _))| (wants_totals && map.sum().is_none(), map.fields().len()));
-        // `window` computes the range of the map that the query selects, and fails if there is none.
         best.map(|(index, (map, kinds))| self.query.window(map, kinds).map(|_| index)).transpose()
     }
 
     /// Refuses a query whose result would count the records that `soft_delete_field` marks.
     fn refuse_soft_deleted(&self, name: &str, soft_delete_field: Option<&str>) -> Result<()> {
-        // In `counts_soft_deleted` and `ended_field`, "ended" means soft-deleted.
         let Some(field) = soft_delete_field.filter(|it| self.query.counts_soft_deleted(it)) else {
             return Ok(());
         };

@@ -38,7 +38,6 @@ impl Prover<'_> {
             _ => return Ok(None),
         };
         let tree_head = erasure.checkpoint.tree_head;
-        // A multi-path is one inclusion proof for several leaves.
         let path =
             multi_path(&view.collection.ledger.tiles().proof_source(), &[seq], tree_head.size)?;
         let mut note = Note::parse(&erasure.checkpoint.text)?;

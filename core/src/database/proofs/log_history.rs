@@ -71,14 +71,12 @@ impl<'a> LogHistory<'a> {
             GenerationStart::Created { previous_generation } => {
                 return Ok(Some(created_line(previous_generation)));
             }
-            // After a restore, `seq` is the leaf that begins the new log generation (`LeafKind::Incarnation`).
             GenerationStart::Restored { seq } => seq,
         };
         let leaf = view.collection.read(seq)?;
         let LedgerBodySlot::Live { salt, body } = &leaf.body_slot else { return Ok(None) };
         let encoded = encode_leaf(view, &leaf)?;
         let path = proof::inclusion_path(&view.collection.ledger.tiles(), seq, size)?;
-        // An `Opening` has the salt and the body to whose hash a leaf commits.
         Ok(Some(restored_line(&encoded, &Opening { salt: *salt, body: body.to_vec() }, &path)))
     }
 

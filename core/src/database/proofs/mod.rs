@@ -293,7 +293,6 @@ impl Prover<'_> {
         let tlog_proof = TlogProof::new(leaf.seq, path.clone(), checkpoint.text.clone())?;
         let mut receipt = Receipt::new(leaf_bytes.clone(), &tlog_proof);
         if let (LedgerBodySlot::Live { salt, .. }, Some(body)) = (&leaf.body_slot, leaf.body()) {
-            // An opening is the salt and the document from which the leaf's commitment is computed.
             receipt.opening = Some(Opening { salt: *salt, body: body.into() });
         }
         if let Some(caller_checkpoint) = caller_checkpoint {
@@ -332,7 +331,6 @@ impl Prover<'_> {
                 "the checkpoint in `since` has no leaves; a consistency proof needs at least one",
             ));
         }
-        // `number` is the log generation.
         if caller_log.number > current_log.number {
             let detail = format!(
                 "the checkpoint in `since` is of {caller_log}, which has replaced {origin}: this is an older copy"
@@ -344,7 +342,6 @@ impl Prover<'_> {
             && (caller_checkpoint.size > log_size
                 || !is_checkpoint_of_log(view, caller_checkpoint)?)
         {
-            // `second_history` builds the error for a log that lacks the checkpoint of its predecessor: a fork.
             return Err(second_history(caller_checkpoint, &origin));
         }
         if caller_checkpoint.size > log_size {
@@ -379,7 +376,6 @@ impl Prover<'_> {
                 ),
             )
         })?;
-        // `held_size` is the size of the checkpoint that the caller holds.
         Ok(proof::ConsistencyProof { held_size: caller_checkpoint.size, path })
     }
 

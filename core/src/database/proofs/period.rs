@@ -36,7 +36,6 @@ impl Prover<'_> {
         if query.form == Form::Totals || request.since_checkpoint.or(request.cursor).is_some() {
             return Err(Error::invalid("the proof of a period takes no totals, since or cursor"));
         }
-        // `is_source_time` means that the period refers to the times of PostgreSQL's commits.
         if period_times.is_source_time && (query.form != Form::History || query.as_of_seq.is_some())
         {
             return Err(Error::invalid(
@@ -69,7 +68,6 @@ impl Prover<'_> {
             since: None,
         };
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
-        // `Period::of` checks the proof, and returns the period that it covers.
         Period::of(&header, &checkpoint)
             .map_err(|error| root_mismatch_error(&view, last_seq).note(error.detail()))?;
         Ok(period::encode(&header))

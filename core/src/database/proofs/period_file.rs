@@ -119,7 +119,6 @@ impl Prover<'_> {
             }
             LeafKind::Settings => {
                 Some(leaf.seq) == coverage_seq
-                    // A settings leaf that claims to have `LogFacts` is one with proof metadata, such as the coverage.
                     && leaf.body().is_some_and(|it| LogFacts::is_marked_in_leaf(leaf.kind, &it))
             }
             _ => false,
@@ -193,7 +192,6 @@ fn append_previous_revisions(
     if !previous_revisions.is_empty() {
         let seqs = Vec::from_iter(previous_revisions.keys().copied());
         let path = multi_path(&view.collection.ledger.tiles().proof_source(), &seqs, tree_size)?;
-        // `write_earlier_revisions` appends the frame with the replaced revisions.
         write_earlier_revisions(&Vec::from_iter(previous_revisions.into_values()), &path, frames);
     }
     Ok(())
@@ -212,11 +210,9 @@ fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u
     for erasure_leaf in &view.collection.erasures_including_pending().leaves {
         let is_after_range = (cursor.next_seq.max(cursor.end_seq.saturating_sub(1))..cursor.size)
             .contains(&erasure_leaf.seq);
-        // `first` and `last` are the first and the last position that the erasure names.
         if is_after_range && erasure_leaf.first < cursor.end_seq && erasure_leaf.last >= first_seq {
             supervision::check_cancelled()?;
             let erasure = view.collection.erasure_at(erasure_leaf.seq)?;
-            // `meets` is true if any erased position is in this range.
             seqs.extend(
                 erasure.positions.meets(first_seq, cursor.end_seq).then_some(erasure_leaf.seq),
             );

@@ -99,7 +99,6 @@ impl Prover<'_> {
             end_seq,
             tree_size,
         };
-        // The note is the signed checkpoint.
         Ok(Some((note.text.clone(), range)))
     }
 }

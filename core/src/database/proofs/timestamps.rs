@@ -172,7 +172,6 @@ impl TimestampStore<'_> {
                 EarlierStamp { authority, text, path, token }.to_line()?
             }
         };
-        // `put` adds the line to the signatures of the note.
         note.put(line)?;
         Ok(LeafInclusion {
             checkpoint: Arc::new(SignedNote { tree_head, text: note.to_string() }),

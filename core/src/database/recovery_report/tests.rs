@@ -83,7 +83,6 @@ fn an_open_database_does_not_follow_a_jump_of_the_clock() {
         let time_us = insert_and_get_time_us(&db, key);
         assert!(time_us > last_us && time_us - NOW_US < 5 * SECOND_US, "{key}: {time_us}");
         last_us = time_us;
-        // `times_ahead_ms` is how far the commit times are ahead of the machine's clock.
         let ahead_ms = db.stats().unwrap().times_ahead_ms;
         assert_eq!(ahead_ms > 0, jump_us < 0);
         assert_eq!(ahead_ms.abs() / 86_400_000, 3649 + i64::from(jump_us < 0), "{key}");

@@ -173,7 +173,6 @@ fn a_process_that_takes_over_a_folder_knows_the_keys_that_another_one_has_added(
     let client = encrypted_vfs(&disk, &both_keys, 2);
     let stale_client = encrypted_vfs(&disk, &MasterKey::new(&key), 3);
     for vfs in [&client, &stale_client] {
-        // `newest` returns the number of the newest folder key, and that key.
         assert_eq!(vfs.folder_keys(db_dir()).unwrap().unwrap().newest_key().0, 1);
     }
     owner.rotate_master_key(db_dir(), both_keys.clone(), Timestamp::from_micros(0)).unwrap();
@@ -241,7 +240,6 @@ fn a_plain_file_is_refused_when_all_others_are_encrypted() {
     disk.write_file(&files[0].0, PLAINTEXT);
     let error = read_file(&vfs, &files[0].0).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
-    // `place` returns the file and the byte offset that the error names.
     assert_eq!(error.place(), Some((Path::new(&files[0].0), Some(0))));
 }
 

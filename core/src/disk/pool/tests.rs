@@ -223,7 +223,6 @@ fn a_missing_file_is_a_storage_error_that_names_it() {
     let path = fixture.paths[0].with_file_name("missing");
     let error = fixture.pool.get(&path, FileAccess::Read).unwrap_err();
     assert_eq!(error.code(), Code::StorageFailed);
-    // `place` returns the file and the byte offset that the error names.
     assert_eq!(error.place(), Some((path.as_path(), None)));
     assert_eq!(fixture.pool.open_count(), 0, "a failed open is not counted");
 }

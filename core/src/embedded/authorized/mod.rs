@@ -94,10 +94,8 @@ macro_rules! check {
 
 impl Engine for AuthorizedEngine {
     fn perform(&self, execution: &dyn OperationExecution) -> Result<()> {
-        // `facts` returns the specification of the operation, and `needs` is the permission that it requires.
         let spec = execution.facts();
         let collection = execution.collection();
-        // The object is what the audit log names within the collection or database, such as a key or an index.
         let object = execution.object();
         self.guard.check_key_access(spec.name, spec.needs, collection, object)?;
         execution.check_limits(&self.database, &self.guard)?;
@@ -119,7 +117,6 @@ impl Engine for AuthorizedEngine {
         Ok(Box::new(infos.filter_map(move |info| match info {
             Ok(info) if !guard.principal.can_see(&info.name) => None,
             info => Some(info.map(|mut info| {
-                // `hide` removes the keys and values of records that the caller may not read.
                 info.hide(&guard, None);
                 info
             })),
@@ -176,11 +173,9 @@ impl Engine for AuthorizedEngine {
         self.engine.find_commit(request, abandoned_id)
     }
 
-    // `changes_of` and `watch_of` read all collections whose names begin with `prefix`.
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
         self.guard.check("changes", required_permission!(Database, "changes"), None)?;
         let principal = self.guard.current_principal()?;
-        // `Permission::Follow` is the right to read the feed of changes.
         let narrowed_prefix = principal.narrowest_permitted_prefix(Permission::Follow, prefix);
         self.guard.check_prefix_read("changes", &narrowed_prefix)?;
         let events = self.engine.changes_of(&narrowed_prefix, cursor)?;
@@ -214,7 +209,6 @@ impl Engine for AuthorizedEngine {
         Err(Error::new(Code::PermissionDenied, detail))
     }
 
-    // `Keyed` is a document with an optional key.
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
         check!(self, "insert", name);
         self.check_quota(name, &item.document)?;
@@ -269,7 +263,6 @@ impl Engine for AuthorizedEngine {
         match allowed_items.stop_error {
             None => Ok(result),
             Some(error) => {
-                // `ending_bulk` adds to the error how far the bulk insert has come.
                 Err(error.ending_bulk(BulkStop { item: None, inserted: result.inserted }))
             }
         }

@@ -208,7 +208,6 @@ impl TransactionSession for AuthorizedSession {
         self.session.pace()
     }
 
-    // `enter` and `leave` record that the current thread starts and stops running the transaction's function.
     fn enter(&self) {
         self.session.enter();
     }

@@ -75,7 +75,6 @@ fn a_pause_of_the_source_ends_a_batch() {
     });
     let mut progress = Vec::new();
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
-    // `insert_incoming` is a bulk insert whose source can pause.
     let result = rooms
         .insert_incoming(items, options, &mut |items_done, _| progress.push(items_done))
         .unwrap();

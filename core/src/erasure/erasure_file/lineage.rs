@@ -95,7 +95,6 @@ fn find_generation_leaf(view: &CollectionView, time_us: i64, from_seq: u64) -> R
     for seq in view.seq_at_time(time_us)?.max(from_seq)..view.end_seq {
         match view.collection.try_read_with(&mut reader, seq)? {
             Some(leaf) if leaf.time_us > time_us => break,
-            // An `Incarnation` leaf begins a new log generation.
             Some(leaf) if leaf.kind == LeafKind::Incarnation => return Ok(Some(seq)),
             _ => {}
         }

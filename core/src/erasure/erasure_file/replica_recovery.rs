@@ -74,7 +74,6 @@ impl ErasureFile {
                 descriptor.id
             ));
         }
-        // The `lineage` of the entry is the past of the log from which the file was made.
         let is_other_lineage = mismatched_block_count > 0 && has_retention_rules(descriptor)
             || !entry.lineage.may_override_retention(descriptor, view.end_seq);
         if is_other_lineage && !erased.is_empty() {

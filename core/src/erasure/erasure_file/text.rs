@@ -16,7 +16,6 @@ impl ErasureFile {
     pub(super) fn into_text(mut self) -> String {
         self.collections.size_optimized_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let mut lines = vec![FIRST_LINE.to_owned(), format!("database {}", self.database_id)];
-        // `postponed` has the records whose erasure a retention rule has postponed.
         for CollectionErasures { id, name, status, lineage, blocks, postponed } in &self.collections
         {
             let keyword =

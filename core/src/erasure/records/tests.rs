@@ -67,7 +67,6 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
     }
     assert!(!files_with_secret(&disk).is_empty());
     let receipt = users.prove("b").unwrap();
-    // `ErasedRevisions::Only` erases the single revision of a key, and fails if the key has several.
     let erased = erase(&db, "users", &["b"], ErasedRevisions::Only).unwrap();
     assert_eq!((erased.records, erased.is_removed), (1, true));
     let check = |db: &Db| {

@@ -211,7 +211,6 @@ impl SearchableCollection<'_> {
                 Err(error) if error.code() == Code::Corrupt => {
                     if !collection.is_erased(seq) {
                         matches.damaged_leaf_count += 1;
-                        // `place` is the file and the offset of the damage.
                         let file = error.place().map(|(file, _)| file.to_owned());
                         matches.first_errors.entry(file).or_insert(error);
                     }
@@ -323,12 +322,10 @@ fn add_other_revisions(
 
 /// Whether the revision at `seq` records the deletion of a followed row, and its key is not personal.
 fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
-    // A collection with a `follower_journal` is written by the follower of a PostgreSQL database.
     if view.descriptor.follower_journal.is_none() || view.collection.has_personal_keys {
         return Ok(false);
     }
     let document =
         none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
-    // `ENDED` is the field that marks a deleted row.
     Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
 }

@@ -141,7 +141,6 @@ fn records_are_kept_for_the_minimum_and_erased_after_the_maximum() {
 
     clock.advance_us(15 * DAY_US);
     logs.insert(("new", doc! {})).unwrap();
-    // `due` returns what will expire within this number of days.
     assert_eq!(logs.due(4).unwrap().records, 0);
     assert_eq!(logs.due(6).unwrap().records, 1);
     clock.advance_us(6 * DAY_US);
@@ -165,7 +164,6 @@ fn subjects_holds_and_soft_deleted_records_are_found_in_arrays_of_objects() {
     assert_eq!((visits.count().unwrap(), visits.scan(..).all().unwrap().len()), (2, 2));
     visits.hold("case 7", &[], Some(&doc! { "guests.name": "eve" })).unwrap();
     let report = db.erase_subject("ada", "request 17").unwrap();
-    // `retained` counts the records that a hold or a retention rule still protects.
     assert_eq!((report.records(), report.collections[0].retained), (1, 1));
     assert_eq!(visits.get("1").unwrap_err().code(), Code::Erased);
 }

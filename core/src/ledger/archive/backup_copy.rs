@@ -50,7 +50,6 @@ impl Ledger {
             Ok(stub.objects.into_iter().find(|it| it.seqs().contains(&seq)).map(|entry| {
                 ArchivedObject {
                     object_store: prefix.object_store.clone(),
-                    // The generation is the version number of the object, and part of its name.
                     name: prefix.object_name(&entry.seqs(), entry.generation),
                     // Hidden records are erased records whose documents are still in the files.
                     has_pending_erasure: files

@@ -1,6 +1,6 @@
-//! Lets a backup refer to an archived segment instead of copying its blocks. A reference has the stub
-//! and the tile hashes that the segment has added. A *stub* is the local file that replaces an archived
-//! segment and lists its objects. Its `outline` is its summary. A backup's ledger never changes an object.
+//! Lets a backup refer to an archived segment instead of copying its blocks. A reference has the stub and the tile
+//! hashes that the segment has added. A *stub* is the local file that replaces an archived segment and lists its
+//! objects. A backup's ledger never changes an object.
 
 use std::sync::Arc;
 
@@ -206,7 +206,6 @@ impl Ledger {
             let is_copy = segment.stub_summary.is_none();
             // The stub is about to replace what may be the last good copy, so check every byte.
             let depth = if is_copy { ObjectCheckDepth::Content } else { ObjectCheckDepth::Length };
-            // `seeded_bug!` is true only in a test build with this seeded defect.
             if !seeded_bug!("copy_dropped_unchecked") {
                 ArchivePrefix::for_stub(archive, &stub)?.check_objects(&stub, depth)?;
             }

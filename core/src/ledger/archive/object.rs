@@ -186,7 +186,6 @@ impl ObjectContents {
 
     /// Whether one of the leaves in `to_erase` has its document.
     pub fn has_any_document(&self, to_erase: &Positions) -> bool {
-        // `meets` tests whether the set has a position in this half-open range.
         self.present_documents.runs().iter().any(|(first, last)| to_erase.meets(*first, last + 1))
     }
 }

@@ -38,7 +38,6 @@ pub struct ObjectRewrite<'a> {
 
 impl ObjectRewrite<'_> {
     fn affects(&self, first_seq: u64, end_seq: u64) -> bool {
-        // `meets` tests whether the set has a position in this half-open range.
         self.should_renew_keys || self.to_erase.meets(first_seq, end_seq)
     }
 }
@@ -298,7 +297,6 @@ impl ArchivedSegments<'_> {
 
     /// Adds advice to the error of an object store that the settings no longer name.
     fn add_former_store_hint(&self, object_store: &ArchiveStore, error: Error) -> Error {
-        // `place` is the address of the configured object store.
         let is_current =
             self.archive().is_ok_and(|it| it.settings().place == object_store.address());
         match error.code() != Code::Corrupt && !is_current {

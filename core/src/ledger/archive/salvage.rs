@@ -18,7 +18,6 @@ use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_REA
 use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::view::LedgerView;
 use crate::ledger::{Ledger, LedgerPosition};
-// `Positions` is a set of sequence numbers.
 use crate::proof::Positions;
 
 /// Local files are copied in units of this size. An encrypted file reports the damage of one as an error.

@@ -243,7 +243,6 @@ impl ArchivedSegments<'_> {
     /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
     pub(in crate::ledger) fn repair_stub(&self, number: u32) -> Result<Option<u64>> {
         let Err(error) = self.check_stub(number) else { return Ok(None) };
-        // `place` is the file and the offset of the damage.
         let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return Err(error);
         };

@@ -76,7 +76,6 @@ impl Ledger {
         let segment = files.finished_segment(&*files.indexed_view()?, number as usize - 1)?.clone();
         let trailer = segment.trailer;
         archived.archive()?.create_store_if_new(&options.destination.object_store)?;
-        // The prefix is the folder of the object store that has the objects of this segment.
         let prefix = ArchivePrefix::new(options.destination, &trailer);
         let listing = prefix.list()?;
         if !options.may_create && !listing.keys().any(|(_, end_seq)| *end_seq == trailer.end_seq) {
@@ -197,7 +196,6 @@ impl SegmentUpload<'_> {
             objects.push(object);
         }
         // Replace the local file with a stub.
-        // The outline is the stub's summary of the segment, which can be read without the list of the objects.
         let first_hash_seq = first_stub_hash_seq(trailer.first_seq..trailer.end_seq);
         let outline = StubOutline {
             trailer,
@@ -278,7 +276,6 @@ impl SegmentUpload<'_> {
             self.listing = prefix.list()?;
         }
         // Read the newest generation back, and compare it with the local blocks.
-        // `contents.missing` has the leaves whose documents are erased.
         let mut allowed_missing = contents.erased_with_headers.clone();
         match self.options.may_lack_erasures {
             true => allowed_missing = Positions::all(),

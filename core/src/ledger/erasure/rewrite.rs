@@ -81,7 +81,6 @@ impl SegmentRewrite<'_> {
         let _guard = files.rewrite_lock.lock();
         let view = files.indexed_view()?;
         let seqs = files.segment_seqs(&view, number)?;
-        // `meets` tests whether the set has a position in this half-open range.
         if seqs.is_empty()
             || !to_erase.meets(seqs.start, seqs.end)
             || files.archived_segments().is_archived(&view, number)?

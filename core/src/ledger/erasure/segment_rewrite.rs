@@ -92,7 +92,6 @@ impl<'a> SegmentRewrite<'a> {
         let files = self.files;
         let load_frontier = || files.tree().frontier(head.first_seq());
         if self.on_damage == DamagePolicy::Skip {
-            // `Error::place` returns the file and the offset of the damage.
             let is_in_segment = |(file, _): (&Path, _)| !file.starts_with(files.tiles_dir());
             *frontier = match load_frontier() {
                 // The hashes of the last leaves before the block are computed from these leaves, which are damaged.
@@ -177,7 +176,6 @@ impl Ledger {
         let view = self.files.indexed_view()?;
         for number in 1..=view.segment_count() {
             let seqs = files.segment_seqs(&view, number)?;
-            // `meets` is true if the set has a position in this range.
             if !positions.meets(seqs.start, seqs.end)
                 || files.archived_segments().is_archived(&view, number)?
             {

@@ -58,7 +58,6 @@ impl LedgerFiles {
                     return Err(self.malformed_error(address, &frame));
                 }
                 // A hidden record is erased, but its document is still in the file.
-                // `file_replacement_count` says how often files of the ledger were replaced before this view.
                 if self.is_hidden(seq, view.file_replacement_count)? {
                     return Ok(Some(leaf.into_erased()));
                 }

@@ -331,7 +331,6 @@ pub(in crate::ledger) fn borrow_body(
 ) -> Option<BorrowedBody<'_>> {
     let (range, is_live) = find_slot(raw, count, index)?;
     match is_live {
-        // `owner` is the buffer of which `body` is a slice.
         true => Some(BorrowedBody::Live { backing_bytes: raw, body: raw.get(range)? }),
         false => read_slot(raw, count, index).map(|_| BorrowedBody::Erased),
     }

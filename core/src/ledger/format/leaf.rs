@@ -326,7 +326,6 @@ impl StoredLeaf {
     pub fn body(&self) -> Option<Bytes> {
         match (&self.body_slot, &self.key) {
             (LedgerBodySlot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
-                // `keyed_head` returns the CBOR bytes that precede the key in such a body, and their number.
                 let (head, head_bytes) = keyed_head(key.len() as u16);
                 Some(Bytes::from([&head[..head_bytes], key, body].concat()))
             }

@@ -206,7 +206,6 @@ impl FileWindow {
             let mut size = (limit - offset).min(STREAM_READ_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {
                 // A chunk of an encrypted file is damaged. Search before it, and then after it.
-                // `place` is the file and the offset of the damage.
                 let location = error.place().filter(|_| error.code() == Code::Corrupt);
                 let Some(damage_offset) = location.and_then(|(_, damage_offset)| damage_offset)
                 else {

@@ -127,7 +127,6 @@ pub(in crate::ledger) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> 
         Some(range) => Some(std::str::from_utf8(row.get(range)?).ok()?.to_owned()),
     };
     let is_key_in_body = read_u64_field(0) & KEY_IN_BODY != 0;
-    // `keyed_head` returns the CBOR bytes that precede the key in such a body, and their number.
     let prefix_bytes = match is_key_in_body {
         true => keyed_head(key.len() as u16).1 + key.len(),
         false => 0,

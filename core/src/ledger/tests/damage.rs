@@ -200,7 +200,6 @@ fn missing_unknown_and_later_files_are_reported() {
     for name in ["blockchain_1.dat", "tiles/x.dat", "tiles/01.dat"] {
         let fixture = copy_fixture();
         fixture.disk.write_file(ledger_dir().join(name), b"?");
-        // `Unknown` is a file that does not belong to a ledger. `BeyondEnd` is data after the ledger's end.
         assert_eq!(fault_kinds(&fixture), [LedgerFaultKind::Unknown], "{name}");
     }
     let trailing_file_names =

@@ -58,7 +58,7 @@ fn an_older_version_refuses_a_new_ledger_and_names_the_reason() {
                 FileHeader { kind: FileKind::LedgerSegment, owner_id: COLLECTION_ID, number };
             // Earlier versions know no features of segments.
             let result = header.check(bytes.first_chunk().expect("a file header"), &path);
-            // `stores_leaf_hashes` is true for a ledger in the format of earlier versions.
+            // Only the format of earlier versions stores leaf hashes.
             match stores_leaf_hashes {
                 true => result.expect("readable by every version"),
                 false => {

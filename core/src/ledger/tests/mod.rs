@@ -120,7 +120,6 @@ impl SampleLeaf {
         assert_eq!(stored.txn.as_deref(), self.txn.as_deref(), "{seq}");
         assert_eq!(stored.actor, self.actor, "{seq}");
         assert_eq!(stored.body_len, self.body.len() as u64, "{seq}");
-        // `body_slot` has the body of the leaf, or what is left in its place.
         match &stored.body_slot {
             LedgerBodySlot::Live { salt, body } => {
                 assert_eq!((salt, &body[..]), (&self.salt, &self.body[..]))

@@ -33,7 +33,6 @@ fn assert_purged(fixture: &LedgerFixture, ledger: &Ledger, hashes: &[Hash]) {
     for leaf in ledger.iter(0) {
         let leaf = leaf.expect("readable");
         assert_eq!(ledger.read(leaf.seq).expect("readable").as_ref(), Some(&leaf));
-        // `body_slot` has the body of the leaf, or what is left in its place.
         match leaf.body_slot {
             LedgerBodySlot::Header(_) => {}
             LedgerBodySlot::Erased(_) => {

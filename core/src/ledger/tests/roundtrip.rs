@@ -28,7 +28,6 @@ fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
             }
             assert_eq!(reader.read(seq).expect("readable").as_ref(), Some(leaf));
             let borrowed = reader.borrowed_leaf(seq).expect("readable");
-            // `body_slot` has the body of the leaf. It is `Skipped` if the body was not read.
             match (&borrowed.body, &leaf.body_slot) {
                 (BorrowedBody::Live { body, .. }, LedgerBodySlot::Live { body: expected, .. }) => {
                     assert_eq!(body, expected)

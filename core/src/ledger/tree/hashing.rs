@@ -15,7 +15,6 @@ pub(in crate::ledger) const READ_BATCH_LEAVES: usize = 4096;
 
 /// [`StoredLeaf::commitment`] of each leaf.
 pub(in crate::ledger) fn compute_commitments(leaves: &[StoredLeaf]) -> Vec<Option<Hash>> {
-    // `body_slot` has the body of the leaf, or what is left in its place.
     let bodies = leaves.iter().filter_map(|leaf| match &leaf.body_slot {
         LedgerBodySlot::Live { salt, body } if !leaf.is_key_in_body => Some((salt, &body[..])),
         _ => None,

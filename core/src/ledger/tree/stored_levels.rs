@@ -79,7 +79,6 @@ impl MerkleTree<'_> {
         if number == 0 {
             return Ok(false);
         }
-        // A `FileWindow` is a buffered reader of a segment file.
         self.files.open_window(number, HEADER_BYTES)?;
         // `open_window` has recorded the features from the file header.
         Ok(self.files.file_headers.leaf_level_presence.get() == Some(true))

@@ -51,7 +51,6 @@ impl VerifyStart {
         };
         let locate_result = locate();
         let locate_fault = locate_result.as_ref().err().map(|error| {
-            // `place` is the file and the byte offset of a storage error.
             let (path, offset) = error.place().unwrap_or((files.dir(), None));
             let detail = format!("the position of block {block} is unknown: {}", error.detail());
             let kind = LedgerFaultKind::Damaged;

@@ -5,8 +5,8 @@
 //! Lost leaves are replaced by stored hashes, so that local damage stays local (`tree_edge.rs`). If these
 //! are missing too, later roots cannot be checked.
 //!
-//! A *group* is 16 consecutive leaves (`HALF_TILE_WIDTH`), whose root is stored on level 1. The *head* of a
-//! block has its header fields and the directory of its frames. A `BlockJob` is a block to verify.
+//! A *group* is 16 consecutive leaves (`HALF_TILE_WIDTH`), whose root is stored on level 1. The *head* of a block has
+//! its header fields and the directory of its frames.
 
 use std::ops::Range;
 use std::path::PathBuf;

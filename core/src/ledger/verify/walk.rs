@@ -1,9 +1,9 @@
 //! Finds the blocks of a ledger for verification, and checks names, lengths, file headers, block
 //! heads and footers. The content of the blocks is checked by the workers.
 //!
-//! The *head* of a block has its header fields and the directory of its frames. A finished segment ends with
-//! a *footer*: the pages of its block index, and a *trailer* of fixed length. An archived segment is read
-//! from objects in *chunks*, and only a *stub* of it is local. A `FileWindow` is a buffered file reader.
+//! The *head* of a block has its header fields and the directory of its frames. A finished segment ends with a
+//! *footer*: the pages of its block index, and a *trailer* of fixed length. An archived segment is read from objects in
+//! *chunks*, and only a *stub* of it is local.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -226,7 +226,6 @@ impl SegmentWalker {
         on_fault: FaultSink<'_>,
     ) -> Result<()> {
         let offset = damage_offset(error, 0)?;
-        // `place` is the file and the byte offset of a storage error.
         let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
         loss_location.get_or_insert((path.clone(), offset));
         if self.reported_archive_object.replace(path.clone()).as_ref() != Some(&path) {
@@ -510,7 +509,6 @@ fn damage_offset(error: &Error, default_offset: u64) -> Result<u64> {
         Code::Corrupt | Code::Unsupported => {
             Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(default_offset))
         }
-        // `again` clones the error.
         Code::Unavailable => Err(error.again()),
         code => Err(Error::new(code, error.to_string())),
     }

@@ -200,7 +200,6 @@ impl Appender {
                 &files.file_headers.encode_tile_header(level, stores_all_upper_levels),
             );
         }
-        // `seeded_bug!` is true only in a test build with this seeded defect.
         let skipped_count = usize::from(seeded_bug!("skip_tile") && block_id % 2 == 1);
         bytes.extend_from_slice(hashes[..hashes.len() - skipped_count].as_flattened());
         let offset = if first_index == 0 { 0 } else { hash_offset(first_index) };

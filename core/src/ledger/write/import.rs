@@ -109,7 +109,6 @@ impl ChainEnd {
                 !stores_leaf_hashes && stores_commitment(leaf.seq, &block_seqs, leaf.body_len);
             let leaf_ref = leaf.leaf_ref(collection, commitment);
             builder.push_leaf(&leaf_ref, with_commitment, options.frame_bytes, options.compression);
-            // A slot is the entry of a leaf in a body frame: salt and document, or only the commitment.
             let slot = match &leaf.body_slot {
                 LedgerBodySlot::Live { salt, body } => BodySlotRef::Live(salt, body),
                 _ => BodySlotRef::Erased(&commitment),

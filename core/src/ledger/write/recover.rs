@@ -2,8 +2,8 @@
 //! because the log restores it. A reader that runs while another process writes follows the blocks
 //! after the end, and writes nothing.
 //!
-//! The *active* segment is the last, unfinished one. The *head* of a block has its header fields and the
-//! directory of its frames. A `FileWindow` is a buffered file reader.
+//! The *active* segment is the last, unfinished one. The *head* of a block has its header fields and the directory of
+//! its frames.
 
 use super::append::build_footer;
 use super::seal::load_frontier;

@@ -139,7 +139,6 @@ impl PreparedBlock {
             let builder = &mut scratch.builder;
             let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
-            // A slot is the entry of a leaf in a body frame: salt and document, or only the commitment.
             let slot = match is_erased {
                 true => BodySlotRef::Erased(&leaf.commitment),
                 false => BodySlotRef::Live(&leaf.salt, leaf.body),
@@ -219,8 +218,7 @@ fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_erased: bool) ->
     }
     let text_lengths = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
     let text_lengths = text_lengths.map(|text| text.map(<[u8]>::len));
-    // A record that was erased in another group has lost a personal key with its body. `split_keyed` splits a
-    // body into such a key and the document.
+    // A record that was erased in another group has lost a personal key with its body.
     let has_key = leaf.kind != LeafKind::Record
         || is_erased
         || leaf.key.is_some()

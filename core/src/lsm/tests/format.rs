@@ -13,7 +13,6 @@ use crate::proof::{ErasureLeaf, Erasures, Positions};
 
 fn is_corruption_with_location(error: &crate::Error, path: &Path) -> bool {
     error.code() == Code::Corrupt
-        // `place` is the file and the byte offset of a storage error.
         && error.place().is_some_and(|(found, offset)| found == path && offset.is_some())
 }
 

@@ -51,7 +51,6 @@ fn write_benchmark_tables(
     entries.sort_unstable();
     let entries = entries.into_iter();
     let owned_entries =
-        // The `rank` of an entry is the revision of its key.
         entries.map(|(key, seq)| Ok(TableEntry { key: key.to_vec(), rank: 1, seq }));
     let mut tables = Vec::new();
     let mut owned_entries = Some(owned_entries);

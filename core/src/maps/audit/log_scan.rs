@@ -94,7 +94,7 @@ impl LogScan {
         claims: &LogFacts,
         reader: &mut LedgerReader,
     ) -> Result<Option<String>> {
-        // `expired` claims that at least so many records have expired, none of them committed after this time.
+        // The claim is that at least so many records have expired, none of them committed after this time.
         let Some((records, until_time)) = claims.expired else { return Ok(None) };
         let is_confirmed = match self
             .expiry_totals
@@ -160,7 +160,6 @@ impl LogScan {
                 LeafKind::Erasure => self.add_erasure(seq, &mut reader, cancel)?,
                 LeafKind::Settings => {
                     let body = require_leaf(reader.read(seq)?, seq)?.body();
-                    // `LogFacts` are what a settings leaf claims about the log.
                     let claims =
                         body.as_ref().and_then(|body| LogFacts::from_leaf(leaf.kind, body));
                     commitment_seqs.extend(
@@ -201,7 +200,6 @@ impl LogScan {
         let word = (prev_seq / 64) as usize;
         let bit = 1 << (prev_seq % 64);
         replaced.resize(replaced.len().max(word + 1), 0);
-        // `seeded_bug!` is true only in a test build with this seeded defect.
         let was_replaced = replaced[word] & bit != 0 && !seeded_bug!("audit_allows_two_endings");
         replaced[word] |= bit;
         Ok(was_replaced.then(|| format!("replaces leaf {prev_seq}, which was replaced before")))

@@ -4,8 +4,7 @@
 //! The audit first reads the new leaves, and checks what maps rely on (`log_scan.rs`). It then takes their commitments
 //! in order. Each uses the runs of the one before it, so a commitment costs little more than its new leaves.
 //!
-//! A *run* is a sorted Merkle tree over the entries of a range of leaves. A `StatedMap` is one map as a
-//! commitment describes it. `Positions` is a set of sequence numbers.
+//! A *run* is a sorted Merkle tree over the entries of a range of leaves.
 
 mod log_scan;
 
@@ -256,7 +255,6 @@ impl<'a> MapAudit<'a> {
     fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<MapAuditResult>> {
         let definition = &map.definition;
         let erased = &self.applied_erasures.positions;
-        // `is_key_map` is true for the map of the records' keys. The other maps index fields.
         let name = match definition.is_key_map() {
             true => "the map of the keys".to_owned(),
             false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),
@@ -283,7 +281,6 @@ impl<'a> MapAudit<'a> {
         let mut runs = Vec::new();
         let build_result = map.runs().try_for_each(|seqs| {
             let run = match builder.build(seqs.clone(), &self.runs) {
-                // `place` returns the file and the offset of a storage fault.
                 Err(error)
                     if error
                         .place()

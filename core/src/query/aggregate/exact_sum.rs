@@ -226,7 +226,6 @@ impl Limbs {
         let sign = if decimal.is_negative { -1 } else { 1 };
         let mut coefficient = 0_i64;
         let last_exponent = decimal.last_digit_exponent();
-        // `first` is the exponent of the first digit.
         for (digit, power) in decimal.digits().zip((last_exponent..=decimal.first).rev()) {
             coefficient = coefficient * 10 + i64::from(digit);
             let power_in_limb = power.rem_euclid(LIMB_DIGITS);

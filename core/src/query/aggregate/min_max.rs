@@ -57,7 +57,6 @@ impl MinMaxKind {
 /// The value by which a sum, a minimum or a maximum is sorted among those of other groups.
 pub(super) fn sort_value(value: &Value) -> Value {
     match (MinMaxKind::from_value(value), value) {
-        // `Coercion::Number` converts decimal text to a number, as `$number(…)` does.
         (MinMaxKind::Amount, _) => Coercion::Number.coerce(value),
         // As a text in UTC, it keeps its place among dates without a time.
         (MinMaxKind::Time, Value::String(text)) => {

@@ -418,7 +418,6 @@ fn parse_group_by(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
 /// The nested names of a field in the result. A name that begins with `$` stays as it is written.
 fn nested_names(target: &Target) -> Vec<&str> {
     match target.field() {
-        // `split_keeping_abbreviations` splits a path at its dots, except for those of abbreviations such as `No.`.
         Some(path) if !path.as_str().starts_with('$') => path.split_keeping_abbreviations(),
         _ => vec![target.as_str()],
     }

@@ -155,7 +155,6 @@ impl Calendar {
         }
         let parse_iso_text = || self.parse_nanos(value.as_str()?);
         let converted = || Coercion::Time.coerce(value).as_timestamp().map(Timestamp::nanos);
-        // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
         let nanos = nanos(value).or_else(parse_iso_text).or_else(converted)?;
         Some(self.period_start_at_seconds(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }

@@ -49,7 +49,6 @@ impl GroupOrder {
         columns.extend(has_time_grouping.then(|| ("time".to_owned(), ResultColumn::Time)));
         columns.push(("count".to_owned(), ResultColumn::Count));
         columns.extend(measures.iter().enumerate().map(|(index, measure)| {
-            // `Measure::requested_target` is the field as the caller wrote it.
             let name =
                 format!("{}.{}", measure.function.as_str(), measure.requested_target.as_str());
             (name, ResultColumn::Measure(index))

@@ -42,7 +42,6 @@ impl<'a> RowValues<'a> {
     #[inline]
     pub fn from_record(record: &'a impl RecordSource, target: &Target) -> Result<Self> {
         if let Some(path) = target.field()
-            // `in_one_array` succeeds only if the path has one value for each object of an array.
             && let Some((array_path_len, path_values)) =
                 PathValues::in_one_array(record.document()?, path)?
         {

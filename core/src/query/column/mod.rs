@@ -390,7 +390,6 @@ impl Column {
             })
         };
         let is_text = |code| self.dictionary_entry(code).first() == Some(&tag::STRING);
-        // `TEXTS` has the two bounds between which all decimal texts and time texts sort.
         self.number_range().is_some()
             || self.max_code < FIRST_VALUE_CODE
             || is_text(FIRST_VALUE_CODE)

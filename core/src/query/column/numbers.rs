@@ -171,7 +171,6 @@ impl NumberRange {
 
     /// The nanoseconds of one unit of the numbers, if all of them are times in the same unit.
     fn unit_nanos(&self) -> Option<i128> {
-        // `nanos` accepts a timestamp, a time text with an offset or a Unix time.
         let unit =
             |code| Some(nanos(&self.decode_value(code))? / i128::from(self.decode_number(code)));
         match self.scale {

@@ -56,7 +56,6 @@ pub(in super::super) fn compare_coerced(value: &Value, operand: &Value) -> Optio
         (Value::String(_), Value::Int(_) | Value::Float(_)) | (_, Value::Object(_)) => {
             compare_amounts(value, operand)
         }
-        // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
         (_, Value::Timestamp(time)) => Some(nanos(value)?.cmp(&time.nanos())),
         (_, Value::String(text)) => {
             let compare_times = |operand| Some(nanos(value)?.cmp(&operand));

@@ -40,7 +40,6 @@ impl ElemMatch {
                 Some((path, object)) => test.accepts_any(&PathValues::in_object(object, path)),
                 None => test.accepts(&Value::Null),
             },
-            // `FilterNode::Words` is `$words`, the search for a phrase. Without a path, any text can match.
             FilterNode::Words(Some(path), phrase) if !self.tests_whole_element => {
                 element.as_object().is_some_and(|object| {
                     phrase.matches_any_value(&PathValues::in_object(object, path))

@@ -99,7 +99,6 @@ impl FilterParser {
                     ),
                 },
                 WORDS_OPERATOR => self.parse_words(None, value, location)?,
-                // A `Target` is what a condition tests: a field of the document, or metadata of the record such as `$key`.
                 _ => match Target::parse(name) {
                     Ok(target) => self.parse_field(&target, value, &child_location, depth)?,
                     Err(error) => {

@@ -80,7 +80,6 @@ fn is_blank(value: &Value) -> bool {
 
 /// The field that a path such as `$time(at)` reads.
 pub(in super::super) fn unconverted_path(path: &FieldPath) -> Option<FieldPath> {
-    // `conversion` is `None` for a plain field.
     path.conversion()?;
     FieldPath::parse(path.as_str().split_once('(')?.1.strip_suffix(')')?).ok()
 }
@@ -143,7 +142,6 @@ impl ValueTest {
                     && !self.accepts_value_itself(value)
             }
             ValueTest::Compare(op, operand) => is_undecided(*op, value, operand),
-            // `Moment` compares the event time with an instant.
             ValueTest::Moment(_, bound_nanos, time) => time.cannot_compare(value, *bound_nanos),
             // The other tests search texts.
             _ => !matches!(value, Value::String(_) | Value::Object(_)),
@@ -225,7 +223,6 @@ fn is_undecided(op: CompareOp, value: &Value, operand: &Value) -> bool {
             .iter()
             .any(|local_nanos| op.accepts(local_nanos.cmp(&bound_nanos)))
     };
-    // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
     nanos(value).is_none() && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
 }
 

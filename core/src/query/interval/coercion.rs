@@ -18,7 +18,6 @@ const ISO_TIME_TEXT_BOUNDS: (&str, &str) = ("1900-", "2100-");
 /// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes
 /// exactly if it is in the intervals of [`super::for_value_test`].
 pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
-    // `TEXTS` has the two bounds between which all decimal texts and time texts sort.
     let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
     let mut intervals = Vec::new();
     match test {
@@ -31,13 +30,11 @@ pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
             ));
             intervals.push(decimal_texts());
         }
-        // `Moment` compares the event time with an instant.
         ValueTest::Moment(_, _, time) if time.has_time_format() => {
             intervals.push(type_range(tag::NUMBER, tag::STRING))
         }
         ValueTest::Moment(op, nanos, _) => intervals = one_sided_time_intervals(*op, *nanos),
-        // `Mismatch` accepts the values that the tests cannot compare. `OutsideTestRanges` looks for them only where
-        // the tests themselves do not read the index.
+        // Look for mismatches only where the tests themselves do not read the index.
         ValueTest::Mismatch(TypeMismatch::OutsideTestRanges(tests)) => {
             intervals = tests.iter().flat_map(unscanned_mismatch_intervals).collect()
         }
@@ -172,7 +169,7 @@ fn one_sided_time_intervals(op: CompareOp, nanos: i128) -> Vec<Interval> {
 fn time_intervals(first: Option<i128>, last: Option<i128>) -> Vec<Interval> {
     // Margins of a second cover the rounding of floats.
     let second = |nanos: i128| nanos.div_euclid(NANOS_PER_SECOND) as f64;
-    // A number counts as a time only within `EPOCH_SECONDS`. `EPOCH_UNITS` are its possible units per second.
+    // A number counts as a time only within `EPOCH_SECONDS`.
     let low = first.map_or(f64::MIN, second).max(EPOCH_SECONDS.start as f64) - 1.0;
     let high = last.map_or(f64::MAX, second).min(EPOCH_SECONDS.end as f64) + 2.0;
     let units = EPOCH_UNITS.iter().filter(|_| low < high).map(|unit| *unit as f64);

@@ -215,9 +215,7 @@ fn selectivity(node: &FilterNode) -> f64 {
             | ValueTest::Matches(_)
             | ValueTest::ElemMatch(_) => 0.1,
             ValueTest::In(values) => (0.1 * values.len() as f64).min(0.5),
-            // `Moment` compares the event time with an instant.
             ValueTest::Compare(..) | ValueTest::Moment(..) => 0.3,
-            // `Mismatch` is an internal test for values whose type a query cannot use.
             ValueTest::Mismatch(_) => 0.1,
             ValueTest::Exists(true) => 0.9,
         },

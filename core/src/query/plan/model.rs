@@ -236,7 +236,6 @@ impl PlannerModel {
         let empty_document = doc! {};
         let keep = |scanned: &ScannedRecord<'_>| {
             let passes = scanned.record.passes(&candidate.residual);
-            // `is_covered` means that the residual can be checked without the document.
             if candidate.is_covered {
                 let decided = match (&candidate.access, scanned.entry) {
                     (QueryAccessPath::Index { .. }, Some(_))

@@ -267,9 +267,8 @@ impl IntegerBounds {
                         (CompareOp::LessThan | CompareOp::AtMost, _) => (min, integer, true),
                     }
                 }
-                // `Moment` tests the event time, a field of the document, so it cannot bound `$seq` or `$time`.
+                // The event time is a field of the document, so it cannot bound `$seq` or `$time`.
                 ValueTest::Moment(..)
-                // `Mismatch` is an internal test for values of a type that a query cannot use.
                 | ValueTest::Mismatch(_)
                 | ValueTest::Prefix(_)
                 | ValueTest::Exists(_)

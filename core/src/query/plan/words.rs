@@ -48,7 +48,6 @@ pub(super) fn candidate_plan(
         .filter(|(_, part)| part.is_exact && !index.has_oversized_values);
     let exact_conditions: Vec<usize> = exact_conditions.map(|(position, _)| *position).collect();
     let mut estimate = LookupEstimate::intersection(parts)?;
-    // `seeded_bug!` is false except in test builds that inject the named defect.
     if index.has_oversized_values && !seeded_bug!("long_text_not_searched") {
         let oversized_values_estimate =
             planner.estimate(WordLookup::Key(OVERSIZED_VALUES_KEY.to_vec()));

@@ -33,7 +33,6 @@ pub(super) fn warning_message(
     let sort_problem = format!(
         "{field:?} is sorted by its characters in {record_count_text}, such as {example_text}"
     );
-    // `Coercion::Time` converts a value as `$time(…)` does, and gives null if it is not a time.
     let is_time = !Coercion::Time.coerce(example).is_null();
     match &probe.mismatch {
         TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) => {
@@ -109,7 +108,6 @@ fn time_field_advice(field: &str, value: &Value) -> String {
 /// What to write so that `test` can compare `value`.
 fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
     let operands = match test {
-        // `Moment` compares the event time with an instant.
         ValueTest::Moment(_, _, event_time_reader) if event_time_reader.read(value).is_some() => {
             return WHOLE_DAYS_ADVICE.to_owned();
         }

@@ -17,7 +17,6 @@ pub(super) fn required_fields(node: &FilterNode) -> BTreeSet<&FieldPath> {
         FilterNode::Condition(Target::Field(path), test) if !test.accepts(&Value::Null) => {
             [path].into()
         }
-        // `Words` is a search for a phrase in the text at this path.
         FilterNode::Words(Some(path), _) => [path].into(),
         _ => BTreeSet::new(),
     }

@@ -6,7 +6,6 @@ use crate::error::Result;
 use crate::query::column::{
     FIRST_VALUE_CODE, NULL_CODE, NumberRange, RowIndex, Stripe, try_first_matching_code,
 };
-// A `Target` is what a query reads from a record: a field, or a property such as the sequence number.
 use crate::query::{Target, order};
 
 impl Sort {

@@ -44,7 +44,6 @@ impl QuorumCheck {
     /// Whether the leader and the node that has sent `ack` are a majority.
     pub fn has_majority_with(&self, ack: VoterAck) -> bool {
         let leader = self.leader_vote.leader_id;
-        // `seeded_bug!` is false except in test builds that inject the named defect.
         let accepts_leader = ack.term <= leader.term || seeded_bug!("old_vote_confirms");
         accepts_leader && self.has_majority(&BTreeSet::from([leader.voted_for, ack.node]))
     }

@@ -50,7 +50,6 @@ impl<T> Default for RequestCoalescer<T> {
 fn clone_result<T: Clone>(result: &Result<T>) -> Result<T> {
     match result {
         Ok(response) => Ok(response.clone()),
-        // `again` clones the error for another caller.
         Err(error) => Err(error.again()),
     }
 }

@@ -65,7 +65,6 @@ impl RaftSyncQueue {
                 pending.iter().all(|(batch, _)| batch <= newest_batch),
                 "a sync covers all entries that it reports as durable"
             );
-            // `seeded_bug!` is false except in test builds that inject the named defect.
             let sync_result = match seeded_bug!("report_without_sync") {
                 true => Ok(()),
                 // `commit` returns when the batch is written and synced.

@@ -127,7 +127,6 @@ impl RaftLogWriter {
         let shard = self.group.group_number;
         let term = id.leader_id.term;
         let index = id.index;
-        // `apply_version` is the entry version that a reader must be able to apply.
         let meta = FrameMeta {
             shard,
             kind,

@@ -72,7 +72,6 @@ pub async fn join(
         let leader_peer_address = leader.peer_address().to_owned();
         return Ok(wire::JoinResponse { target: None, leader_peer_address });
     }
-    // `level` is the feature level of the new node, which says which formats its program can read.
     database.shard.env.feature_levels.check_node_level(None, request.level)?;
     let replaced_learners = learners_replaced_by(&new_node, node, database).await?;
     let member_records = node_records::load_for_members(
@@ -112,7 +111,6 @@ pub async fn join(
         node: ReplicaIdentity { node_id, ..local_identity },
         group: database.shard.env.group_id,
     };
-    // `target` is the identity that the new node gets, in the form of the wire protocol.
     let target = Some(identity_target(recipient));
     Ok(wire::JoinResponse { target, leader_peer_address: String::new() })
 }
@@ -216,7 +214,6 @@ pub fn assign_node_id(
 ) -> Result<NodeId> {
     let op = AdminOp::begin(&database.shard)?;
     let mut assigned_ids: Vec<NodeId> = node_records::load_all(database)?.into_keys().collect();
-    // `seeded_bug!` is false except in test builds that inject the named defect.
     if seeded_bug!("reuse_node_number") {
         assigned_ids.retain(|node_id| current_members.contains(node_id));
     }

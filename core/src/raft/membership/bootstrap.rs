@@ -221,7 +221,6 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
 }
 
 fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
-    // `during` adds the operation and the path to an I/O error.
     vfs.create_dir(to).during("copy", from)?;
     let mut entries = vfs.list(from).during("copy", from)?;
     // With the keys of the folder, its other files are encrypted when they are written.

@@ -332,7 +332,6 @@ pub fn status(
             peer_address: addresses.peer_address().to_owned(),
             client_address: addresses.client_address().to_owned(),
             role: role.to_owned(),
-            // `behind` counts the entries that the node has not applied; `silent_ms` is the time since its last response.
             behind: is_follower.then(|| last_log_index.saturating_sub(progress.unwrap_or(0))),
             silent_ms: ms_since_last_response(&metrics, *node_id).filter(|_| is_follower),
             behind_ms: None,

@@ -232,7 +232,6 @@ impl<C: GroupTypeConfig> RejoinTask<C> {
             voters.await.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
         let local_id = node.metrics().borrow_watched().id;
         let was_sole_voter = voters.iter().flatten().all(|voter| *voter == local_id);
-        // `seeded_bug!` is true only in test builds that seed this defect on purpose.
         let phase = if seeded_bug!("vote_before_asking") {
             RejoinPhase::Complete
         } else {

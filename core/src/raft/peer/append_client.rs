@@ -34,7 +34,6 @@ impl AppendClient {
         request: wire::AppendRequest,
         time_limit: Duration,
     ) -> AppendCallResult {
-        // `append_each` is the streaming form of `Append`: one response for each request.
         let start_call = move |requests| async move { client.append_each(requests).await };
         let call =
             Box::pin(send_on_stream(self.open_call.take(), certificate, request, start_call));

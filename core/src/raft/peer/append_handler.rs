@@ -69,7 +69,7 @@ impl AppendHandler {
     async fn store(&self, request: wire::AppendRequest) -> Result<wire::AppendResponse, Status> {
         let recipient = Recipient { node: self.identity, group: self.log.group_number() };
         check_target(recipient, request.target.as_ref())?;
-        // `is_reduced` means that the leader has stripped the data of all other collections from the entries.
+        // The leader strips the data of all other collections from the entries for a light node.
         match (self.light_node_collection_id, request.is_reduced) {
             (None, false) => self.append_to_log(&request).await,
             (None, true) => {

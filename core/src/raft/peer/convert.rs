@@ -34,7 +34,6 @@ impl From<ReplicaIdentity> for Recipient {
 
 /// The address of a message: cluster, node and group.
 pub fn to_wire_target(to: impl Into<Recipient>) -> wire::Target {
-    // In a `ReplicaIdentity`, `group_id` is the random id of the cluster, and not the number of a group.
     let Recipient { node: ReplicaIdentity { group_id: cluster, node_id: node }, group } = to.into();
     wire::Target { cluster: cluster.to_vec().into(), node, group }
 }

@@ -23,7 +23,6 @@ impl PeerConnection {
     /// Returns the number of the other node's feature level. `local_member` is this node.
     pub async fn feature_level(&self, local_member: &MemberState) -> Result<u64> {
         let response = self.request_rejoin_info(local_member).await?;
-        // `Standing` says whether the other node regards this one as a member of its cluster.
         if response.standing() != Standing::Member {
             return Err(Error::new(Code::Unavailable, "the node is not in the same cluster"));
         }
@@ -39,7 +38,7 @@ impl PeerConnection {
         let peer_channel = new_channel(&self.address, self.certificate.load_full().as_deref())?;
         match CallsClient::new(peer_channel).call(request).await {
             Ok(_) => Ok(FeatureLevel::Archives),
-            // `FeatureLevel::Records` is the oldest level. A program at this level does not know the probe.
+            // A program at the oldest level does not know the probe.
             Err(status) if status.code() == Answered::Unimplemented => Ok(FeatureLevel::Records),
             Err(status) => Err(Error::new(Code::Unavailable, status.message())),
         }

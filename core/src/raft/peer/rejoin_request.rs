@@ -35,7 +35,7 @@ fn membership_status(
 ) -> Result<Standing> {
     if sender.group_id != local_member.identity.group_id {
         let is_newer = is_successor_cluster(local_member.identity.group_id, sender.group_id);
-        // `Standing::Continued` means that a forced recovery has replaced the sender's cluster by this one.
+        // A forced recovery can have replaced the sender's cluster by this one.
         return Ok(if is_newer { Standing::Continued } else { Standing::Unrelated });
     }
     let is_member =
@@ -59,7 +59,6 @@ pub(super) fn answer_rejoin_request(
         return Err(no_replica_status(sender.group));
     }
     let sender = convert::decode_target(sender).map_err(malformed_status)?;
-    // `members` is the id of the newest membership entry that the sender knows.
     let membership_index = request.members.map_or(0, |membership_index| membership_index.index);
     let member_status = membership_status(sender, membership_index, local_member)
         .map_err(|error| unavailable_status(error.detail()))?;

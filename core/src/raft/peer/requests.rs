@@ -80,7 +80,7 @@ impl PeerConnection {
         ack: Option<VoterAck>,
         lease_ms: u64,
     ) -> Result<wire::LatestResponse> {
-        // `wire::Support` carries the term of this node's newest vote, so that the leader need not ask for it.
+        // The term of this node's newest vote is included, so that the leader need not ask for it.
         let ack = ack.map(|VoterAck { node, term }| wire::Support { node, term });
         let message = wire::LatestRequest { target: self.target(), support: ack, lease_ms };
         if !self.read_index_calls.is_stream_unsupported {
@@ -154,7 +154,6 @@ impl PeerConnection {
         &self,
         ends: Vec<wire::LedgerEnd>,
     ) -> Result<wire::CompareResponse> {
-        // Each `wire::LedgerEnd` has the number of leaves of a ledger and the hash of its last block header.
         let message = wire::CompareRequest { target: self.target(), ends };
         self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| client.compare(it).await)
             .await

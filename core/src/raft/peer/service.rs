@@ -229,7 +229,6 @@ impl PeerService {
         if !self.rejoin_gate.may_vote_for(decoded.last_log_id.as_ref()) {
             return Err(Status::unavailable(REJOINING_MESSAGE));
         }
-        // `is_trial` marks a pre-vote. `transfers_lead` marks a candidate in a planned leadership transfer.
         if request.transfers_lead && !request.is_trial {
             self.state.record_leader_transfer(decoded.vote.leader_id.term);
         }

@@ -12,7 +12,6 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-// A `Target` identifies the node that a request is for.
 use blockdb_proto::cluster::{CopyPiece, Target};
 
 use super::copy_sender::RESTART_POINT_CHUNK_NAME;

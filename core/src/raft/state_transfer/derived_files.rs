@@ -61,7 +61,7 @@ pub fn capture_with_restart_point(
             };
             snapshots.retain(|snapshot| {
                 !has_new_word_index(snapshot)
-                    // `FeatureLevel::Queries` is the first level whose programs read such word indexes.
+                    // Programs below this level cannot read such word indexes.
                     || shard.env.feature_levels.all_nodes_support(FeatureLevel::Queries)
             });
             return Ok((restart_point, snapshots));

@@ -14,7 +14,6 @@ pub fn ledger_ends(database: &Database) -> Vec<LedgerEnd> {
     let to_ledger_end = |(id, view): (&CollectionId, &crate::shard::state::CollectionView)| {
         let position = view.collection.ledger.position();
         let head = Bytes::copy_from_slice(&position.head_hash);
-        // `end` is the number of leaves, and `head` is the hash of the last block header.
         LedgerEnd { collection: id.0.to_vec().into(), end: position.end_seq, head }
     };
     state.collections.iter().map(to_ledger_end).filter(|ledger_end| ledger_end.end > 0).collect()

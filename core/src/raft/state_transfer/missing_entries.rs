@@ -27,7 +27,6 @@ impl MissingEntries {
         local_state: &RaftLogState,
     ) -> Option<String> {
         let MissingEntries { leader_vote, last_purged } = self;
-        // `seeded_bug!` is true only in test builds that seed this defect on purpose.
         if seeded_bug!("copy_without_check") {
             return None;
         }

@@ -63,7 +63,6 @@ fn the_bytes_are_those_of_the_format() {
     for prefix_len in 0..membership.len() {
         let error = open_with_frame(WalFrameKind::Entry, &membership[..prefix_len]).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{prefix_len} bytes");
-        // `place` is the file and the byte offset of the damage.
         assert!(error.place().is_some());
     }
     let longer = [&membership[..], b"\0"].concat();

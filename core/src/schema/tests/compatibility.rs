@@ -115,7 +115,6 @@ fn a_list_of_values_is_tried_value_by_value() {
         &schema_with_field_v(r#"{"enum":["b"],"type":"string"}"#),
     );
     assert_eq!(found.len(), 1);
-    // `found` describes the offending values.
     assert_eq!(found[0].found, "\"a\" and 2 more not accepted any more");
     assert_incompatible_rules(
         r#"{"enum":[["a"],{"k":null}]}"#,

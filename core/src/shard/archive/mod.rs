@@ -205,7 +205,6 @@ impl ArchiveStep<'_> {
         if status == CollectionStatus::Purged && !self.purge()? {
             return Ok(ArchiveProgress::Idle);
         }
-        // `bring_back` is the setting that returns archived segments to the local disk.
         if settings.bring_back && status != CollectionStatus::Moved {
             return Ok(match view.collection.ledger.unarchive_last_segment(cancel)? {
                 true => ArchiveProgress::SegmentMoved,

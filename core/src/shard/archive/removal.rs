@@ -71,7 +71,6 @@ impl Archiver {
         to_remove: &Positions,
     ) -> Result<bool> {
         let finished_segments_end_seq = view.collection.ledger.finished_segments_end_seq()?;
-        // `meets` tells whether one of the positions is in this range.
         let last_archived_erasure =
             erasures.iter().rfind(|(_, positions)| positions.meets(0, finished_segments_end_seq));
         let Some((leaf_seq, _)) = last_archived_erasure else { return Ok(true) };

@@ -109,7 +109,6 @@ impl TableWorkers {
             return None;
         }
         let mut builds = self.index_builds.lock();
-        // `scope` selects the steps of a job that the current thread does.
         let position =
             builds.waiting.iter().position(|(id, _)| scope.includes_collection_id(shard, *id))?;
         let (id, _) = &builds.waiting[position];
@@ -204,7 +203,6 @@ impl TableWorkers {
         let indexes = std::slice::from_ref(index);
         let is_first_build = !was_ready(view, index);
         let mut built_seq = index.backfill_end_seq;
-        // `true` reads the leaves with their bodies.
         for (count, leaf) in (1u64..).zip(collection.ledger.iter(from_seq)) {
             let leaf = leaf?;
             if leaf.seq >= index.backfill_end_seq {
@@ -255,7 +253,6 @@ impl TableWorkers {
         error: &Error,
     ) -> Result<()> {
         let collection = &view.collection;
-        // `place` is the file and the byte offset of the damage.
         let file = error.place().map(|(file, _)| file);
         if file.is_some_and(|file| DerivedTables.owns_file(collection, file)) {
             shard.repair_queue.queue_table_rebuild(&shard.env, collection);

@@ -219,7 +219,6 @@ pub fn handle_failure(shard: &Shard, job: &str, error: &Error) {
         Code::StorageFull | Code::Closed => {}
         _ if shard.env.archive.is_likely_cause_of(error) => {}
         Code::NotLeader | Code::Unavailable | Code::Timeout if shard.is_replica() => {}
-        // `again` clones the error, and `note` adds a remark to its message.
         _ => shard.env.poison(&error.again().note(format!("while {job}"))),
     }
 }

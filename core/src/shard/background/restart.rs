@@ -83,7 +83,6 @@ impl Sealer {
     ) -> Result<()> {
         cx.env.check_healthy()?;
         let state = cx.snapshot();
-        // `seeded_bug!` is true only in test builds that seed the named defect on purpose.
         if seeded_bug!("recycle_log_early") {
             self.release_applied_log(cx, state.applied_index)?;
         }

@@ -201,7 +201,6 @@ impl Sealer {
             write_result?;
             count += 1;
             cx.env.worker_health.record_progress();
-            // `log` in this file is the write-ahead log.
             cx.env.progress_signal.notify();
             if self.is_log_full(cx) && self.restart_point_frees_log(cx, restart_point) {
                 // Writers wait for a restart point. Make it for the blocks written so far. If an old record is in no

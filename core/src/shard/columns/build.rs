@@ -114,7 +114,6 @@ impl CollectionView {
             fits
         });
         if passes.is_empty() {
-            // `demand` tracks which fields queries use.
             collection.columns.demand.lock().scanned_records = 0;
             return Ok(false);
         }
@@ -338,7 +337,6 @@ impl OpenCollection {
         let mut builders: Vec<ColumnBuilder> =
             columns.iter().map(|_| ColumnBuilder::new(bytes_max)).collect();
         let mut reader = RowReader::new(columns.iter().map(Option::as_ref));
-        // `true` reads the leaves with their bodies.
         let mut leaves = self.ledger.iter(seqs.start);
         for seq in seqs.clone() {
             cancel.check()?;

@@ -255,7 +255,6 @@ impl OpenCollection {
     fn storable_field_ids(&self, settings: &CollectionSettings) -> Result<Vec<u64>> {
         let policy = ColumnPolicy::parse(settings.columns.as_deref())?;
         let named = policy.named_fields().iter().map(Target::as_str);
-        // `ended_field` is the setting that names the field which marks a record as soft-deleted.
         let named = named.chain(settings.ended_field.as_deref()).chain([REPLACED_DISTANCE_COLUMN]);
         let mut storable: Vec<u64> = named.map(field_id).collect();
         let files = self.column_files()?;

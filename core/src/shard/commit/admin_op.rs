@@ -139,7 +139,6 @@ impl<'a> AdminOp<'a> {
         batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(key.as_bytes()),
-            // The `rank` of the newest entry is its revision number.
             revision: newest.as_ref().map_or(1, |hit| hit.rank + 1),
             prev_seq: newest.map(|hit| hit.seq),
             schema_version: 0,

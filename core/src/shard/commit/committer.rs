@@ -194,7 +194,6 @@ impl Shard {
         loop {
             let should_lead = match role {
                 WriterRole::AwaitResult => false,
-                // `WaitForGroup` means: wait for more writers, then commit the group unless another writer has done so.
                 WriterRole::WaitForGroup(group_number) => self.gather_writers(group_number),
                 WriterRole::Lead => true,
             };
@@ -274,7 +273,6 @@ impl Shard {
             waiting
         };
         for ticket in group.iter().chain(&waiting) {
-            // `again` clones the error for another caller.
             ticket.deliver(TicketMessage::Done(Err(error.again())));
         }
     }

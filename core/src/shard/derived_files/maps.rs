@@ -34,7 +34,6 @@ impl DerivedFiles for DerivedMaps {
     /// The block may complete a unit.
     fn on_block_written(&self, env: &ShardEnv, view: &CollectionView, seqs: Range<u64>) {
         let leaves_per_unit = view.collection.leaves_per_shortest_run();
-        // `provable` is the setting that gives a collection maps. The second argument of `add` is `is_urgent`.
         if view.descriptor.settings.provable
             && seqs.start / leaves_per_unit != seqs.end / leaves_per_unit
         {

@@ -217,7 +217,6 @@ impl RequestResults {
         collection: CollectionId,
         erased_seqs: &Positions,
     ) -> bool {
-        // `meets` tests whether the set has a position in a half-open range.
         let overlaps_records = |(id, first_seq, count): &(CollectionId, u64, u32)| {
             *id == collection && erased_seqs.meets(*first_seq, first_seq + u64::from(*count))
         };

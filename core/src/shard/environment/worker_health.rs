@@ -63,7 +63,6 @@ impl WorkerHealth {
 
     /// Records a failure after which the worker retries.
     pub fn record_failure(&self, worker: usize, now_us: u64, error: &Error) {
-        // `again` clones the error for another caller.
         let failure = (now_us, error.again());
         self.workers.lock()[worker].last_failure = Some(failure);
     }

@@ -36,7 +36,6 @@ impl OpenCollection {
         let erasures = self.erasures_including_pending();
         let mut later_erasures =
             erasures.leaves.iter().rev().take_while(|leaf| leaf.seq >= copied_seqs.end);
-        // `first` and `last` are the first and the last record that an erasure leaf names.
         later_erasures
             .any(|leaf| leaf.first.max(copied_seqs.start) < copied_seqs.end.min(leaf.last + 1))
     }

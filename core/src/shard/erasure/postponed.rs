@@ -119,7 +119,7 @@ pub fn postpone_erasure(
         return Ok(());
     }
     let record_count = positions.count();
-    // `keys` would count the keys whose newest revision is erased, which a request does not know yet.
+    // A request does not know yet how many keys lose their newest revision.
     let erasure = Erasure { positions, records: record_count, keys: 0, reason: reason.to_owned() };
     let mut body = Object::new();
     body.insert(REQUEST_FIELD, Value::Object(erasure.to_document()?.try_to_object()?));
@@ -167,7 +167,6 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
     }
     let Some(trusted_times) = admin_op.shard.clock_guard().trusted_times() else { return Ok(()) };
     let find_due_records = |view: &CollectionView| {
-        // `for_min_age_us` is the present without any clock jump that the database doubts.
         let retention =
             RetentionChecker::at_time(view, admin_op.shard, trusted_times.for_min_age_us)?;
         let protected_from_seq = first_protected_seq(view, trusted_times.for_min_age_us)?;

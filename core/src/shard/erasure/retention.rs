@@ -106,7 +106,6 @@ impl<'v> RetentionChecker<'v> {
     /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
     pub fn at_trusted_time(view: &'v CollectionView, shard: &Shard) -> Result<Self> {
         let now_us =
-            // `for_min_age_us` is the trusted time by which minimum ages are judged. It includes no doubted time.
             shard.clock_guard().trusted_times().map_or(i64::MIN, |times| times.for_min_age_us);
         let hint = if shard.env.trusted_clock.uses_cluster_time() {
             CLUSTER_CLOCK_HINT
@@ -265,7 +264,7 @@ impl<'v> RetentionChecker<'v> {
                 continue;
             }
             let leaf = match self.view.collection.read(seq) {
-                // The header of a block that is not written yet cannot be read. That error names no file (`place`).
+                // The header of a block that is not written yet cannot be read. That error names no file.
                 Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
                 leaf => leaf?,
             };

@@ -200,7 +200,6 @@ fn has_any_entry(table: &Arc<Table>, seqs: &Positions, cancel: &dyn Cancellation
     let mut is_found = false;
     if seqs.meets(meta.min_seq, meta.max_seq + 1) {
         cancel.check()?;
-        // `verify` reads the whole table, and passes each entry to the closure.
         table.verify(&mut |entry| {
             is_found |= seqs.contains(entry.seq) && entry.key != ARRAY_MARKER_KEY;
             Ok(())

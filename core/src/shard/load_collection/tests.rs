@@ -23,7 +23,6 @@ fn damaged_disk(clock: &SimClock, are_in_tables: bool, corrupt_byte_count: u64) 
         collection.seal().unwrap();
         collection.insert(("b", doc! {})).unwrap();
         if are_in_tables {
-            // Freezes the memtable. `settle` then waits for all background work, which flushes it to a table.
             db.rotate(name).unwrap();
         }
     }

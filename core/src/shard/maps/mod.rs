@@ -102,7 +102,6 @@ impl LiveCommitment {
     }
 
     pub(super) fn covers_erasures(&self, erasures: &Erasures) -> bool {
-        // `end` is the number of leaves that the maps cover.
         erasures.leaves.last().is_none_or(|leaf| leaf.seq < self.content.end)
     }
 }
@@ -308,7 +307,6 @@ impl OpenCollection {
     /// Stops using the file of `error`, if it is a run that is damaged or missing. Returns whether it is one. A worker
     /// builds it again.
     pub fn discard_run_if_damaged(&self, env: &ShardEnv, error: &Error) -> Result<bool> {
-        // `place` is the file and the offset of the damage.
         let file = error
             .place()
             .map(|(file, _)| file)

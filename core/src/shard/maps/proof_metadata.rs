@@ -46,7 +46,6 @@ impl ProofMetadataCollector {
         }
         let former_fields =
             self.soft_delete_fields.iter().filter(|it| Some(*it) != settings.ended_field.as_ref());
-        // `ended_field` is the current soft-delete field, and `ended_before` has the former ones.
         Ok(LogFacts {
             ended_field: settings.ended_field.clone(),
             ended_before: former_fields.cloned().collect(),
@@ -85,7 +84,6 @@ impl ProofMetadataCollector {
             let body = Document::from_trusted(leaf.body().unwrap_or_default());
             let erasure = Erasure::from_document(&body, erasure_leaf.seq)?;
             if LogFacts::is_expiry(&erasure, leaf.actor.as_deref()) {
-                // `last` is the last record that the erasure names.
                 let time = Timestamp::from_micros(
                     collection.read_leaf_without_body(erasure_leaf.last)?.time_us,
                 );

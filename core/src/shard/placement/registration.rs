@@ -42,7 +42,6 @@ pub(in crate::shard) fn retire_other_groups(admin_op: &AdminOp<'_>) -> Result<()
     let state = admin_op.shard.snapshot();
     let Some(directory) = state.multi_group_directory() else { return Ok(()) };
     for (name, placement) in &directory.placements {
-        // `moving` is a move that is under way. `stamp` is a fencing token that grows with each revision of a placement.
         if placement.group != 0 || placement.moving.is_some() {
             let placement = Placement {
                 group: 0,
@@ -75,9 +74,7 @@ pub fn mark_groups_awaiting_recovery(shard: &Shard, generation: u64) -> Result<(
         DirectoryRecord::Placement(name.clone(), placement).commit(&admin_op)?;
     }
     directory.groups.iter().try_for_each(|(number, group)| {
-        // `leaving` lists the replicas that are about to be removed.
         let (replicas, leaving) = Default::default();
-        // `is_founded` means that the group is bootstrapped, and `is_waiting` that it waits for its recovery.
         let waiting_record = GroupRecord {
             replicas,
             leaving,

@@ -74,7 +74,6 @@ impl CollectionView {
             // The header of a block that is not in the ledger yet cannot be read.
             let Some(leaf) = leaf else { continue };
             match leaf.kind {
-                // An `Incarnation` leaf only marks the start of a new log generation.
                 LeafKind::BlockHeader | LeafKind::Incarnation => {}
                 LeafKind::Settings if self.is_map_commitment(seq)? => {}
                 LeafKind::Genesis => return Ok(None),
@@ -88,7 +87,6 @@ impl CollectionView {
 
     fn is_map_commitment(&self, seq: u64) -> Result<bool> {
         let leaf = self.collection.read(seq)?;
-        // `MapCommitment` is the body of a map commitment, and `LogFacts` that of the leaf with its metadata.
         let is_commitment_body = |body| {
             MapCommitment::is_marked_in_leaf(leaf.kind, &body)
                 || LogFacts::is_marked_in_leaf(leaf.kind, &body)

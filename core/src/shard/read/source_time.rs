@@ -52,7 +52,6 @@ impl CollectionView {
     /// Refuses a revision of the record of gaps that drops or shortens one.
     #[inline]
     pub fn check_gaps_preserved(&self, key: &str, new_record: &Document) -> Result<()> {
-        // `follower_journal` is set if a PostgreSQL follower owns the collection.
         if self.descriptor.follower_journal.is_none() || key != GAPS_KEY {
             return Ok(());
         }

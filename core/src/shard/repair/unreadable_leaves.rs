@@ -39,12 +39,10 @@ impl RepairedCollection {
         error: &Error,
     ) -> Self {
         let mut unreadable = UnreadableLeaves::default();
-        // `again` clones the error.
         let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
         unreadable.add_range(0..collection.ledger.position().end_seq, None, error);
         let name = descriptor.name.clone();
         let lost = unreadable.into_lost();
-        // `corrected` counts the wrong bytes of the ledger that were corrected.
         RepairedCollection { name, records: 0, indexes: 0, corrected: 0, lost }
     }
 }
@@ -88,7 +86,6 @@ impl UnreadableLeaves {
     /// Records leaves that cannot be read. `record` is given if only its document is damaged.
     pub fn add_range(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
         if self.lost.len() < LOST_REPORTED_MAX {
-            // `place` is the damaged file and the offset in it.
             let (file, offset) = error
                 .place()
                 .map_or((PathBuf::new(), None), |(file, offset)| (file.to_owned(), offset));

@@ -150,8 +150,6 @@ impl Shard {
     /// Returns the entry that opens a write epoch for this node. Until it is applied, this node evaluates no writes.
     pub fn open_epoch_entry(&self) -> Result<Bytes> {
         self.end_leader_epoch();
-        // `seeded_bug!` is true only in test builds that switch on this deliberate defect, to prove that tests find
-        // it.
         if seeded_bug!("open_not_awaited") {
             self.committer.epoch.begin(self.current_state().epoch.id, u64::MAX);
         }

@@ -311,7 +311,6 @@ impl ShardSigner {
         let next_head = check()?;
         let damage_registry = shard.env.file_pool.damage_registry();
         damage_registry.report(&tile_error);
-        // `place` is the damaged path and the offset in it.
         damage_registry.mark_repaired(|file| {
             tile_error.place().is_some_and(|(tiles_path, _)| file == tiles_path)
         });

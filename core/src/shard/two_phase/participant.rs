@@ -45,7 +45,6 @@ impl LocalTwoPhase {
         let mut prepared_locks = self.prepared_locks.lock();
         let owner_id = match (lock_holder, &prepared_locks.lock_manager) {
             (Some(lock_holder), _) => lock_holder.detach_exclusive_locks(),
-            // `seeded_bug!` is true only in a test build with this deliberate defect.
             (None, Some(_)) if seeded_bug!("forget_agreed_locks") => return Ok(()),
             (None, Some(lock_manager)) => lock_manager.adopt_locks(&prepared.lock_ids)?,
             (None, None) => return Ok(()),

@@ -56,7 +56,6 @@ impl Participant<'_> {
         let insert_index = votes.partition_point(|vote| vote.shard < local_shard);
         votes.insert(
             insert_index,
-            // The draft is the Prepare entry without its time.
             PrepareVote { shard: local_shard, digest: Some(prepare.draft.digest) },
         );
         self.shard.commit(CommitWork::TwoPhase(TwoPhaseRequest::PrepareAndCommit(Box::new(

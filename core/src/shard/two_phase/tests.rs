@@ -266,7 +266,6 @@ fn the_first_decision_counts() {
         reapplied.apply(&decide_step(1, second, NOW_US + 9)).expect("known");
         assert_eq!(reapplied, decided_state);
         assert_eq!(reapplied.verdict(txn_id(1)), Some((first, NOW_US)));
-        // `validate_prepare`, `validate_decide` and `validate_acknowledge` return whether the step has to be logged.
         assert!(!reapplied.validate_decide(txn_id(1), second, 1, &[], NOW_MS).expect("an answer"));
     }
 }

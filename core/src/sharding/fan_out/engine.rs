@@ -86,7 +86,6 @@ impl ServerEngine for ClusterEngine {
         guard: Option<&AccessGuard>,
     ) -> Result<()> {
         let router = &self.router;
-        // `facts` returns the specification of the operation.
         let spec = execution.facts();
         let path = execution.path();
         // An operation that `is_of_node` concerns the files or the machine of the node that receives it.
@@ -268,7 +267,6 @@ impl Engine for ClusterEngine {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
-        // `LogBound::Open` means that no bound was given, so the scan reads the present.
         if as_of != LogBound::Open {
             return misdirected_error(name);
         }

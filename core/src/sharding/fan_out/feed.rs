@@ -220,7 +220,6 @@ impl PrefixFeed {
     }
 
     fn resolve_cursor(&self, cursor: &str) -> Result<FeedPosition> {
-        // `LogBound::Place` is a sequence number or a time, which is valid in any log.
         if let LogBound::Place(LogPosition::Time(time)) = LogBound::parse(cursor)? {
             return Ok(FeedPosition::at_time(time.micros()));
         }

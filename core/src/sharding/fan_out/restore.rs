@@ -63,7 +63,6 @@ pub(in crate::sharding) fn describe_pending_restore(
     group_id: u32,
     group: &GroupRecord,
 ) -> Option<String> {
-    // `nodes` is the number of nodes that must run before the restore begins.
     let PendingRestore { backup, nodes, .. } = group.pending_restore()?;
     Some(match group.replicas.first() {
         Some(id) => {

@@ -301,7 +301,6 @@ impl ScatterGather<'_> {
 /// Reads the response of a group, whose leader may run an earlier build.
 fn parse_response<A: OperationResponse>(json: &str) -> Result<A> {
     let mut response: A = from_json(json)?;
-    // `complete` fills the fields that the response of an earlier build lacks.
     response.complete();
     Ok(response)
 }

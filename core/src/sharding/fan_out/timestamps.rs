@@ -16,7 +16,6 @@ impl GroupCall for RecordTimestampCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        // `authority` is the name of the time-stamping authority, and `token` its signed response (RFC 3161).
         let RecordTimestampCall { id, checkpoint_text: text, authority, token } = self.clone();
         context.database().timestamps().commit_timestamp(
             id,

@@ -52,7 +52,6 @@ impl ObservedCluster {
         let is_mass_outage = self.mass_outage_nodes().is_some();
         let action_for = |node: &ObservedNode| match (node.record.absence, node.is_drained) {
             (None, _) if self.is_silent_too_long(node) && !is_mass_outage => {
-                // `Gone` means that the node has been silent for so long that others take its place.
                 Some(HealingAction::SetAbsence(Some(NodeAbsence::Gone)))
             }
             _ if node.silent_for.is_some() => None,

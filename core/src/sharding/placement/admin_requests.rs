@@ -77,7 +77,6 @@ impl GroupRouter {
             let nodes = replicas
                 .get(group_id)
                 .ok_or_else(|| Error::invalid("no node has room for another replica"))?;
-            // `wanted` is the replication factor, and `lead_in` the region for the leader.
             let mut group = GroupRecord {
                 wanted: replica_count,
                 lead_in: request.leader_region.clone(),
@@ -158,8 +157,8 @@ impl GroupRouter {
         // The target has built no indexes yet, so only those of the source are checked.
         check_indexes_ready(&descriptor, &descriptor)
             .map_err(|error| error.note("move it when the index is ready"))?;
-        // Record the move in the directory, unless the entry has changed meanwhile.
-        // `stamp` is the fencing token of the move. `replace_placement` assigns it.
+        // Record the move in the directory, unless the entry has changed meanwhile. `replace_placement` assigns the
+        // fencing token.
         let placement = Placement {
             id: descriptor.id,
             incarnation: descriptor.log_generation(),
@@ -209,7 +208,6 @@ impl GroupRouter {
             return Err(too_late_error().note(format!("{reason}. {}", lost_group_advice(to))));
         }
         let (placement, active_move) = copying.ok_or_else(too_late_error)?;
-        // `MovePhase::Withdrawing` cancels a move whose source has not stopped its writes yet.
         let withdrawn_move = Some(CollectionMove { phase: MovePhase::Withdrawing, ..active_move });
         let next = Placement {
             moving: withdrawn_move,

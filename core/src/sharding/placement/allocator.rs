@@ -42,7 +42,6 @@ impl<'a> ReplicaAllocator<'a> {
         let mut changing_groups = BTreeSet::new();
         for (group_id, group) in &survey.directory.groups {
             let updated_group = with_surveyed_progress(survey, *group_id, group);
-            // A group `is_founded` once its first replica has become its leader.
             if !updated_group.is_founded
                 || updated_group.is_recovering()
                 || !survey.has_desired_members(*group_id)
@@ -108,7 +107,6 @@ impl<'a> ReplicaAllocator<'a> {
             report.is_ok() || survey.is_down_and_excluded_from_placement(*node)
         });
         router.update_placement_policy(|policy| {
-            // `leaving` has the nodes whose replicas move to other nodes.
             policy.leaving.retain(|node| survey.may_host_replicas_by_node.contains_key(node));
             // An operator may have asked for it after the survey.
             policy.is_balancing &=
@@ -139,7 +137,6 @@ impl<'a> ReplicaAllocator<'a> {
             let Some(pending_restore) = group.pending_restore() else { continue };
             let needs_node = match group.replicas.first() {
                 Some(id) => survey.is_down_and_excluded_from_placement(replica_node_id(*id)),
-                // `nodes` is the number of nodes that must run before one of them gets the group.
                 None => usable_nodes.len() >= pending_restore.nodes as usize,
             };
             // The newest directory has the groups that this round has assigned. The leader has group 0 for certain.

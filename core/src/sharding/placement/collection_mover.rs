@@ -203,7 +203,6 @@ impl RunningMove<'_> {
     fn run_step(&self) -> Result<Option<Placement>> {
         let RunningMove { router, placement, active_move: CollectionMove { from, to, phase } } =
             *self;
-        // `stamp` is a fencing token: a group refuses steps with a lower one than it has seen.
         let token = MoveToken { id: placement.id, stamp: placement.stamp };
         let moved_placement = || Placement {
             group: to,
@@ -241,7 +240,6 @@ impl RunningMove<'_> {
                 Some(moved_placement())
             }
             // The best remaining replica of the target may lack the collection.
-            // `is_waiting` means that the group has no replicas until it is recovered.
             MovePhase::Cleaning
                 if router.directory().groups.get(&to).is_some_and(|it| it.is_waiting) =>
             {

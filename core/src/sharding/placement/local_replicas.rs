@@ -112,7 +112,6 @@ impl ReplicaFolder {
                 return Ok(StartPrerequisite::Nothing);
             }
             self.delete()?;
-            // A group `is_founded` once its first replica has become its leader.
             if !group_record.is_founded {
                 let generation = recovery.map(|it| it.incarnation);
                 return self

@@ -184,7 +184,6 @@ impl ClusterSurvey {
                 region: self_report
                     .map(|self_report| self_report.region.clone())
                     .unwrap_or_default(),
-                // `policy.leaving` has the nodes whose replicas move to other nodes.
                 should_host_replicas: *may_have_replicas
                     && !self.directory.policy.leaving.contains(id),
                 is_responsive: self_report.is_some(),
@@ -199,7 +198,6 @@ impl ClusterSurvey {
         });
         let groups = self.directory.groups.iter().map(|(id, group)| {
             let leader = self.leader_report(*id);
-            // `wanted` is the replication factor, and `lead_in` the region for the leader.
             let group = plan::LayoutGroup {
                 replica_count: group.wanted as usize,
                 nodes: group.replicas.iter().copied().map(replica_node_id).collect(),
@@ -223,7 +221,7 @@ impl ClusterSurvey {
     /// The problems of the groups, each with what solves it.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        // Report only the first problem of each group. A group `is_founded` once it has had a leader.
+        // Report only the first problem of each group.
         for (group_id, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded)
         {
             let nodes = || group.replicas.iter().copied().map(replica_node_id);

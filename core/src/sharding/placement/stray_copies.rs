@@ -26,12 +26,11 @@ impl GroupRouter {
         let local_directory = self.directory();
         let descriptors = state.collections.values().map(|view| &*view.descriptor);
         for descriptor in descriptors.filter(|it| is_stray(it, group, &local_directory)) {
-            // The state is older than this directory. A later move has a higher fencing token (`stamp`), so this step
-            // cannot undo it.
+            // The state is older than this directory. A later move has a higher fencing token, so this step cannot undo
+            // it.
             let directory = self.newest_directory()?;
             if is_stray(descriptor, group, &directory) {
                 let stamp = self.highest_fencing_token(directory.placements.get(&descriptor.name));
-                // `MoveTarget` runs the steps of a move in the group that receives the collection.
                 MoveTarget(shard).cancel(MoveToken { id: descriptor.id, stamp })?;
             }
         }
@@ -43,7 +42,6 @@ impl GroupRouter {
 fn is_stray(descriptor: &CollectionDescriptor, group: u32, directory: &ShardDirectory) -> bool {
     let targets_group = |placement: &Placement| {
         placement.id == descriptor.id
-            // `moving` is the move that is under way, and `to` its target group.
             && placement.moving.map_or(placement.group, |it| it.to) == group
     };
     descriptor.status == CollectionStatus::MovingIn

@@ -187,7 +187,6 @@ impl CopyChoice {
             let dropped = placement.filter(|it| self.is_dropped_elsewhere && it.group != 0);
             return dropped.map(|it| Placement { group: 0, moving: None, ..it.clone() });
         };
-        // `stamp` is the fencing token, which is assigned when the placement is recorded.
         (!copy.matches_placement(placement)).then(|| Placement {
             id: copy.id,
             incarnation: placement.map_or(0, |it| it.incarnation).max(copy.log_generation),

@@ -46,7 +46,7 @@ impl GroupCall for RegisterWaitingGroupCall {
             return Ok(());
         }
         let replica_count = REPLICAS_DEFAULT;
-        // `wanted` is the replication factor. `is_founded` says that the group has had a leader, so it has data.
+        // The group has had a leader, so it has data.
         let group = GroupRecord {
             wanted: replica_count,
             is_founded: true,
@@ -186,7 +186,6 @@ impl CopyChoice {
             correct_placement(old_placement.as_ref(), next)?;
         }
         let placement = router.directory().placements.get(name).cloned();
-        // The `stamp` of a token is a fencing token.
         let move_token = |id: CollectionId| MoveToken {
             id,
             stamp: router.highest_fencing_token(placement.as_ref()),

@@ -120,7 +120,7 @@ impl SurvivingReplicas {
         let mut cache = self.stopped_cache.lock();
         let Some(log_end) = replica_log_end(&dir, &options)? else { return Ok(None) };
         let is_same = |it: &&SurvivorReport| {
-            // The `node` of a log's end is the id of its replica.
+            // Raft knows a replica by its id, and not by the number of its node.
             (it.id, it.term, it.last_index) == (log_end.node, log_end.term, log_end.index)
         };
         if let Some(cached) = cache.get(&group).filter(is_same) {
@@ -208,7 +208,6 @@ impl RecoveryPlan {
         }
         let copies = plan.best_replica().map(|(_, best)| best.copies.clone()).unwrap_or_default();
         let mut placements = survey.directory.placements.clone();
-        // A group `is_waiting` for its own recovery after group 0 was recovered.
         if plan.group_record.is_waiting {
             plan.copy_choices = plan.choose_copies(router, &survey, &copies)?;
             plan.operator_messages =

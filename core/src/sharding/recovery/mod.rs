@@ -79,16 +79,14 @@ impl RecoveryPlan {
         };
         // Build the new record of the group, with one replica and a new generation.
         let best = best.map(|(_, best)| best);
-        // `leaving` lists the replicas that are about to be removed.
         let (replicas, leaving) = Default::default();
         // A group that is not founded is bootstrapped anew, without collections.
         let is_founded = best.is_some();
         let old_record = GroupRecord::clone(&self.group_record);
-        // `is_waiting` says whether the group waits for its recovery.
         let mut new_record =
             GroupRecord { replicas, leaving, is_founded, is_waiting: false, ..old_record };
-        // A recovered directory may lack the records that have added some of the replicas. `assigned` counts the
-        // replica ids given out so far, and the high half of an id is its serial number.
+        // A recovered directory may lack the records that have added some of the replicas. The high half of an id is
+        // its serial number.
         let survivors = || self.nodes.values().flatten();
         new_record.assigned =
             survivors().map(|it| (it.id >> 32) as u32 + 1).fold(new_record.assigned, u32::max);
@@ -98,8 +96,6 @@ impl RecoveryPlan {
             directory.generations().chain(survivors().map(|it| it.log_generation));
         let used_generations =
             used_generations.chain([router.group_zero_database.restore_generation()]);
-        // `from` and `to` are the ids of the continued replica and of its successor. `term` and `entry` give its last
-        // Raft entry, and `incarnation` is the new log generation.
         new_record.recovery = Some(GroupRecoveryRecord {
             node,
             kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),

@@ -50,7 +50,6 @@ impl GroupCall for ReconcileGroupCall {
                 continue;
             }
             let placement = directory.placements.get(name);
-            // `stamp` is a fencing token: a group refuses steps with a lower one than it has seen.
             let token =
                 MoveToken { id: *id, stamp: context.router.highest_fencing_token(placement) };
             match (
@@ -75,7 +74,6 @@ impl GroupRouter {
     /// Takes the next steps of all recoveries. This node must lead group 0. After an error, the next call tries again.
     pub fn finish_recoveries(self: &Arc<Self>) -> Result<()> {
         let directory = self.directory();
-        // `is_founded` says that the first replica of the group has become a leader.
         let recovering =
             directory.groups.iter().filter(|(_, it)| it.is_recovering() && it.is_founded);
         recovering
@@ -90,7 +88,6 @@ impl GroupRouter {
             move_involves_group(placement, group_id)
                 || placement.moving.is_some_and(|it| it.to == group_id)
         };
-        // `is_waiting` says that the recovery of the group has not begun.
         if group.is_waiting
             || directory
                 .moving_collections

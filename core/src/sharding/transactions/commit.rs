@@ -59,7 +59,6 @@ impl TxnCoordinator {
         if needs_check && !progress.journals.is_empty() {
             self.send_journal_names(progress)?;
         }
-        // `seeded_bug!` is true only in a test that injects the defect with this name.
         if needs_check && !seeded_bug!("prepare_before_check") {
             self.check_all_branches(progress)?;
         }

@@ -51,7 +51,6 @@ impl GroupCall for HoldCommitsCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        // A branch is the part that a transaction over several groups has in this group.
         let branches = &context.replica.open_txn_branches;
         let hold_us = (SNAPSHOT_COMMIT_DELAY_MAX + HOLD_PER_GROUP * self.later_group_count)
             .as_micros() as u64;

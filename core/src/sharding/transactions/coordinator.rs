@@ -179,7 +179,6 @@ impl TxnCoordinator {
         }
         match (&progress.failure, progress.state) {
             (_, TransactionState::Active) => Ok(()),
-            // `again` clones the error.
             (Some(failure), _) => Err(failure.again()),
             (None, TransactionState::Committed) => {
                 Err(Error::invalid("the transaction is already committed; begin a new one"))
@@ -321,7 +320,6 @@ impl TxnCoordinator {
     fn commit_with(&self, needs_records: bool, request: Option<&RequestId>) -> Result<CommitInfo> {
         let mut progress = self.progress.lock();
         self.check_active(&mut progress)?;
-        // `decide` takes the steps of two-phase commit up to the decision. `finish` then commits the other branches.
         let decided = match self.run_to_commit_point(&mut progress, request.copied()) {
             Ok(decided) => decided,
             Err(error) => return Err(self.fail(&mut progress, unknown_unless_refused(error))),

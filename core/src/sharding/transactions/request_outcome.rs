@@ -90,7 +90,6 @@ impl GroupCall for RequestOutcomeCall {
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         let open_txn_branches = &context.replica.open_txn_branches;
-        // `lane` is the id of the request slot.
         let request_slot = self.request.lane;
         if self.should_fence {
             open_txn_branches.fence(request_slot, context.router.now_us());

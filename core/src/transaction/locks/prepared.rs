@@ -45,7 +45,6 @@ impl LockManager {
                     false => holders.owners().to_vec(),
                 }
             });
-            // `seeded_bug!` is true only in a test that injects the defect with this name.
             if conflicting
                 .iter()
                 .any(|owner| is_prepared(owner) || seeded_bug!("locks_of_old_epoch"))

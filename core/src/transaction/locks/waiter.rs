@@ -47,7 +47,6 @@ impl Waiter {
         *self.outcome.lock() = Some(outcome);
         self.signal.notify_one();
         let call = self.call.lock().take();
-        // `seeded_bug!` is true only in a test that injects the defect with this name.
         if seeded_bug!("wake_under_waits") {
             call.iter().filter_map(Weak::upgrade).for_each(|call| call.wake());
         }

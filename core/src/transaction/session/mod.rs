@@ -336,7 +336,6 @@ impl TransactionSession {
             _ => (SessionOutcome::Failed, error),
         };
         let error = error.note("the transaction was rolled back");
-        // `again` clones the error.
         inner.failure = Some(error.again());
         self.end(inner, outcome);
         error

@@ -49,7 +49,6 @@ impl TransactionSession {
                     return Ok(Some(self.uncommitted_leaf(collection_writes, staged)));
                 }
             }
-            // `seeded_bug!` is true only in a test that injects the defect with this name.
             if self.snapshot.is_none() && !seeded_bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;
             }

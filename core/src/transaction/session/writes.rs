@@ -76,7 +76,6 @@ impl TransactionSession {
             Some(_) => None,
             None => collection.newest_revision(item.key.as_bytes(), current_view.end_seq)?,
         };
-        // In the key tables, the `rank` of a hit is the revision of the record.
         let current_revision = own_index_and_revision
             .map_or(newest_committed.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
         if precondition == KeyPrecondition::MustNotExist && own_index_and_revision.is_some() {

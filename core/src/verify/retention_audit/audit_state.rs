@@ -109,7 +109,6 @@ pub struct DeferredRemoval {
 impl RetentionRules {
     /// Follows a leaf that is not a record. Returns the names of the holds that it releases.
     pub fn apply_leaf(&mut self, kind: LeafKind, body: &Document) -> Result<Vec<String>> {
-        // An `Incarnation` leaf begins a new log generation, as after a restore.
         self.is_restored |= kind == LeafKind::Incarnation && !self.holds.is_empty();
         let body = body.try_to_object()?;
         let settings = match kind {

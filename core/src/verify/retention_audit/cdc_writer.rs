@@ -88,7 +88,6 @@ impl LogSummary {
         state: &mut CdcWriterState,
     ) -> Vec<RetentionEvent> {
         let check = &self.cdc_writer_check;
-        // `claim` is the leaf that assigns the collection to a follower: its position, and the name of the journal.
         state.claim = state.claim.take().or_else(|| check.journal_assignment.clone());
         let is_journal = state.claim.as_ref().is_some_and(|(_, journal)| journal == name);
         let foreign_write_seq =

@@ -17,7 +17,6 @@ pub fn adopt_retained_records(
     id: CollectionId,
     inputs: &AuditInputs<'_>,
 ) -> Result<Option<RetentionEvent>> {
-    // `waiting` has the removals that the copy has not carried out yet.
     let is_unknown =
         audit_state.next_seq == 0 && !audit_state.is_dropped && audit_state.waiting.is_empty();
     let Some(mirror) = inputs.mirror.filter(|_| is_unknown) else {
@@ -31,7 +30,6 @@ pub fn adopt_retained_records(
         seq: Some(first),
         positions: retained.runs().to_vec(),
         time_us: leaf_time_us(first)?,
-        // `seen_us` is when the monitor saw the removal. The copy keeps the records at least until `until_us`.
         seen_us: inputs.now_us,
         until_us: add_days(leaf_time_us(last)?, audit_state.rules.min_days),
         holds: Vec::new(),
@@ -77,7 +75,6 @@ pub fn audit_drop(
             }
         };
         let until_us = newest_us.map_or(0, |it| add_days(it, min_days));
-        // `written_after` has lower bounds of the write times by the monitor's clock, if commit times are early.
         let write_time_bound = audit_state.written_after.last().filter(|_| newest_us.is_some());
         let observed_until_us = write_time_bound.map_or(0, |(_, it)| add_days(*it, min_days));
         let holds: Vec<_> = descriptor.holds.iter().map(|hold| hold.name.clone()).collect();

@@ -85,7 +85,6 @@ impl ErasedRecordsSummary {
         let claimed_days = claimed_expiry_days(leaf, erasure, rules).unwrap_or(0);
         let min_age_reached_us = protected_until(min_days);
         let expires_at_us = protected_until(claimed_days);
-        // `written_after` has lower bounds of the write times by the monitor's clock, by position.
         let write_time_bound =
             audit_state.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
         let observed_min_age_reached_us =
@@ -102,7 +101,6 @@ impl ErasedRecordsSummary {
                 )
             }),
         };
-        // `is_restored` means that the holds are from before a restore, which can have lost their release.
         let violation = match self.covering_hold_names.first().filter(|_| !rules.is_restored) {
             Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
             None if min_age_reached_us > now_us + MIN_AGE_TOLERANCE_US => {

@@ -107,7 +107,6 @@ impl RetentionAuditor {
         leaf_count: u64,
         is_continued: bool,
     ) -> Result<u64> {
-        // `read_us` is when the last round began that has read the log to its end.
         let read_us = if name.starts_with('_') { 0 } else { self.last_listed_us };
         let audit_state = self
             .audit_states
@@ -117,14 +116,12 @@ impl RetentionAuditor {
         if !is_same_log && (1..=leaf_count).contains(&audit_state.next_seq) {
             read_leaves(audit_state.next_seq - 1..audit_state.next_seq, &mut |leaves| {
                 is_same_log =
-                    // `head` is the hash of the last block header among the judged leaves.
                     leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == audit_state.head);
                 Ok(())
             })?;
         }
         if !is_same_log {
             // The earlier copy can still have the documents.
-            // `waiting` has the removals that are not yet carried out in the monitor's copy.
             let deferred = std::mem::take(&mut audit_state.waiting);
             let read_us = if audit_state.next_seq == 0 { audit_state.read_us } else { 0 };
             *audit_state = CollectionAuditState {
@@ -150,7 +147,6 @@ impl RetentionAuditor {
         let mut audit_state = self.audit_states.get(&id.to_string()).cloned().unwrap_or_default();
         let time_events = summary.time_check.audit(&mut audit_state, Some(inputs.now_us));
         let mut admin_events = audit_admin_leaves(&mut audit_state, id, summary, inputs)?;
-        // `writer` is what is known about the PostgreSQL follower that owns the collection.
         admin_events.extend(summary.check_cdc_writer(name, &mut audit_state.writer));
         if !summary.seqs.is_empty() {
             audit_state.next_seq = summary.seqs.end;

@@ -89,7 +89,6 @@ impl TimeCheck {
             let text = format!(
                 "the record with seq {seq} is dated before an earlier entry, so a proof of a period can leave it out"
             );
-            // `Unchecked` reports something that the monitor should check but cannot. "time" is the topic.
             let id = format!("backdated {seq}");
             events.push(RetentionEvent::new(RetentionEventKind::Unchecked("time"), id, text));
         }

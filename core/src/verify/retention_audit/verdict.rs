@@ -1,6 +1,4 @@
-//! Turns the judgement of a whole log into lines of a verdict. `add_notice` adds a line that is a warning
-//! unless it is proven, and `add_caveat` one that only informs. `CheckStatus::Open` means neither proven
-//! nor refuted.
+//! Turns the judgement of a whole log into lines of a verdict.
 
 use super::cdc_writer::CdcWriterState;
 use super::{
@@ -114,7 +112,6 @@ impl LogSummary {
                 }
                 Kind::Suspicious(_) => verdict.add_caveat("retention", CheckStatus::Open, text),
                 Kind::Restore(_) | Kind::EmptyLog(_) if name.starts_with('_') => continue,
-                // `separates` returns whether the owner of the keys has accepted the two logs as different histories.
                 Kind::Restore(number) | Kind::EmptyLog(number) => {
                     let earlier_log = LogName { number: number.saturating_sub(1), ..log };
                     match keys.separates(earlier_log, LogName { number, ..log }) {

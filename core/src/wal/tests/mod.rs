@@ -109,7 +109,6 @@ fn assert_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
 /// Checks that the error is `corrupt`, and returns its file and offset.
 fn corruption_location(error: &Error) -> (PathBuf, u64) {
     assert_eq!(error.code(), Code::Corrupt, "{error}");
-    // `place` is the file and the byte offset of a storage fault.
     let (path, offset) = error.place().expect("a place");
     (path.to_owned(), offset.expect("an offset"))
 }

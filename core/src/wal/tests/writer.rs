@@ -39,7 +39,6 @@ fn acknowledged_frames_survive_the_loss_of_everything_unsynced() {
         log.write().unwrap();
         if index % 3 == 0 {
             log.sync().unwrap();
-            // `durable_image` has the content of the files that survives a power loss, and `image` their current content.
             let after_power_loss = MemoryVfs::from_image(&vfs.durable_image());
             assert_frames(&replay(&after_power_loss).unwrap().1, 0..index + 1);
         }

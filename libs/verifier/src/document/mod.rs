@@ -67,7 +67,6 @@ pub use object::Object;
 #[doc(hidden)]
 pub use object::compare_names;
 pub(crate) use path_route::ESCAPABLE_CHARS;
-// `Route` is the rest of a path at some object of a document, and `Unescaped` a path without its backslashes.
 #[doc(hidden)]
 pub use path_route::{Route, Unescaped};
 pub use timestamp::Timestamp;

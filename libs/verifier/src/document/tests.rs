@@ -275,7 +275,6 @@ fn every_constructor_enforces_the_nesting_limit() {
     let mut bytes = unhex("a16161");
     bytes.extend(std::iter::repeat_n(0x81, 100_000));
     assert_eq!(check_canonical(&bytes).unwrap_err().code(), Code::TooLarge);
-    // `from_trusted` takes the bytes as a document without validating them.
     let trusted = Document::from_trusted(bytes.into());
     assert_eq!(trusted.try_to_object().unwrap_err().code(), Code::Corrupt);
     assert_eq!(trusted.to_json(), "null");

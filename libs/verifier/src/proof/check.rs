@@ -122,7 +122,6 @@ pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> 
     check_not_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
     let receipt = Receipt::read(receipt).map_err(|error| part_error("receipt", error))?;
     let verdict = verify_parts(&receipt, keys, options)?;
-    // The opening is the salt and the body, which match the commitment in the leaf.
     let body = receipt.opening.map(|opening| strip_key_from_body(&verdict.leaf, opening.body));
     Ok(Verdict { body, ..verdict })
 }
@@ -358,7 +357,6 @@ pub(super) fn check_since(
         .map_err(|error| part_error("the checkpoint you hold", error))?;
     let trusted_checkpoint = trusted_checkpoint.checkpoint();
     if let Some((earlier, later)) = succession(trusted_checkpoint, checkpoint) {
-        // `separates` is true if a line `accept` in the key file declares the two logs different histories.
         if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
             let origin = &checkpoint.origin;
             let trusted_origin = &trusted_checkpoint.origin;
@@ -377,7 +375,6 @@ pub(super) fn check_since(
     // Two checkpoints of one size are compared by their roots. The receipt may contain a proof for
     // an earlier checkpoint, which is not needed then.
     let is_needed = |consistency_proof: &&ConsistencyProof| {
-        // `held_size` is the size of the checkpoint that the caller holds.
         trusted_checkpoint.size != checkpoint.size || consistency_proof.held_size == checkpoint.size
     };
     compare_in_history(trusted_checkpoint, checkpoint, proof.filter(is_needed)).map(Some)

@@ -157,7 +157,7 @@ impl VerifiedCheckpoint {
         let mut witnesses = Vec::new();
         let mut revoked_after = None;
         for signer in parsed.signers(&candidate_keys)? {
-            // `signer.key` is an index into the keys. Only the signature of a witness has a time.
+            // Only the signature of a witness has a time.
             let key = &candidate_keys[signer.key];
             match signer.time_s {
                 // A log can sign with such a key itself, under its own name (C2SP tlog-checkpoint).
@@ -170,7 +170,6 @@ impl VerifiedCheckpoint {
                     counted_witness_keys.extend(key_lines_of_witness(key, keys));
                     witnesses.push(Cosigner { name: key.name().to_owned(), time_s });
                 }
-                // `until` is the size after which the key is revoked.
                 None if key.until().is_some_and(|until| checkpoint.size > until) => {
                     revoked_after = key.until();
                 }

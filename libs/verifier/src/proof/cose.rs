@@ -238,7 +238,6 @@ impl CoseReceipt {
     /// if they are still valid up to a size.
     pub fn verify_leaf(&self, leaf: &[u8], origin: &str, keys: &VerifierKeys) -> Result<Hash> {
         let root = self.compute_root_from_leaf(leaf, origin)?;
-        // `keys.cose` returns the keys that may sign COSE receipts of this log.
         self.verify_root(&root, None, &keys.cose(origin), &[EDDSA, ED25519])?;
         Ok(root)
     }
@@ -317,7 +316,6 @@ impl CoseReceipt {
             |algorithm: &i64| sig_structure(&protected_header(&self.headers, *algorithm), root);
         let messages: Vec<Vec<u8>> = algorithms.iter().map(message).collect();
         let kid = self.headers.kid.as_deref();
-        // `until` is the largest log size for which a revoked key is still trusted.
         let is_signed = keys.iter().any(|key| {
             key.kind() == KeyKind::Cose
                 && kid.is_none_or(|kid| kid == key.id().to_be_bytes())

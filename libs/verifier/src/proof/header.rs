@@ -85,7 +85,6 @@ impl BlockHeader {
             schema: None,
             txn: None,
             actor: None,
-            // `commit_alg` is the algorithm of the commitment to the body.
             commit_alg: COMMITMENT_SHA256,
             commitment: commitment(&HEADER_SALT, &body),
             body_len: body.len() as u64,

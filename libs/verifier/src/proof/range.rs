@@ -146,7 +146,6 @@ impl RangeWalker<'_> {
         }
         if self.first <= start && stop <= self.end {
             let hash_range = (start - self.first) as usize..(stop - self.first) as usize;
-            // A `Frontier` computes a root from appended leaf hashes, and keeps only the roots of perfect subtrees.
             let mut tree = Frontier::new();
             tree.extend(&self.leaf_hashes[hash_range]);
             return Ok(tree.root());

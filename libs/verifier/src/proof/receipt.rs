@@ -354,7 +354,6 @@ struct JsonReceipt {
     v: u64,
     leaf: String,
     proof: String,
-    // `given` accepts a missing field, but not `null`.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
     body: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]

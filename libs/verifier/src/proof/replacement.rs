@@ -90,7 +90,6 @@ impl Replacement {
     /// Reads the statement in the signed `note` of `checkpoint`. `None` for the first log of a name.
     pub(super) fn from_note(note: &str, checkpoint: &Checkpoint) -> Result<Option<Self>> {
         let log = LogName::of(&checkpoint.origin);
-        // `number` is the log generation.
         if log.number == 1 {
             return Ok(None);
         }
@@ -186,7 +185,6 @@ fn verify_restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement>
     // The leaf of an earlier restore is in the log too, so the number must be that of this log.
     let body = Document::from_canonical(body.to_vec().into())?.try_to_object()?;
     let log = LogName::of(&checkpoint.origin);
-    // `incarnation` is the log generation that this leaf begins, as is `log.number` for the checkpoint.
     let number = body.get("incarnation").and_then(Value::as_i64).map(i64::cast_unsigned);
     let earlier = body.get("continues").and_then(Value::as_str).map(LogName::of);
     let earlier = earlier.filter(|earlier| earlier.name == log.collection());

@@ -16,7 +16,6 @@ fn verified_checkpoints_are_remembered_after_a_restart() {
     let trust = trust_on_disk(&disk).unwrap();
     assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(9));
     assert_eq!(trusted_tree_size(&trust, EVENTS_ORIGIN), Some(2));
-    // `observe` verifies a checkpoint and remembers it. `progress` is its relation to the one remembered before.
     let observed = trust
         .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(9), no_proof_expected)
         .unwrap();
@@ -33,7 +32,6 @@ fn the_written_file_matches_the_documented_example() {
     let disk = new_disk();
     disk.write_file(STATE_PATH, example);
     let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();
-    // `held` returns the checkpoint that is remembered for a log.
     let note = trust.held(ORDERS_ORIGIN).unwrap().note().to_owned();
     let disk = new_disk();
     let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();

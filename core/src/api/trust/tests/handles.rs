@@ -150,7 +150,7 @@ fn a_file_that_keeps_changing_is_reported_as_unavailable() {
     let trust = trust_on_disk(&disk).unwrap();
     ORDERS_LOG.present_checkpoint(&trust, 1).unwrap();
     let size = Cell::new(1);
-    // `observe` verifies and stores a checkpoint. The closure supplies a consistency proof between two sizes.
+    // The closure supplies a consistency proof between two sizes.
     let outcome =
         trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(900), |from, to| {
             size.set(size.get() + 1);

@@ -141,7 +141,6 @@ pub fn new_disk() -> SimDisk {
 }
 
 pub fn trusted_tree_size(trust: &Trust, origin: &str) -> Option<u64> {
-    // `held` is the largest verified checkpoint that the trust remembers for this log.
     trust.held(origin).map(|held| held.checkpoint().size)
 }
 

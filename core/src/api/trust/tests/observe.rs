@@ -1,5 +1,4 @@
-//! Tests of a single `Trust` handle: which checkpoints it accepts and refuses, and what this costs. `observe`
-//! verifies a checkpoint. Its `progress` is the relation to the largest one so far, which is *held*.
+//! Tests of a single `Trust` handle: which checkpoints it accepts and refuses, and what this costs.
 
 use super::*;
 

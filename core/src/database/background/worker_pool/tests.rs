@@ -65,7 +65,6 @@ fn ten_databases_stay_within_one_budget_and_use_three_threads() {
         assert!(peak_bytes <= MEMORY_BYTES, "{peak_bytes}");
     });
     for db in databases {
-        // `settle` waits until all writes are durable and sealed, and no background work is left.
         db.settle().unwrap();
         assert_eq!(db.collection("events").count().unwrap(), 1000);
         db.close().unwrap();

@@ -19,7 +19,6 @@ impl KeyManager<'_> {
         for pair in Keyring::read_pairs(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
             let paths = key_paths(&env.dir, pair.number);
             for (path, kind) in paths.iter().zip([KeyKind::Log, KeyKind::Cose]) {
-                // `log` is the pair's public key for checkpoints.
                 if let Some(key) = read_key(&*env.host.vfs, path, pair.log.name(), kind)? {
                     lines.extend([key.to_text().as_str(), "\n"]);
                 }

@@ -53,7 +53,6 @@ fn an_erased_personal_key_is_in_no_file_and_can_be_used_again() {
         people.put(key, numbered_document(number), None).unwrap();
     }
     // The key is in tables, in the ledger, in a backup, and in the log.
-    // `rotate` ends the current memtable, and `settle` waits for the background work.
     db.rotate("people").unwrap();
     db.settle().unwrap();
     db.backup("backup").unwrap();

@@ -106,7 +106,6 @@ impl Accumulators {
                     .then(|| total.heap_bytes() - bytes_before)
             }
             Accumulators::MinMax(extremes) => {
-                // `event_time` is set if the values are compared as times of the collection's time field.
                 let event_time =
                     measure.event_time.as_ref().map(|time| Value::from(time.read(value)));
                 let value = Some(event_time.as_ref().unwrap_or(value)).filter(|it| !it.is_null());

@@ -60,7 +60,7 @@ impl<'a> PartialAggregate<'a> {
                 )));
             }
             (AggregateFunction::Min | AggregateFunction::Max, _)
-                // `event_time` is set if the values must be compared as times, and not by their codes.
+                // Times must be compared as times, and not by their codes.
                 if measure.event_time.is_none() && column.is_ordered_for_min_max() =>
             {
                 let best_codes = extreme_codes(

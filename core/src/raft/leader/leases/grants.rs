@@ -109,7 +109,6 @@ impl LeaseGrants {
         if term < self.term || index <= self.released_index {
             return None;
         }
-        // `seeded_bug!` is false except in test builds that inject the named defect.
         if now < self.inherited_until && !seeded_bug!("inherited_lease_ignored") {
             return Some(self.inherited_until);
         }

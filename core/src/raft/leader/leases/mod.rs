@@ -125,7 +125,6 @@ impl<C: GroupTypeConfig> ReadLeases<C> {
         let (last_log_id, last_membership_index) = self.log.last_entry_and_membership();
         let last_log_id = last_log_id
             .filter(|it| it.leader_id.term == lease.term && it.index >= lease.start_index)?;
-        // `seeded_bug!` is false except in test builds that inject the named defect.
         let has_same_members =
             last_membership_index <= lease.start_index || seeded_bug!("lease_outlives_members");
         (has_same_members && self.now() < expires_at).then_some((lease, last_log_id.index))

@@ -32,7 +32,6 @@ fn fill_memtables(db: &Db, name: &str, count: usize) {
         for number in 0..2i64 {
             records.insert((format!("{number}-{memtable}"), doc! { "number": number })).unwrap();
         }
-        // `rotate` freezes the memtable, so that it waits for a flush.
         db.rotate(name).unwrap();
     }
     // The flushes then need no further restart point.

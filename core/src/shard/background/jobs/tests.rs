@@ -37,7 +37,6 @@ fn a_simulation_expires_records_and_writes_the_toml_files() {
 fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
     let (_, clock, options) = simulated_setup();
     let stores = MemoryStores::default();
-    // `place` is the object store, and `after` is the age at which a segment moves there.
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
     let db =
@@ -81,7 +80,6 @@ fn a_failed_flush_disables_writes_unless_the_disk_is_full() {
         let db = options.open("/db").unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert(doc! {}).unwrap();
-        // `rotate` starts a new memtable, so that the old one is flushed.
         db.rotate("events").unwrap();
         db.make_restart_point().unwrap();
         disk.fail_at_op(disk.op_count(), fault);

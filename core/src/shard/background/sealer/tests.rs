@@ -72,7 +72,6 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let shard = &db.database().shard;
     shard.wait_for_background_work().unwrap();
     records.insert(("a", doc! {})).unwrap();
-    // `rotate` starts a new memtable, so that the old one must be flushed.
     db.rotate("c").unwrap();
     let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
     shard.sealer.early_sync_queue.lock().insert(collection.id);

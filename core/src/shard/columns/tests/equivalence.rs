@@ -266,7 +266,6 @@ pub(super) fn query_results(records: &Collection, seed: u64) -> Vec<(String, Res
         .map(|all| all.iter().map(Document::to_json).collect::<Vec<_>>());
     let type_mismatch_counts = || {
         let warnings = crate::QueryWarnings::default();
-        // `tallying` counts the records whose values the query cannot compare.
         find()?.tallying(&warnings).count()?;
         Ok(warnings.take().into_iter().map(|entry| (entry.field, entry.count)).collect::<Vec<_>>())
     };

@@ -32,7 +32,6 @@ fn create_filled_collection(db: &Db, columns: &str) -> Collection {
     let events =
         db.create_collection("e", CollectionOptions::new().set("columns", columns)).unwrap();
     insert_events(&events, 0..RECORD_COUNT).unwrap();
-    // `settle` waits until all records are in blocks and no background work is left.
     db.settle().unwrap();
     events
 }
@@ -261,7 +260,6 @@ fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
         let warnings = crate::QueryWarnings::default();
         let early = crate::Timestamp::from_micros(0);
         let find = events.find(doc! { "$time(at)": { "$lt": early } }).unwrap();
-        // `tallying` collects warnings about the values that the query cannot compare.
         assert_eq!((find.tallying(&warnings).count().unwrap(), warnings.take().len()), (0, 1));
     }
 }

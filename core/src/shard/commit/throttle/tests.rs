@@ -58,7 +58,6 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     for key in ["a", "z"] {
         events.insert((key, doc! {})).unwrap();
     }
-    // `rotate` freezes the memtable, and `settle` waits for all background work, which flushes it to a table.
     db.rotate("events").unwrap();
     db.settle().unwrap();
 

@@ -157,7 +157,6 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
     let dir = db.database().shard.snapshot().by_name("erased").unwrap().collection.dir.clone();
 
     let dropped = db.drop_collection("erased", true).unwrap();
-    // `erased` says that no file of the database contains the documents any more.
     assert!(dropped.erased);
     assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
     let is_table = |path: &PathBuf| {

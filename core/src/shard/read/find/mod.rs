@@ -159,7 +159,6 @@ impl CollectionView {
                 unique: index.is_unique && !self.is_historical && !self.shows_all_revisions,
                 sparse: index.is_sparse,
                 has_arrays,
-                // An overflow is a record with more values than the index can take.
                 has_oversized_values: has_arrays && index.has_oversized_values(self.end_seq)?,
                 entry_count: index.tables.load().entry_count(),
             });
@@ -257,7 +256,7 @@ fn record_index_use(index: Option<&SecondaryIndex>) {
 
 #[allow(clippy::large_enum_variant, reason = "a query has only one")]
 enum ResultSource {
-    // The matches come in order. `skip_through` has the sort key of the cursor, up to which they are skipped.
+    // The matches come in order.
     Direct { matches: MatchIter, skip_through: Option<(Sort, Vec<u8>)> },
     Sorted(SortedRecords),
 }

@@ -20,7 +20,6 @@ pub(super) fn adjust_order_for_revisions(plan: &mut QueryPlan, sort: &Sort) {
     }
     let is_one_key = matches!(&plan.access, QueryAccessPath::Keys { keys } if keys.len() == 1);
     let revision_order = match sort.fields() {
-        // A `Target` is what a query sorts by: a field of the document, or the key, position or revision.
         [first, rest @ ..] if first.target == Target::Key => Some(rest),
         sort_fields => Some(sort_fields).filter(|sort_fields| is_one_key || sort_fields.is_empty()),
     };

@@ -28,7 +28,6 @@ impl<'a> PathValues<'a> {
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {
-        // The routes are the interpretations of the path: as written, and without its backslash escapes.
         let found = path.routes().find_map(|route| PathValues::follow_route(object, route));
         found.map_or(PathValues::MISSING, |found| found.apply_conversion(path))
     }

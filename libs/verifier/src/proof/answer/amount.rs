@@ -30,7 +30,6 @@ impl Amount {
         }
         let mut buffer = NumberBuffer::default();
         let decimal = Decimal::from_value(value, &mut buffer)?;
-        // `decimal.first` is the power of ten of the first significant digit.
         if decimal.precision() > DIGITS_MAX || decimal.first >= DECIMAL_PLACES {
             return None;
         }

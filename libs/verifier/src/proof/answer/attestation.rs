@@ -1,6 +1,6 @@
-//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It
-//! names the statement's leaf and the root of the leaves that it covers. So it holds in each log that has
-//! both, and in no other one. An *answer* is a completeness proof, and a `Claim` is what its head proves.
+//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It names the
+//! statement's leaf and the root of the leaves that it covers. So it holds in each log that has both, and in no other
+//! one.
 
 use std::fmt;
 
@@ -28,7 +28,6 @@ pub struct AuditedCommitment {
 impl AuditedCommitment {
     /// Whether this covers the map of an answer.
     pub fn vouches_for(&self, claim: &Claim) -> bool {
-        // `claim.statement` is the map commitment that the proof uses, and `claim.map` the position of its map.
         AuditedCommitment { map: None, ..*self } == claim.statement
             && self.map.is_none_or(|it| it == claim.map)
     }

@@ -1,9 +1,5 @@
-//! The caveats of a completeness proof (an *answer*): soft-deleted ("ended") records, values of other types,
-//! erased records, and gaps of a followed table. `question` is the proven query, and `facts` is what the
-//! log states about the collection.
-//!
-//! `Assessment::add_notice` adds a warning to the verdict, and `Assessment::add_caveat` a mere note.
-//! `CheckStatus::Open` means neither proven nor refuted.
+//! The caveats of a completeness proof (an *answer*): soft-deleted ("ended") records, values of other types, erased
+//! records, and gaps of a followed table.
 
 use super::followed::CoverageWarning;
 use super::{Claim, Form};
@@ -14,7 +10,7 @@ use crate::proof::{Assessment, CheckStatus, integrity_error};
 impl Claim {
     /// Refuses an answer that its facts contradict, or that counts soft-deleted records.
     pub(super) fn check_log_facts(&self) -> Result<()> {
-        // `expired` has the number of expired records and their latest commit time. `erased` includes them.
+        // The erased records include the expired ones.
         if self.facts.expired.is_some_and(|(records, _)| records > self.erased) {
             return Err(integrity_error(
                 "more records have expired than the statement counts as erased",
@@ -35,7 +31,7 @@ impl Claim {
     /// reached.
     pub fn complete_until_us(&self) -> Option<i64> {
         let followed_until = match &self.facts.coverage {
-            // `since` is the end of the table's first copy. The result is complete for no time while that copy runs.
+            // While the table's first copy runs, the result is complete for no time.
             Some(coverage) => Some(coverage.since.and(coverage.until)?),
             None => self.facts.followed_until,
         };
@@ -44,7 +40,6 @@ impl Claim {
 
     fn assess_coverage(&self, assessment: &mut Assessment) {
         // The copy after a gap makes the newest state right again.
-        // `Form` is the kind of the query. `History` asks for all revisions, and `Totals` for a count and a sum.
         let covers_past_state =
             self.question.form == Form::History || self.question.as_of_seq.is_some();
         let commitment_time = Timestamp::from_micros(self.time_us);
@@ -74,7 +69,6 @@ impl Claim {
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
-        // `ended_before` has the fields that marked soft-deleted records under earlier settings.
         for field in
             self.facts.ended_before.iter().filter(|it| self.question.counts_soft_deleted(it))
         {

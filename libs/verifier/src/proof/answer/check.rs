@@ -190,7 +190,6 @@ impl AnswerOptions<'_> {
     /// Refuses the answer to another query.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
         let claim = &checker.claim;
-        // `kinds` says which types of values each field of the map has.
         let StatedMap { definition, kinds, .. } = &checker.map;
         let ProvenQuery { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
@@ -296,7 +295,6 @@ impl Checker {
         // Prove the leaves, and find the one statement among them.
         let (leaves, covered_root) = signed_tree.verify_leaves(&head.leaves, &head.path)?;
         let mut non_header_leaves = leaves.iter().zip(&head.leaves).filter(|(leaf, disclosed)| {
-            // An opening is the salt and the body of a leaf.
             leaf.kind != LeafKind::BlockHeader || disclosed.opening.is_some()
         });
         let (Some((leaf, disclosed)), None) = (non_header_leaves.next(), non_header_leaves.next())
@@ -432,7 +430,6 @@ impl Checker {
         )?;
         if let Some(ExpectedEntry { bound, .. }) = &self.expected_entry {
             // Older revisions of a key may be skipped, but a newer one must not.
-            // `by` is 0 for a record. In a tombstone, it is the position of the superseding revision.
             let entry = Entry { value: &bound.bytes, seq: bound.seq, by: 0 };
             self.is_expected_entry_missing |=
                 (&page.from..&page.to).contains(&bound) && entries.binary_search(&entry).is_err();

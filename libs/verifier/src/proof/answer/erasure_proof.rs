@@ -44,7 +44,6 @@ pub(crate) fn verify_erasure_line(
     let mut decoder = Decoder::new(&line.signature);
     let disclosed_leaves = read_list(&mut decoder, read_leaf).map_err(|_| invalid_error())?;
     let path = read_hashes(&mut decoder).map_err(|_| invalid_error())?;
-    // An opening is the salt and the body of a leaf.
     let [ShownLeaf { opening: Some(opening), .. }] = &disclosed_leaves[..] else {
         return Err(invalid_error());
     };

@@ -1,7 +1,4 @@
 //! Compares a completeness proof (an *answer*) with a receipt that the reader has kept.
-//!
-//! `Assessment::add_required` adds a finding that decides the verdict, and `Assessment::add_notice` a warning.
-//! `CheckStatus::Open` means neither proven nor refuted.
 
 use super::{Claim, FoundRecord};
 use crate::error::{Code, Error, Reason, Result};
@@ -66,7 +63,6 @@ impl ExpectedReceipt<'_> {
         {
             return Err(self.contradiction_error(&format!("both have {} entries", receipt.size)));
         }
-        // `number` is the log generation.
         if receipt_log.name == proof_log.name && receipt_log.number > proof_log.number {
             let detail = format!(
                 "the completeness proof is of {proof_log}, which {receipt_log}, the log of the receipt, has replaced; request a new one"
@@ -95,7 +91,6 @@ impl ExpectedReceipt<'_> {
             let seq = record.leaf.seq;
             let other_revision = record.leaf.revision.unwrap_or(1);
             if record.leaf == *leaf {
-                // The error of `content` has the position and the reason of the record's erasure.
                 return Ok(record
                     .content
                     .as_ref()
@@ -114,7 +109,6 @@ impl ExpectedReceipt<'_> {
             later_revision_seq =
                 later_revision_seq.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
         }
-        // `question` is the query that the proof answers.
         let is_in_scope = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
         Ok(superseded_by
             .filter(is_in_scope)
@@ -138,7 +132,6 @@ impl ExpectedReceipt<'_> {
              collection was dropped and created again",
             self.receipt.leaf.seq
         );
-        // `separates` is true if the reader's key file accepts the two logs as different histories.
         match self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
             true => Error::new(Code::Unverified, detail),
             false => Error::because(Reason::OtherHistory, detail),

@@ -101,8 +101,6 @@ impl Gap {
     /// Adds the gap to a verdict. It is a warning if it is relevant to the result.
     pub fn assess(&self, assessment: &mut Assessment, is_relevant: bool) {
         let text = format!("the collection has {self}");
-        // `add_notice` adds a warning, and `add_caveat` a mere note. `CheckStatus::Open` means neither proven nor
-        // refuted.
         match is_relevant {
             true => assessment.add_notice("completeness", CheckStatus::Open, text),
             false => assessment.add_caveat("coverage", CheckStatus::Open, text),

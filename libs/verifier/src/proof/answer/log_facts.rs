@@ -133,7 +133,6 @@ impl LogFacts {
         if LogFacts::line(&disclosed_leaves, &path) != *line {
             return Err(malformed_error());
         }
-        // The first part of the result has the decoded leaves. An opening is the salt and the body of a leaf.
         match (&log.verify_leaves(&disclosed_leaves, &path)?.0[..], &disclosed_leaves[0].opening) {
             ([leaf], Some(opening)) if leaf.seq < statement_end => {
                 LogFacts::from_leaf(leaf.kind, &opening.body.clone().into())

@@ -1,9 +1,8 @@
 //! Checks the content of one page of a completeness proof: its entries against the root of the map, and its
 //! records against the checkpoint.
 //!
-//! A map consists of *runs*, each with the entries of a range of leaves in a Merkle tree of its own. For each
-//! run, a page shows the entries between its bounds and one neighbour on each side. `Content::Cut` discloses
-//! only a prefix of a value, and `RunningTotals::Open` the count and sum up to an entry.
+//! A map consists of *runs*, each with the entries of a range of leaves in a Merkle tree of its own. For each run, a
+//! page shows the entries between its bounds and one neighbour on each side.
 
 use std::ops::Range;
 
@@ -54,7 +53,6 @@ pub fn results<'a>(
     for entry in entries.iter().filter(|entry| entry.seq <= last_seq && entry.by <= last_seq) {
         let previous = live_entries.last().filter(|previous| previous.value == entry.value);
         if entry.by > 0 {
-            // `is_key_map` is true for the map of the keys, and false for that of an index.
             if definition.is_key_map() || previous.is_none_or(|previous| previous.seq != entry.seq)
             {
                 return Err(integrity_error(format!(
@@ -110,8 +108,6 @@ pub(super) fn check_runs<'p>(
         {
             return Err(integrity_error("an entry is not inside the window"));
         }
-        // `running` has the count and the sum of the run up to this entry. `form` says whether the query asks for
-        // records or for totals.
         match (form, lower.running, inside_entries.last().map(|last| last.running)) {
             (Form::Totals, RunningTotals::Open(_, before), Some(RunningTotals::Open(_, after))) => {
                 totals = totals.plus(after.minus(before));
@@ -129,7 +125,6 @@ pub(super) fn check_runs<'p>(
 
 /// The root of the tree that the entries and the path of a run lead to.
 fn run_root(run: &ShownRun, form: Form, is_key_map: bool) -> Result<Hash> {
-    // `below` is the position of the lower neighbour, and `inside` the number of entries between the bounds.
     let last_inside_position =
         run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
     let last_inside_position =
@@ -140,8 +135,7 @@ fn run_root(run: &ShownRun, form: Form, is_key_map: bool) -> Result<Hash> {
     }
     let mut leaves = Vec::with_capacity(run.entries.len());
     for (position, entry) in ShownRun::positions(run.below, run.inside, form).zip(&run.entries) {
-        // A value is hashed byte by byte from its end, so that a prefix can be disclosed. `blind` is a secret salt,
-        // and `by` the position of the superseding revision.
+        // A value is hashed byte by byte from its end, so that a prefix can be disclosed.
         let value_chain_hash = match &entry.content {
             Content::Whole { value, seq, by, blind } if !value.is_empty() => {
                 hashes::chain(value, hash(&hashes::chain_end(blind, *seq, *by)))

@@ -7,10 +7,6 @@
 //!
 //! The form in this file is for pages. It has no documents, because receipts carry them. For a record without
 //! a receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
-//!
-//! In a verdict, `Assessment::add_required` adds a finding that decides it, `Assessment::demand` such a finding
-//! that is not proven, `Assessment::add_notice` a warning, and `Assessment::add_caveat` a mere note.
-//! `CheckStatus::Open` means neither proven nor refuted.
 
 mod accumulator;
 pub mod stream;
@@ -186,7 +182,6 @@ pub fn check_period(
     check_origin(checkpoint, options.log).map_err(checkpoint_error)?;
     let period = Period::of(&header, checkpoint).map_err(|error| part_error("period", error))?;
     period.check_matches_query(options)?;
-    // `expect` is a checked receipt whose record the period must contain.
     options
         .expect
         .into_iter()

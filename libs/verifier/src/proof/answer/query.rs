@@ -113,7 +113,6 @@ impl ProvenQuery {
         filtered_fields.count() == filter.len()
             && match self.form {
                 Form::Records => true,
-                // `is_key_map` is true for the map of the records' keys.
                 Form::History => definition.is_key_map(),
                 Form::Totals => !definition.is_key_map(),
             }

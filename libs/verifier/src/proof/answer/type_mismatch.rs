@@ -3,9 +3,6 @@
 //! The map commitment (the *statement*) proves that a field has text or certain numbers, and a page shows the
 //! types of the entries next to its range. The server names all others in a signature line of the checkpoint.
 //! This line has no proof, and can only add warnings.
-//!
-//! A *map* is a sorted index from which completeness proofs are made, and `StatedMap` is its description in
-//! the statement. A `Claim` is what such a proof states, and its `question` is the query.
 
 use super::log_facts::signature_line_key_id;
 use super::{Claim, Content, Page, ProvenQuery, StatedMap, ValueKinds};
@@ -60,7 +57,6 @@ impl ProvenQuery {
         if map.definition.is_key_map() {
             return Ok(None);
         }
-        // The window is the range of the map's entries that the query selects.
         let window = self.window(&map.definition, &map.kinds)?;
         let mut signature = Vec::new();
         for (field_index, prefix, operand_type) in self.typed_operands(&window.start.bytes) {
@@ -99,7 +95,6 @@ impl Claim {
         let boundary_entries =
             page.runs.iter().flat_map(|run| [run.entries.first(), run.entries.last()]);
         let neighbours = boundary_entries.flatten().map(|entry| match &entry.content {
-            // `Content::Cut` has only a prefix of the value.
             Content::Whole { value: bytes, .. } | Content::Cut { bytes, .. } => bytes,
         });
         for (field_index, prefix, operand_type) in self.question.typed_operands(&page.from.bytes) {
@@ -108,7 +103,6 @@ impl Claim {
             else {
                 break;
             };
-            // `ValueKinds::TIME_NUMBER` is a number that can be a time since 1970.
             let from_statement =
                 [(ValueKinds::TEXT, tag::STRING), (ValueKinds::TIME_NUMBER, tag::NUMBER)];
             let from_statement =

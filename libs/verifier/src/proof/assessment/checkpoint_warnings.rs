@@ -9,25 +9,21 @@ impl Assessment {
     /// its line `until`. A witness excludes this, and so does a kept checkpoint that covers these leaves. The caller
     /// reports an invalid note.
     pub fn warn_if_signers_revoked(&mut self, keys: &VerifierKeys, note: &str) {
-        // `until` is the size after which a key is revoked.
         if keys.iter().all(|key| key.until().is_none()) {
             return;
         }
         let Ok(verified) = VerifiedCheckpoint::verify(note, keys) else { return };
         let Checkpoint { origin, size, .. } = verified.checkpoint();
-        // `logs` returns the keys that may sign this origin.
         let has_current_key_signed = keys
             .logs(origin)
             .iter()
             .any(|key| key.until().is_none() && verified.log_key_ids().contains(&key.id()));
-        // `checkpoint_for` returns the checkpoint of this log that the reader keeps with the keys.
         let is_pinned = keys.checkpoint_for(origin).is_some_and(|it| it.checkpoint.size >= *size);
         if !has_current_key_signed && !is_pinned && verified.witnesses().is_empty() {
             let text = format!(
                 "only a revoked key has signed {origin}, so a thief of this key can have written it; the current key \
                  signs this log after its next write"
             );
-            // This adds a warning. `CheckStatus::Open` means neither proven nor refuted.
             self.add_notice("revocation", CheckStatus::Open, text);
         }
     }
@@ -46,7 +42,6 @@ impl Assessment {
             }
             _ => return,
         };
-        // `separates` is true if the key file accepts this log as another history than the first one of its name.
         if !keys.separates(LogName { number: 1, ..log }, log) {
             let text = format!(
                 "further records can be in an earlier log, because this one replaces {earlier_log_text}"

@@ -42,7 +42,6 @@ impl Rank {
 
     /// `None` for a part of the footnote.
     fn from_requirement(requirement: &Requirement) -> Option<Rank> {
-        // `Open` is neither proven nor refuted. `Claimed` is stated by the server, and not checked here.
         match requirement.standing {
             CheckStatus::Failed => Some(Rank::Failed),
             CheckStatus::Open | CheckStatus::Claimed if requirement.is_required => {

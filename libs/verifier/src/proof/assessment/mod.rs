@@ -13,9 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Reason, Result};
 
-// A `Line` is all that a verdict says about one topic. Its `Rank` orders the lines by severity.
 pub use display::{Line, Rank, count_with_noun};
-// The `Reader` is the person or program that checks a file. `relation` words how its checkpoint compares.
 pub use reader::{PresentedCheckpoint, Reader, relation, require_collection};
 pub use verified_history::{HistoryMatch, VerifiedHistory};
 

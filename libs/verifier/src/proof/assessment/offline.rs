@@ -1,9 +1,5 @@
 //! Assesses receipts and completeness proofs (*answers*). They are verified without the reader's requirements
 //! first, so that an invalid file is an error, and a valid one has an [`Assessment`] of what is still open.
-//!
-//! `Assessment::add_required` adds a finding that decides the verdict, `Assessment::add_notice` a warning, and
-//! `Assessment::add_caveat` a mere note. `CheckStatus::Open` means neither proven nor refuted, and
-//! `CheckStatus::Claimed` that only the server says so.
 
 use super::{Assessment, CheckStatus, FUTURE_US_MAX, PresentedCheckpoint, Reader};
 use crate::document::Timestamp;
@@ -135,10 +131,8 @@ impl Reader<'_> {
             let held_size = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
             // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the
             // present.
-            // `lists_as_earlier_state` means that the reader's file lists the checkpoint as an earlier state of its own ones.
             let is_pinned = self.keys.lists_as_earlier_state(&verdict.checkpoint)
                 || self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
-            // `memory` is the history that the reader has verified earlier.
             let allows_older = (self.memory.is_some()
                 || is_pinned && verdict.checkpoint.size < held_size)
                 && options.log.since.or(options.log.key).is_none()
@@ -174,7 +168,6 @@ impl Reader<'_> {
         if let Some(replacement) = &verdict.replaces {
             let log = LogName::of(&verdict.checkpoint.origin);
             let cause = replacement.description_for_reader();
-            // `Created` is a log that began empty. The others continue a restored or recovered state, or do not say.
             if !matches!(replacement, Replacement::Created { .. }) {
                 // The warning takes the place of the note about the restore.
                 assessment.requirements.retain(|it| it.text != cause);
@@ -216,12 +209,10 @@ impl Reader<'_> {
         if self.assess_time(assessment, until_us) {
             period.assess(assessment);
         }
-        // `began_us` is the time of the log's first leaf, if the period begins before it.
         if let Some((began_us, replacement)) = period.began_us.zip(verdict.replaces.as_ref()) {
             let log = LogName::of(&verdict.checkpoint.origin);
             assessment.assess_period_before_log(log, replacement, Timestamp::from_micros(began_us));
         }
-        // `cut_us` is the time of the first restore or recovery that has cut the log in the period.
         if let Some(time) = period.cut_us.map(Timestamp::from_micros) {
             let text = format!(
                 "the collection was restored or recovered at {time}, so records of the period can be lost"

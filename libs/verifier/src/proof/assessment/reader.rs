@@ -1,8 +1,5 @@
 //! The requirements that follow from what the reader brings: keys, witnesses, checkpoints and the name of a
 //! log.
-//!
-//! `Assessment::add_required` adds a finding that decides the verdict, `Assessment::add_notice` a warning, and
-//! `Assessment::add_caveat` a mere note. `CheckStatus::Open` means neither proven nor refuted.
 
 use std::collections::BTreeSet;
 
@@ -76,7 +73,6 @@ impl<'a> Reader<'a> {
         let log = LogName::of(origin);
         require_collection(self.collection, log.collection())?;
         let replaced_log = options.origin.map(LogName::of);
-        // The `number` of a log is its generation.
         let replaced_log = replaced_log.filter(|it| it.name == log.name && it.number < log.number);
         if replaced_log.is_none() {
             check_origin(presented.checkpoint, options).map_err(|error| {
@@ -189,7 +185,7 @@ impl<'a> Reader<'a> {
         // Compare with the history that the reader has verified.
         let mut advice = None;
         if let Some(memory) = self.memory {
-            // `recall` compares the checkpoint with that history. Its flag says that nothing else connects the two.
+            // The flag says that nothing else connects the checkpoint with that history.
             match memory.recall(presented.checkpoint, !is_connected && !is_contained)? {
                 HistoryMatch::Same => is_contained = true,
                 HistoryMatch::Continues if since.is_none() => {

@@ -16,7 +16,6 @@ impl VerifierKeys {
         let path = path.as_ref();
         let file = match std::fs::File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Self::of_file(path, None),
-            // `during` converts an I/O error, and adds the operation and the path to it.
             result => result.during("open", path)?,
         };
         let size = file.metadata().during("read", path)?.len();

@@ -165,7 +165,6 @@ impl VerifierKeys {
     }
 
     /// Whether the owner of these keys has accepted that two logs of one name are different histories.
-    /// A `LogName` is an origin, split into its name and its `number`, which is the log generation.
     pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
         self.acceptances.iter().any(|acceptance| acceptance.separates_histories(one, other))
     }

@@ -89,7 +89,6 @@ fn a_receipt_of_a_leaf_names_its_log_its_record_and_its_key() {
         receipt.verify_leaf(leaf, ORDERS_ORIGIN, &shop_verifier_keys()).unwrap(),
         log.checkpoint(9).root
     );
-    // `kid` is the COSE header with the id of the signing key.
     assert_eq!(receipt.headers.kid, Some(shop_cose_key().verifier().id().to_be_bytes().to_vec()));
     assert_eq!(CoseReceipt::decode(&receipt.encode()).unwrap(), receipt);
     assert!(is_integrity_violation(receipt.verify_leaf(
@@ -142,7 +141,6 @@ fn a_genuine_receipt_rewritten_to_another_size_and_index_is_refused() {
     let rewritten = CoseReceipt::decode(&rewritten.encode()).unwrap();
     let keys = shop_verifier_keys();
     // The COSE receipt alone cannot detect this, because the signature covers only the root.
-    // `keys.cose` returns the keys that may sign COSE receipts of this origin.
     rewritten.verify_entry(&log.leaves[2], &keys.cose(ORDERS_ORIGIN)).unwrap();
     // The leaf contains its index, so the change is detected.
     genuine.verify_leaf(&log.leaves[2], ORDERS_ORIGIN, &keys).unwrap();

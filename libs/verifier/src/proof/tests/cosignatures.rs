@@ -112,7 +112,6 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
     assert_eq!(VerifierKey::parse(&text).unwrap(), key);
     let key_file =
         VerifierKeys::parse(&format!("{}\n{text} until 40\n", fixture::LOG_VERIFIER_KEY)).unwrap();
-    // `skipped` lists keys of unsupported types, and `until` is the largest size that a revoked key may sign.
     assert!(key_file.skipped().is_empty());
     assert_eq!(key_file.witnesses().map(VerifierKey::until).collect::<Vec<_>>(), [Some(40)]);
     assert!(VerifierKey::parse(&text.replace("dcccf9ec", "dcccf9ed")).is_err());

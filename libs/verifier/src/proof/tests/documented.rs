@@ -38,7 +38,6 @@ fn documented_example() -> (SigningKey, SigningKey, Receipt, CoseReceipt) {
     let note = Checkpoint::new(ORIGIN, 5, root).unwrap().sign(&[&log_key]).unwrap().to_string();
     let proof = TlogProof::new(3, path.clone(), note).unwrap();
     let mut receipt = Receipt::new(leaf, &proof);
-    // The opening is the salt and the body from which the leaf's commitment was computed.
     receipt.opening = Some(Opening { salt, body });
     let claims = CoseClaims { issuer: ORIGIN.to_owned(), subject: "e-1".to_owned() };
     let proof = CoseProof::Inclusion { size: 5, index: 3, path };

@@ -143,10 +143,8 @@ fn a_file_holds_newer_and_older_keys_comments_and_revocations() {
     let text =
         format!("# keys of d\n\n  {new}  \r\n{old} until 40\n{}\n", fixture::WITNESS_VERIFIER_KEY);
     let keys = VerifierKeys::parse(&text).unwrap();
-    // `until` is the largest checkpoint size for which a revoked key is trusted, and `None` for other keys.
     let revocation_sizes: Vec<Option<u64>> = keys.iter().map(VerifierKey::until).collect();
     assert_eq!(revocation_sizes, [None, Some(40), None]);
-    // `logs` and `cose` return the keys that may sign checkpoints and COSE receipts of an origin.
     assert_eq!(keys.logs("d/c").len(), 2);
     assert_eq!(keys.logs("e/c").len(), 0);
     assert_eq!((keys.cose("d/c").len(), keys.witnesses().count()), (0, 1));

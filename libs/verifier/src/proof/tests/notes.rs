@@ -32,7 +32,7 @@ fn the_example_of_the_specification_verifies() {
     let key = VerifierKey::parse(EXAMPLE_KEY).unwrap();
     assert_eq!(key.to_string(), EXAMPLE_KEY);
     let signers = note.signers(std::slice::from_ref(&key)).unwrap();
-    // `key` is an index into the given keys. Only the signature of a witness has a time.
+    // Only the signature of a witness has a time.
     assert_eq!((signers.len(), signers[0].key, signers[0].time_s), (1, 0, None));
     let changed = EXAMPLE_NOTE.replace("message", "massage");
     assert!(is_integrity_violation(Note::parse(&changed).unwrap().signers(&[key])));

@@ -41,7 +41,6 @@ fn leaf_hashes(tree: &ReferenceTree, size: usize) -> Vec<Hash> {
 fn all_ranges_of_all_sizes_to_70_have_the_proof_of_the_definition() {
     let tree = ReferenceTree::with_numbered_leaves(70);
     let hashes = leaf_hashes(&tree, 70);
-    // `sample_of_cases` yields every element in a soak, and one in four otherwise.
     for size in (1..=20).chain(sample_of_cases(4, 21..=70)) {
         let root = tree.root(size);
         for (first, end) in

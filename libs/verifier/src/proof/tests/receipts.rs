@@ -21,7 +21,6 @@ fn strict_options(trusted_note: &str) -> CheckOptions<'_> {
         origin: Some(ORDERS_ORIGIN),
         key: Some("k-6"),
         witnesses_min: 1,
-        // `known` is a checkpoint whose signatures need not be verified again.
         known: None,
     }
 }
@@ -65,7 +64,6 @@ fn a_receipt_of_two_parts_proves_the_record_and_reports_the_missing_parts() {
     // Without a key for COSE receipts, the path is checked but not the signature.
     let full = log.receipt(6, LOG_SIZE, TRUSTED_SIZE).encode();
     let verdict = check(&full, &keys, CheckOptions::default()).unwrap();
-    // `PathHolds` means that the Merkle path leads to the root of the checkpoint.
     assert_eq!(verdict.cose, CoseStatus::PathHolds);
 }
 
@@ -76,7 +74,6 @@ fn one_flipped_bit_in_any_byte_of_a_receipt_is_refused() {
     let trusted_note = log.signed_note(TRUSTED_SIZE);
     let keys = shop_verifier_keys();
     for bytes in [receipt.encode(), receipt.to_json().into_bytes()] {
-        // `sample_of_cases` yields every element in a soak, and one in three otherwise.
         for offset in sample_of_cases(3, 0..bytes.len()) {
             let mut mutated_bytes = bytes.clone();
             mutated_bytes[offset] ^= 1 << (offset % 8);
@@ -121,7 +118,6 @@ fn a_part_of_another_record_log_or_size_is_refused_by_name() {
         ("proof", &|receipt| receipt.proof.clear()),
         ("checkpoint", &|receipt| receipt.proof = receipt.proof.replace("\n23\n", "\n24\n")),
         ("block", &|receipt| receipt.proof = receipt.proof.replace("\u{2014} w", "\u{2014} v")),
-        // The opening is the salt and the document, which open the commitment in the leaf.
         ("body", &|receipt| receipt.opening = other_record_receipt.opening.clone()),
         ("body", &|receipt| receipt.opening.as_mut().unwrap().salt[0] ^= 1),
         ("cose", &|receipt| receipt.cose = other_record_receipt.cose.clone()),

@@ -92,7 +92,6 @@ fn a_log_of_70_000_leaves_has_the_files_of_another_implementation() {
     assert_eq!(paths(tile_files(0)).len() + paths(bundle_files(0)).len(), 0);
     let first_file_of_largest_log = tile_files(u64::MAX).take(1).next().unwrap();
     assert_eq!(first_file_of_largest_log.to_string(), "tile/0/000");
-    // `hash_file_bytes` is the length of the file.
     assert_eq!(first_file_of_largest_log.hash_file_bytes(), 8192);
 }
 

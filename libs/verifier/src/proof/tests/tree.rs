@@ -25,7 +25,6 @@ impl HashSource for Tiles {
 fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_one() {
     let reference = ReferenceTree::with_numbered_leaves(256);
     let leaf_hashes: Vec<Hash> = reference.leaves.iter().map(|leaf| hash_leaf(leaf)).collect();
-    // `sample_of_cases` yields every element in a soak, and one in four otherwise.
     for size in (1..=64).chain(sample_of_cases(4, 65..=256)) {
         let root = reference.root(size);
         assert_eq!(root_at(&reference, size as u64).unwrap(), root);

@@ -1,7 +1,4 @@
 //! What the history of a followed table covers. Reads and proofs derive their warnings from this one value.
-//!
-//! `Assessment::add_notice` adds a warning to a verdict, and `Assessment::add_caveat` a mere note.
-//! `CheckStatus::Open` means neither proven nor refuted.
 
 use super::Gap;
 use crate::document::{Object, Timestamp, Value};

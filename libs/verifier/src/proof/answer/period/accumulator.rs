@@ -242,8 +242,6 @@ impl PeriodAccumulator {
             self.gaps.clone_from(&coverage.gaps);
         }
         self.gaps.retain(|gap| gap.overlaps(first, last));
-        // `began_us` is the time of the log's first leaf, and `cut_us` that of a restore or a recovery in the period.
-        // `earlier` would have the documents that the first changes of a followed table replace.
         Ok(Period {
             question: self.query,
             seqs: self.seqs,

@@ -206,7 +206,6 @@ impl StreamCheck {
     /// left to a [`Reader`](crate::proof::Reader).
     pub fn new(frame: &[u8], keys: &VerifierKeys) -> Result<StreamCheck> {
         let head = decode(frame)?;
-        // `question` is the query that the file answers.
         let is_full_history =
             head.question.form == Form::History && head.question.as_of_seq.is_none();
         if !is_full_history || !head.leaves.is_empty() || !head.path.is_empty() {
@@ -296,7 +295,6 @@ impl StreamCheck {
             collection: collection_of(&checkpoint.origin).to_owned(),
             checkpoint: checkpoint.clone(),
             witnesses: self.verified_checkpoint.witnesses().to_vec(),
-            // `replaces` describes the earlier log that this one replaces after a restore or a recovery.
             replaces: Replacement::from_note(&self.head.checkpoint, checkpoint)?,
         })
     }
