@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Error, Result};
-use crate::proof::answer::{AnswerOptions, Form};
+use crate::proof::answer::{AnswerOptions, ResultForm};
 use crate::proof::{Reader, VerifierKeys};
 
 /// The texts in the fields of the page. Each can be empty.
@@ -81,7 +81,7 @@ impl Requirements {
 
     /// The result that must be complete, if any. The page shows whether it has records or totals.
     pub fn expected_query(&self) -> Option<AnswerOptions<'_>> {
-        let form = self.is_period.then_some(Form::History);
+        let form = self.is_period.then_some(ResultForm::History);
         self.filter.as_ref().map(|it| AnswerOptions {
             filter: Some(it),
             form,

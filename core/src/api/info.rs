@@ -9,7 +9,7 @@ use crate::database::archive::ArchiveInfo;
 use crate::database::schema_and_indexes::{IndexProgress, index_build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 use crate::proof::{BlockHeader, Hash};
 use crate::query::{EventTime, Warning};
 use crate::shard::derived_files::maps::schedule::MapProgress;
@@ -97,7 +97,7 @@ pub struct MapInfo {
 
 impl MapInfo {
     fn list(view: &CollectionView) -> Vec<MapInfo> {
-        let to_map_info = |map: &Definition| {
+        let to_map_info = |map: &MapDefinition| {
             let MapProgress { built_fraction, bytes, last_error: problem } =
                 view.collection.map_progress(map);
             // The key map has no fields, and is shown as `$key`.

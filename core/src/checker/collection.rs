@@ -22,7 +22,7 @@ use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{CheckStatus, LeafKind, LogName, Removals, verify_consistency};
 use crate::text::hex;
 use crate::verify::evidence::VerifiedClaim;
-use crate::verify::maps::{AuditedLog, MapCheck};
+use crate::verify::maps::{AuditedLog, MapCheck, MapCheckInputs};
 use crate::verify::retention_audit::LogSummary;
 use crate::verify::scratch_folder::with_scratch_dir;
 use crate::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
@@ -321,15 +321,18 @@ impl LogChecker<'_> {
                 may_be_erased_after: &|end| {
                     erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
                 },
-                leaf_count_and_bytes: (size, summary.document_bytes),
+                leaf_count: size,
+                document_bytes: summary.document_bytes,
+                is_intact: true,
+            };
+            let inputs = MapCheckInputs {
+                log: &audited_log,
+                host: &self.host,
+                options: self.options,
+                expected_result: Some(proven_result),
             };
             let mut faults = Vec::new();
-            map_check.finish(
-                (&audited_log, &self.host, self.options),
-                (Some(proven_result), true),
-                &mut faults,
-                report,
-            )?;
+            map_check.finish(inputs, &mut faults, report)?;
             report.faults.extend(faults);
             Ok(summary)
         })

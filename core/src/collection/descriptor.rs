@@ -6,7 +6,7 @@ use crate::collection::{CollectionId, CollectionSettings, IndexDescriptor};
 use crate::disk::fields::BinaryField;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 
 /// The lifecycle state of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -389,12 +389,12 @@ impl CollectionDescriptor {
     }
 
     /// The maps that the collection must have: that of its keys, and those of its provable indexes.
-    pub fn map_definitions(&self) -> Result<Vec<Definition>> {
+    pub fn map_definitions(&self) -> Result<Vec<MapDefinition>> {
         if !self.settings.provable || self.status != CollectionStatus::Live {
             return Ok(Vec::new());
         }
-        // The default `Definition` describes the map of the keys.
-        let mut maps = vec![Definition::default()];
+        // The default `MapDefinition` describes the map of the keys.
+        let mut maps = vec![MapDefinition::default()];
         for index in self.indexes.iter().filter(|index| index.is_ready()) {
             let new_map = index.map_definition()?.filter(|map| !maps.contains(map));
             maps.extend(new_map);

@@ -5,7 +5,7 @@
 use crate::collection::descriptor::{malformed_field_error, time_field_us};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 
 /// Options of a new index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,10 +81,10 @@ impl IndexDescriptor {
     }
 
     /// Its map, if it is provable. A map has no directions.
-    pub fn map_definition(&self) -> Result<Option<Definition>> {
+    pub fn map_definition(&self) -> Result<Option<MapDefinition>> {
         let fields: Vec<&str> =
             self.fields.iter().map(|it| it.strip_prefix('-').unwrap_or(it)).collect();
-        self.provable.then(|| Definition::new(&fields, self.sum_field.as_deref())).transpose()
+        self.provable.then(|| MapDefinition::new(&fields, self.sum_field.as_deref())).transpose()
     }
 
     /// The object in a collection's descriptor.

@@ -11,7 +11,7 @@ use crate::error::{Code, Error, Result, Violation};
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
 use crate::proof::LeafKind;
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 use crate::query::IndexFields;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
@@ -60,7 +60,7 @@ fn check_records(
     view: &CollectionView,
     index_name: &str,
     sum_field: Option<&str>,
-    last_check: &mut Option<(CollectionView, Definition)>,
+    last_check: &mut Option<(CollectionView, MapDefinition)>,
 ) -> Result<Option<IndexDescriptor>> {
     let name = &view.descriptor.name;
     let current_index =

@@ -170,7 +170,10 @@ fn expected_revision(
     condition: &PutCondition,
 ) -> Result<Option<u64>> {
     let newest = || -> Result<u64> {
-        Ok(view.collection.newest_revision(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
+        Ok(view
+            .collection
+            .newest_revision(key.as_bytes(), view.end_seq)?
+            .map_or(0, |hit| hit.revision()))
     };
     let precondition_error = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
     let revisions_in_this_log = |known: &[KnownRevision]| -> Vec<u64> {

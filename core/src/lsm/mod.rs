@@ -94,6 +94,13 @@ pub struct TableHit {
     pub seq: u64,
 }
 
+impl TableHit {
+    /// The revision of the record. Only for a hit in a primary table.
+    pub fn revision(self) -> u64 {
+        self.rank
+    }
+}
+
 /// One borrowed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryRef<'a> {

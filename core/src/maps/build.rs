@@ -1,7 +1,7 @@
 //! Builds the sorted run of any range of leaves. It merges the existing runs within this range, and sorted chunks
 //! from the ledger for the rest. Writers and auditors use the same function, so they get the same roots.
 //!
-//! A map has either the keys of the records (`is_key_map`) or the values of some fields. Each run has two
+//! A map has either the keys of the records or the values of some fields. Each run has two
 //! more entries than that, the sentinels at its ends. A *blinded* entry is hashed with a secret that is
 //! derived from the salt of its record, and is removed when the record is erased.
 
@@ -18,7 +18,7 @@ use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::ledger::{Ledger, LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::proof::answer::hashes::{Secret, map_key, map_root};
-use crate::proof::answer::{Definition, StatedMap, ValueKinds};
+use crate::proof::answer::{CommittedMap, MapDefinition, ValueKinds};
 use crate::proof::{LeafKind, Positions, root_at};
 
 /// Limits of a chunk, which is sorted in memory.
@@ -33,7 +33,7 @@ const CANCEL_CHECK_INTERVAL: u64 = 4096;
 pub struct MapRunBuilder<'a> {
     ledger: &'a Ledger,
     folder: &'a RunFolder,
-    definition: &'a Definition,
+    definition: &'a MapDefinition,
     /// The records that the runs leave out.
     erased_positions: &'a Positions,
     cancel: &'a dyn Cancellation,
@@ -57,7 +57,7 @@ impl<'a> MapRunBuilder<'a> {
     pub fn new(
         ledger: &'a Ledger,
         folder: &'a RunFolder,
-        definition: &'a Definition,
+        definition: &'a MapDefinition,
         erased_positions: &'a Positions,
         cancel: &'a dyn Cancellation,
     ) -> Self {
@@ -368,11 +368,11 @@ impl RunChunk<'_> {
 }
 
 /// The map that consists of `runs`, as a map commitment has it.
-pub fn committed_map_from_runs(definition: &Definition, runs: &[Arc<MapRun>]) -> StatedMap {
+pub fn committed_map_from_runs(definition: &MapDefinition, runs: &[Arc<MapRun>]) -> CommittedMap {
     let kinds = |field_index: usize| {
         ValueKinds(runs.iter().fold(0, |all, run| all | run.value_kinds[field_index].0))
     };
-    StatedMap {
+    CommittedMap {
         definition: definition.clone(),
         kinds: (0..definition.fields().len()).map(kinds).collect(),
         ends: runs.iter().map(|run| run.seqs().end).collect(),

@@ -9,7 +9,8 @@ use crate::error::Result;
 use crate::host::cancel::Cancellation;
 use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
 use crate::proof::answer::{
-    Amount, Answer, Bound, Checker, Claim, Definition, Form, FoundRecord, Totals, key_bound,
+    Amount, Answer, Bound, Checker, CompletenessClaim, FoundRecord, MapDefinition, ResultForm,
+    Totals, key_bound,
 };
 use crate::proof::{Checkpoint, LeafKind};
 
@@ -32,7 +33,7 @@ pub struct ProofLedgerDiff {
 #[derive(Debug)]
 pub struct ProvenResult {
     /// Its query and its map commitment.
-    pub claim: Claim,
+    pub claim: CompletenessClaim,
     key_range: Range<Bound>,
     records: Vec<FoundRecord>,
     totals: Option<Totals>,
@@ -79,7 +80,7 @@ impl ProvenResult {
                 continue;
             }
             // A history has all revisions, and the other forms only the newest ones.
-            if let Some(prev_seq) = leaf.prev_seq.filter(|_| query.form != Form::History) {
+            if let Some(prev_seq) = leaf.prev_seq.filter(|_| query.form != ResultForm::History) {
                 amounts_by_matching_seq.remove(&prev_seq);
                 diff.replaced_seqs.extend(proven_seqs.get(&prev_seq));
             }
@@ -177,7 +178,7 @@ fn soft_delete_field(leaf: &StoredLeaf) -> Option<Option<String>> {
 
 /// The position in the map and the amount of a record. `None` if it is erased, or if the map cannot contain it,
 /// which an audit reports.
-fn map_entry(definition: &Definition, leaf: &StoredLeaf) -> Option<(Bound, Amount)> {
+fn map_entry(definition: &MapDefinition, leaf: &StoredLeaf) -> Option<(Bound, Amount)> {
     if definition.is_key_map() {
         let bytes = key_bound(std::str::from_utf8(leaf.key.as_deref()?).ok()?).bytes;
         return Some((Bound { bytes, seq: leaf.seq }, Amount::default()));

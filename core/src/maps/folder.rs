@@ -76,7 +76,8 @@ impl RunFolder {
                 &self.pool,
                 self.collection_id,
                 &self.dir.join(&entry.name),
-                (seqs, erased_count),
+                seqs,
+                erased_count,
             ));
         }
         runs.retain(|run| !run.as_ref().is_err_and(Error::is_not_found));

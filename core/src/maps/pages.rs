@@ -9,7 +9,7 @@ use super::{MapEntryBatch, MapEntryMeta};
 use crate::disk::varint;
 use crate::error::{Error, Result};
 use crate::proof::Hash;
-use crate::proof::answer::{Amount, Bound, Definition, Sum, Totals};
+use crate::proof::answer::{Amount, Bound, MapDefinition, Sum, Totals};
 
 /// The levels of the Merkle tree in one page.
 pub const MERKLE_LEVELS_PER_PAGE: u8 = 4;
@@ -81,10 +81,11 @@ pub fn corrupt_page_error(path: &Path, offset: u64) -> Error {
 pub fn encode_entries(
     batch: &MapEntryBatch,
     range: Range<usize>,
-    (definition, totals_before): (&Definition, Totals),
+    definition: &MapDefinition,
+    totals_before: Totals,
     out: &mut Vec<u8>,
 ) {
-    // The map of the records' keys has no totals. Only maps of fields have.
+    // Only maps of fields have totals.
     if !definition.is_key_map() {
         out.extend(totals_before.count.to_le_bytes());
         out.extend(totals_before.sum.to_bytes());
@@ -113,7 +114,7 @@ pub fn encode_entries(
 /// Replaces `batch` by the entries of a page. Returns the totals before them.
 pub fn decode_entries(
     mut input: &[u8],
-    definition: &Definition,
+    definition: &MapDefinition,
     batch: &mut MapEntryBatch,
 ) -> Option<Totals> {
     let input = &mut input;

@@ -15,8 +15,8 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
 use crate::proof::answer::hashes::{self, hash, secret_of};
 use crate::proof::answer::{
-    Bound, Content, Entry, Form, Page, ProvenQuery, RunningTotals, ShownEntry, ShownLeaf, ShownRun,
-    StatedMap, after, results,
+    Bound, CommittedMap, DisclosedEntry, DisclosedLeaf, DisclosedRun, Entry, EntryContent, Page,
+    ProvenQuery, ResultForm, RunningTotals, after, results,
 };
 use crate::proof::multi::multi_path;
 use crate::proof::{Erasure, Erasures, Hash, NoteSignature, Opening, Positions};
@@ -103,7 +103,7 @@ impl<'a> MergeIterator<'a> {
 /// The signature line of the note that names the types in `runs` which the operands of `query` cannot match.
 pub fn mismatched_types_line(
     query: &ProvenQuery,
-    map: &StatedMap,
+    map: &CommittedMap,
     runs: &[Arc<MapRun>],
 ) -> Result<Option<NoteSignature>> {
     let readers: Vec<MapRunReader<'_>> = runs.iter().map(|run| MapRunReader::new(run)).collect();
@@ -121,7 +121,7 @@ impl MapProver<'_> {
             self.runs.iter().map(|run| MapRunReader::new(run)).collect();
         let mut leaves = PageLeaves::default();
         let window = match self.query.form {
-            Form::Totals => remaining_window.clone(),
+            ResultForm::Totals => remaining_window.clone(),
             _ => self.fill_page(&readers, remaining_window, &mut leaves)?,
         };
         let runs =
@@ -138,7 +138,7 @@ impl MapProver<'_> {
         leaves: &mut PageLeaves,
     ) -> Result<Range<Bound>> {
         let definition = &self.runs[0].footer.definition;
-        let needs_newest_only = definition.is_key_map() && self.query.form == Form::Records;
+        let needs_newest_only = definition.is_key_map() && self.query.form == ResultForm::Records;
         if needs_newest_only && self.query.key().is_some() {
             return self.fill_page_with_newest(readers, &remaining_window.start.bytes, leaves);
         }
@@ -229,7 +229,7 @@ impl MapProver<'_> {
             .ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {seq}")))
     }
 
-    fn prove_run(&self, reader: &MapRunReader<'_>, window: &Range<Bound>) -> Result<ShownRun> {
+    fn prove_run(&self, reader: &MapRunReader<'_>, window: &Range<Bound>) -> Result<DisclosedRun> {
         let footer = &reader.run.footer;
         let form = self.query.form;
         let first = reader.count_entries_below(&window.start)?;
@@ -237,7 +237,7 @@ impl MapProver<'_> {
         let predecessor_position = first.saturating_sub(1);
         let in_window_count = end.saturating_sub(first);
         let positions: Vec<u64> =
-            ShownRun::positions(predecessor_position, in_window_count, form).collect();
+            DisclosedRun::positions(predecessor_position, in_window_count, form).collect();
         let mut entries = Vec::with_capacity(positions.len());
         for position in positions.iter().copied() {
             let (page, index_in_page) = reader.entry(position)?;
@@ -249,26 +249,29 @@ impl MapProver<'_> {
             let prefix_len = match position {
                 _ if position < first => prefix_len_proving_below(value, &window.start),
                 _ if position >= end => prefix_len_proving_at_or_above(value, &window.end),
-                _ if form != Form::Totals => None,
+                _ if form != ResultForm::Totals => None,
                 _ => prefix_len_proving_at_or_above(value, &window.start)
                     .zip(prefix_len_proving_below(value, &window.end))
                     .map(|(a, b)| a.max(b)),
             };
             // Disclose a prefix of the value, and the hash chain of the rest.
             let content = match prefix_len.map(|length| value.split_at(length)) {
-                Some((bytes, rest)) => {
+                Some((prefix, rest)) => {
                     let rest =
                         hashes::chain(rest, hash(&hashes::chain_end(&blinding, seq, replaced_by)));
-                    Content::Cut { bytes: bytes.to_vec(), rest }
+                    EntryContent::Cut { bytes: prefix.to_vec(), rest }
                 }
-                None => {
-                    Content::Whole { value: value.to_vec(), seq, by: replaced_by, blind: blinding }
-                }
+                None => EntryContent::Whole {
+                    value: value.to_vec(),
+                    seq,
+                    by: replaced_by,
+                    blind: blinding,
+                },
             };
             let running_totals = match footer.masks() {
                 None => RunningTotals::Absent,
                 Some(masks)
-                    if form == Form::Totals
+                    if form == ResultForm::Totals
                         && in_window_count > 0
                         && [predecessor_position, end - 1].contains(&position) =>
                 {
@@ -279,10 +282,10 @@ impl MapProver<'_> {
                 }
                 Some(_) => RunningTotals::Hidden(page.running_totals.masked_hashes[index_in_page]),
             };
-            entries.push(ShownEntry { content, running: running_totals });
+            entries.push(DisclosedEntry { content, running: running_totals });
         }
         let path = multi_path(reader, &positions, footer.entry_count)?;
-        Ok(ShownRun {
+        Ok(DisclosedRun {
             count: footer.entry_count,
             below: predecessor_position,
             inside: in_window_count,
@@ -323,7 +326,7 @@ pub fn prove_leaves<'l>(
     ledger: &Ledger,
     leaves: impl Iterator<Item = &'l StoredLeaf>,
     tree_size: u64,
-) -> Result<(Vec<ShownLeaf>, Vec<Hash>)> {
+) -> Result<(Vec<DisclosedLeaf>, Vec<Hash>)> {
     let mut revealed_leaves = Vec::new();
     let mut positions = Vec::new();
     for stored_leaf in leaves {
@@ -335,7 +338,7 @@ pub fn prove_leaves<'l>(
             }
             _ => None,
         };
-        revealed_leaves.push(ShownLeaf { leaf, opening });
+        revealed_leaves.push(DisclosedLeaf { leaf, opening });
         positions.push(stored_leaf.seq);
     }
     match positions.is_empty() {

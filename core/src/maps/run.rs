@@ -15,14 +15,14 @@ use crate::disk::pool::FilePool;
 use crate::disk::{FileAccess, VfsFile, varint};
 use crate::error::{IoResultExt, Result};
 use crate::proof::answer::hashes::{Masks, Secret};
-use crate::proof::answer::{Definition, ValueKinds};
+use crate::proof::answer::{MapDefinition, ValueKinds};
 use crate::proof::{Hash, Positions};
 
 /// The description of a run. It is known before the entries are written.
 #[derive(Clone, Debug)]
 pub struct RunFooter {
     /// Its map.
-    pub definition: Definition,
+    pub definition: MapDefinition,
     /// The secret key of this map. With it, new runs do not need the first leaf, which may be archived.
     pub map_key: Secret,
     /// Its leaves.
@@ -143,7 +143,8 @@ impl MapRun {
         pool: &Arc<FilePool>,
         collection_id: [u8; 16],
         path: &Path,
-        (seqs, erased_count): (Range<u64>, u64),
+        seqs: Range<u64>,
+        erased_count: u64,
     ) -> Result<MapRun> {
         let file = pool.get(path, FileAccess::Read)?;
         run_file_header(collection_id).read_and_check(&*file, path)?;
@@ -189,7 +190,7 @@ fn decode_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootP
     }
     let sum_field = Some(std::str::from_utf8(take_length_prefixed(input)?).ok()?)
         .filter(|sum_field| !sum_field.is_empty());
-    let definition = Definition::new(&fields, sum_field).ok()?;
+    let definition = MapDefinition::new(&fields, sum_field).ok()?;
     let footer = RunFooter {
         definition,
         map_key: take_array(input)?,

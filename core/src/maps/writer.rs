@@ -147,10 +147,10 @@ impl<'f> MapRunWriter<'f> {
         roots.extend((!rest.is_empty()).then(|| merkle_root(rest)));
         for (start, hash) in (0..).step_by(ITEMS_PER_PAGE).zip(roots) {
             let range = start..batch.len().min(start + ITEMS_PER_PAGE);
-            let definition_and_totals = (&self.footer.definition, self.totals);
+            let totals_before = self.totals;
             self.totals = running_totals.totals.get(range.end - 1).copied().unwrap_or_default();
             let file_range = pages::encode_page(&mut self.buffer, self.flushed_bytes, 0, |out| {
-                pages::encode_entries(&batch, range, definition_and_totals, out)
+                pages::encode_entries(&batch, range, &self.footer.definition, totals_before, out)
             });
             let (first, _) = batch.get(start);
             self.add_child(

@@ -17,7 +17,7 @@ use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::lsm::manifest::IndexTables;
 use crate::lsm::{MemTable, TableFiles, TableManifest, TableSet};
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 use crate::query::index_key::OVERSIZED_VALUES_KEY;
 use crate::query::{IndexFields, IndexKeys};
 use crate::shard::environment::ShardEnv;
@@ -58,7 +58,7 @@ pub struct SecondaryIndex {
     /// Held by the worker that builds the index.
     pub build_lock: Mutex<()>,
     /// Its map, if it is provable. New records must fit into it.
-    pub map_definition: ArcSwapOption<Definition>,
+    pub map_definition: ArcSwapOption<MapDefinition>,
     /// Whether it also accepts a document whose values exceed its limits, because no source row may stop change data
     /// capture.
     pub accepts_oversized_values: AtomicBool,

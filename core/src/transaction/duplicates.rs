@@ -60,7 +60,7 @@ impl<'a> DuplicateChecker<'a> {
             Some(false) => None,
             _ => view.collection.newest_revision(item.key.as_bytes(), view.end_seq)?,
         };
-        let revision = newest_hit.as_ref().map_or(0, |hit| hit.rank);
+        let revision = newest_hit.as_ref().map_or(0, |hit| hit.revision());
         precondition.check(&view.collection, item, revision, newest_hit.as_ref())?;
         self.check_unique(view, indexes, item, index_keys)?;
         self.record_accepted_item(item, indexes, index_keys);

@@ -315,7 +315,7 @@ impl EvaluatedItems<'_> {
 impl AcceptedItem {
     /// The revision that the item becomes.
     fn revision(&self) -> u64 {
-        self.newest_record.map_or(1, |hit| hit.rank + 1)
+        self.newest_record.map_or(1, |hit| hit.revision() + 1)
     }
 
     /// Adds the item as the next revision of its key.

@@ -20,7 +20,7 @@ use crate::shard::derived_files::{DERIVED_KINDS, DerivedFileError};
 use crate::shard::state::CollectionView;
 use crate::text::hex;
 use crate::verify::erasures::{ErasureCheck, describe_pending_removals};
-use crate::verify::maps::{AuditedLog, MapCheck};
+use crate::verify::maps::{AuditedLog, MapCheck, MapCheckInputs};
 use crate::verify::pending::{HashedPending, PendingCheck};
 use crate::verify::retention_audit::{LogSummary, RetentionEvent};
 use crate::verify::tables::KeyTableCheck;
@@ -147,14 +147,17 @@ impl Verification<'_> {
                 map_run_folder: Some(&collection.maps.folder),
                 is_erased: &|seq| collection.erasures_including_pending().contains(seq),
                 may_be_erased_after: &|end| collection.may_be_erased_by_later_leaf(0..end),
-                leaf_count_and_bytes: (view.end_seq, view.body_bytes),
+                leaf_count: view.end_seq,
+                document_bytes: view.body_bytes,
+                is_intact,
             };
-            map_check.finish(
-                (&log, &self.shard.env.host, self.options),
-                (completeness_proof, is_intact),
-                &mut faults,
-                report,
-            )?;
+            let inputs = MapCheckInputs {
+                log: &log,
+                host: &self.shard.env.host,
+                options: self.options,
+                expected_result: completeness_proof,
+            };
+            map_check.finish(inputs, &mut faults, report)?;
         } else if let Some(answer) = completeness_proof {
             let detail = format!(
                 "the answer given of {} leaves was not audited, because the collection was purged",

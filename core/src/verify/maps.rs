@@ -37,8 +37,20 @@ pub(crate) struct AuditedLog<'a> {
     pub is_erased: &'a dyn Fn(u64) -> bool,
     /// Whether a leaf after a number of leaves may have erased one of them.
     pub may_be_erased_after: &'a dyn Fn(u64) -> bool,
-    /// The number of leaves, and the bytes of the documents.
-    pub leaf_count_and_bytes: (u64, u64),
+    pub leaf_count: u64,
+    pub document_bytes: u64,
+    /// Whether all leaves were read, and none has a fault.
+    pub is_intact: bool,
+}
+
+/// The inputs of a [`MapCheck`] in addition to the leaves.
+#[derive(Clone, Copy)]
+pub(crate) struct MapCheckInputs<'a> {
+    pub log: &'a AuditedLog<'a>,
+    pub host: &'a Host,
+    pub options: &'a VerifyOptions,
+    /// The caller's answer, which is compared with the log.
+    pub expected_result: Option<&'a ProvenResult>,
 }
 
 /// Collects and audits the map commitments of a ledger. Messages call them statements.
@@ -56,14 +68,14 @@ impl MapCheck {
         }
     }
 
-    /// Runs the checks. `is_intact` says that all leaves were read, and that they have no fault.
+    /// Runs the checks.
     pub fn finish(
         self,
-        (log, host, options): (&AuditedLog<'_>, &Host, &VerifyOptions),
-        (expected_result, is_intact): (Option<&ProvenResult>, bool),
+        inputs: MapCheckInputs<'_>,
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
+        let MapCheckInputs { log, options, expected_result, .. } = inputs;
         let name = log.name;
         let mut not_checked = Vec::new();
         let mut later_change_count = 0;
@@ -77,7 +89,7 @@ impl MapCheck {
             if self.commitment_seqs.is_empty() && expected_result.is_none() {
                 return Ok(None);
             }
-            if !is_intact {
+            if !log.is_intact {
                 return Err(Error::new(
                     Code::PreconditionFailed,
                     "an audit needs all leaves, without a fault",
@@ -101,9 +113,7 @@ impl MapCheck {
                 later_change_count = expected_result.count_later_changes(log.ledger, options)?;
             }
             self.audit(
-                (log, host),
-                expected_result,
-                options,
+                inputs,
                 &mut |seq, detail| report_fault(log.file, seq, detail),
                 &mut not_checked,
             )
@@ -152,25 +162,25 @@ impl MapCheck {
         Ok(())
     }
 
-    /// Returns a sentence if the map commitment of the answer `expected_result` was not audited.
+    /// Returns a sentence if the map commitment of the expected result was not audited.
     fn audit(
         &self,
-        (log, host): (&AuditedLog<'_>, &Host),
-        expected_result: Option<&ProvenResult>,
-        cancel: &dyn Cancellation,
+        inputs: MapCheckInputs<'_>,
         report_fault: &mut dyn FnMut(u64, String),
         not_checked: &mut Vec<String>,
     ) -> Result<Option<String>> {
+        let MapCheckInputs { log, host, options, expected_result } = inputs;
         let (older_seqs, newest_seqs) = self
             .commitment_seqs
             .split_at(self.commitment_seqs.len().saturating_sub(AUDITED_COMMITMENTS_MAX));
-        let requested_seq = expected_result.map(|it| it.claim.statement.seq);
-        let should_audit = |seq: u64| newest_seqs.contains(&seq) || requested_seq == Some(seq);
-        let is_small = log.leaf_count_and_bytes.0 <= IN_MEMORY_LEAVES_MAX
-            && log.leaf_count_and_bytes.1 <= IN_MEMORY_BYTES_MAX;
+        let expected_commitment_seq = expected_result.map(|it| it.claim.statement.seq);
+        let should_audit =
+            |seq: u64| newest_seqs.contains(&seq) || expected_commitment_seq == Some(seq);
+        let is_small =
+            log.leaf_count <= IN_MEMORY_LEAVES_MAX && log.document_bytes <= IN_MEMORY_BYTES_MAX;
         let findings = with_scratch_dir(host, is_small, |pool, dir| {
             let folder = RunFolder::new(pool, dir, log.ledger.collection_id());
-            let mut audit = MapAudit::new(log.ledger, &folder, cancel);
+            let mut audit = MapAudit::new(log.ledger, &folder, options);
             audit.is_erased = log.is_erased;
             audit.run(&should_audit)
         })?;
@@ -191,7 +201,9 @@ impl MapCheck {
                     ),
                 ),
                 MapAuditResult::Unchecked(seq, reason) => {
-                    match expected_result.filter(|_| requested_seq == Some(seq) && !is_audited) {
+                    match expected_result
+                        .filter(|_| expected_commitment_seq == Some(seq) && !is_audited)
+                    {
                         Some(it) => {
                             unaudited_reason = Some(format!(
                                 "{} was not audited, because {reason}",
@@ -217,7 +229,8 @@ impl MapCheck {
 
 /// Names the caller's answer in a sentence about a comparison that was not made.
 fn describe_answer(expected_result: &ProvenResult) -> String {
-    format!("the answer given of {} leaves", expected_result.claim.covered)
+    let covered_leaf_count = expected_result.claim.covered;
+    format!("the answer given of {covered_leaf_count} leaves")
 }
 
 /// Compares the caller's answer with the log. Returns the field that marks soft-deleted records, and those of them
@@ -230,7 +243,7 @@ fn compare_answer(
     not_checked: &mut Vec<String>,
 ) -> Result<Option<(String, Vec<u64>)>> {
     let comparison = expected_result.compare(log.ledger, cancel)?;
-    let claim = &expected_result.claim;
+    let commitment = &expected_result.claim.statement;
     for (seqs, problem) in [
         (&comparison.omitted_seqs, "leaves out"),
         (&comparison.replaced_seqs, "shows as current the replaced"),
@@ -242,7 +255,7 @@ fn compare_answer(
             );
         }
     }
-    let is_erased_since = (log.may_be_erased_after)(claim.statement.end);
+    let is_erased_since = (log.may_be_erased_after)(commitment.end);
     if let Some(totals) = comparison.actual_totals {
         let actual_totals =
             format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
@@ -251,7 +264,7 @@ fn compare_answer(
                 "the totals of the answer given, because records were erased since; now {actual_totals}"
             )),
             false => {
-                report_fault(claim.statement.seq, format!("the answer given has false totals: {actual_totals}"))
+                report_fault(commitment.seq, format!("the answer given has false totals: {actual_totals}"))
             }
         }
     }

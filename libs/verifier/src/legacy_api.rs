@@ -11,8 +11,8 @@ use crate::error::{Error, Result};
 use crate::proof::answer::followed::Gap;
 use crate::proof::answer::hashes::Masks;
 use crate::proof::answer::{
-    Amount, AnswerDecoder, AnswerHeader, Bound, Checker, Definition, FoundRecord, LogFacts,
-    MapCommitment, Page, ProvenQuery, Totals,
+    Amount, AnswerDecoder, AnswerHeader, Bound, Checker, FoundRecord, LogFacts, MapCommitment,
+    MapDefinition, Page, ProvenQuery, Totals,
 };
 use crate::proof::timestamp::EarlierStamp;
 use crate::proof::tlog_tiles::TilePath;
@@ -210,7 +210,7 @@ impl Totals {
 }
 
 #[doc(hidden)]
-impl Definition {
+impl MapDefinition {
     pub fn is_of_keys(&self) -> bool {
         self.is_key_map()
     }

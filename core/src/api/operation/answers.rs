@@ -19,7 +19,7 @@ pub use crate::database::proofs::period_file::PeriodCursor;
 use crate::database::proofs::time_query::provable_filter;
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::proof::answer::{Form, ProvenQuery};
+use crate::proof::answer::{ProvenQuery, ResultForm};
 use crate::proof::period;
 
 /// The operations of this file.
@@ -99,7 +99,7 @@ impl ProveFind {
     /// Returns the query to prove. A sum implies totals.
     pub fn proven_query(&self) -> Result<ProvenQuery> {
         // The form says whether the answer has records, the history of a key, or totals.
-        let form = Form::of(self.history, self.totals || self.sum.is_some())?;
+        let form = ResultForm::of(self.history, self.totals || self.sum.is_some())?;
         Ok(ProvenQuery { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
     }
 

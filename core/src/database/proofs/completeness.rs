@@ -17,7 +17,7 @@ use crate::limits::{PAGE_RECORDS_MAX, PROOF_FRESHNESS_US};
 use crate::maps::{MapProver, mismatched_types_line, prove_leaves};
 use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{
-    AnswerHeader, Bound, Checker, Definition, Form, LogFacts, ProvenQuery, ValueKinds,
+    AnswerHeader, Bound, Checker, LogFacts, MapDefinition, ProvenQuery, ResultForm, ValueKinds,
     as_of_time_line, period,
 };
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
@@ -153,7 +153,7 @@ impl Prover<'_> {
             })
             .transpose()?;
         let (page, cursor) =
-            self.prove_page(&view, &commitment, &header, (note.tree_head.size, None))?;
+            self.prove_page(&view, &commitment, &header, note.tree_head.size, None)?;
         Ok(([header.encode(), page].concat(), cursor))
     }
 
@@ -176,7 +176,8 @@ impl Prover<'_> {
             view,
             &commitment,
             &build_head(view, &commitment, request, tree_size)?,
-            (tree_size, Some(Bound { bytes: bound_bytes, seq: bound_seq })),
+            tree_size,
+            Some(Bound { bytes: bound_bytes, seq: bound_seq }),
         )
     }
 
@@ -241,7 +242,8 @@ impl Prover<'_> {
         view: &CollectionView,
         commitment: &LiveCommitment,
         header: &AnswerHeader,
-        (tree_size, start_bound): (u64, Option<Bound>),
+        tree_size: u64,
+        start_bound: Option<Bound>,
     ) -> Result<ProofChunk> {
         let collection = &view.collection;
         let ledger = &view.collection.ledger;
@@ -346,9 +348,9 @@ impl CompletenessProofRequest<'_> {
     /// error.
     pub(super) fn choose_map<'m>(
         &self,
-        maps: impl Iterator<Item = (&'m Definition, &'m [ValueKinds])>,
+        maps: impl Iterator<Item = (&'m MapDefinition, &'m [ValueKinds])>,
     ) -> Result<Option<usize>> {
-        let wants_totals = self.query.form == Form::Totals;
+        let wants_totals = self.query.form == ResultForm::Totals;
         let candidates = maps.enumerate().filter(|(_, (map, _))| {
             self.query.fits(map) && (self.sum_field.is_none() || self.sum_field == map.sum())
         });
@@ -381,7 +383,7 @@ impl CompletenessProofRequest<'_> {
         let name = &descriptor.name;
         let filter = self.query.filter.try_to_object()?;
         self.query.check()?;
-        if self.sum_field.is_some() && self.query.form != Form::Totals {
+        if self.sum_field.is_some() && self.query.form != ResultForm::Totals {
             return Err(Error::invalid("a sum is a part of totals; ask for these"));
         }
         if filter.contains("$time") {
@@ -411,7 +413,7 @@ impl CompletenessProofRequest<'_> {
                 "a filter with {operator} cannot be proven; use equalities, and at most one range"
             )));
         }
-        let describe_map = |map: &Definition| {
+        let describe_map = |map: &MapDefinition| {
             let fields = if map.is_key_map() {
                 "$key".to_owned()
             } else {
@@ -421,7 +423,7 @@ impl CompletenessProofRequest<'_> {
         };
         let requirement = match (self.sum_field, self.query.form) {
             (Some(sum), _) => format!(" and has the sum of {sum}"),
-            (None, Form::Totals) => " (totals need an index)".to_owned(),
+            (None, ResultForm::Totals) => " (totals need an index)".to_owned(),
             (None, _) => String::new(),
         };
         let detail = format!(

@@ -4,7 +4,7 @@ use super::{LeafInclusion, Prover};
 use crate::error::{Code, Result};
 use crate::ledger::LedgerBodySlot;
 use crate::limits::NOTE_BYTES_MAX;
-use crate::proof::answer::{ShownLeaf, erasure_signature_line};
+use crate::proof::answer::{DisclosedLeaf, erasure_signature_line};
 use crate::proof::multi::multi_path;
 use crate::proof::{Note, Opening};
 use crate::shard::entry::signed::SignedNote;
@@ -42,7 +42,7 @@ impl Prover<'_> {
             multi_path(&view.collection.ledger.tiles().proof_source(), &[seq], tree_head.size)?;
         let mut note = Note::parse(&erasure.checkpoint.text)?;
         note.put(erasure_signature_line(
-            ShownLeaf { leaf: erasure.leaf_bytes, opening: Some(salted_body) },
+            DisclosedLeaf { leaf: erasure.leaf_bytes, opening: Some(salted_body) },
             &path,
         ))?;
         let note = SignedNote { tree_head, text: note.to_string() };

@@ -13,7 +13,7 @@ use crate::host::supervision;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::limits::{PERIOD_PROOF_BYTES_MAX, PROOF_FRESHNESS_US};
 use crate::proof::answer::period::{self, Period};
-use crate::proof::answer::{AnswerHeader, Form, ProvenQuery, ShownLeaf};
+use crate::proof::answer::{AnswerHeader, DisclosedLeaf, ProvenQuery, ResultForm};
 use crate::proof::multi::multi_path;
 use crate::proof::{Checkpoint, Erasure, LeafKind, Opening, Positions};
 use crate::shard::derived_files::maps::commitment::MapCommitmentWriter;
@@ -33,10 +33,12 @@ impl Prover<'_> {
         self.handle.check_open()?;
         let query = &request.query;
         let period_times = PeriodTimes::from_filter(&query.filter)?;
-        if query.form == Form::Totals || request.since_checkpoint.or(request.cursor).is_some() {
+        if query.form == ResultForm::Totals || request.since_checkpoint.or(request.cursor).is_some()
+        {
             return Err(Error::invalid("the proof of a period takes no totals, since or cursor"));
         }
-        if period_times.is_source_time && (query.form != Form::History || query.as_of_seq.is_some())
+        if period_times.is_source_time
+            && (query.form != ResultForm::History || query.as_of_seq.is_some())
         {
             return Err(Error::invalid(
                 "a period of PostgreSQL's commits has all revisions, and takes no earlier state",
@@ -126,7 +128,7 @@ impl Prover<'_> {
 /// The leaves of a proof.
 #[derive(Default)]
 struct PeriodLeaves {
-    leaves: BTreeMap<u64, ShownLeaf>,
+    leaves: BTreeMap<u64, DisclosedLeaf>,
     total_bytes: usize,
     /// The records that the erasures among them name.
     proven_erased_seqs: Positions,
@@ -170,7 +172,7 @@ impl PeriodLeaves {
                 leaf.prev_seq.filter(|seq| period_times.is_source_time && *seq <= first_seq)
             {
                 proof_leaves.add_with_body(view, seq)?;
-            } else if query.form == Form::Records && view.descriptor.settings.revisions {
+            } else if query.form == ResultForm::Records && view.descriptor.settings.revisions {
                 let key = leaf.key.as_deref().unwrap_or_default();
                 let next_revision = past_view.get(key, Some(leaf.revision.unwrap_or(1) + 1))?;
                 next_revision
@@ -223,7 +225,7 @@ impl PeriodLeaves {
         if opening.is_none() && self.leaves.contains_key(&leaf.seq) {
             return Ok(());
         }
-        let proof_leaf = ShownLeaf { leaf: encode_leaf(view, leaf)?, opening };
+        let proof_leaf = DisclosedLeaf { leaf: encode_leaf(view, leaf)?, opening };
         self.total_bytes +=
             proof_leaf.leaf.len() + proof_leaf.opening.as_ref().map_or(0, |it| it.body.len());
         self.leaves.insert(leaf.seq, proof_leaf);

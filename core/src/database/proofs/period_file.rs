@@ -14,7 +14,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{LedgerBodySlot, StoredLeaf, encode_leaves};
 use crate::limits::PERIOD_PROOF_BYTES_MAX;
-use crate::proof::answer::{AnswerHeader, Form, LogFacts, ProvenQuery};
+use crate::proof::answer::{AnswerHeader, LogFacts, ProvenQuery, ResultForm};
 use crate::proof::batch::LeafBatch;
 use crate::proof::multi::multi_path;
 use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_earlier_revisions, write_run};
@@ -79,7 +79,11 @@ impl Prover<'_> {
             .checkpoint;
         cursor.size = note.tree_head.size;
         let head = AnswerHeader {
-            question: ProvenQuery { filter: filter.clone(), form: Form::History, as_of_seq: None },
+            question: ProvenQuery {
+                filter: filter.clone(),
+                form: ResultForm::History,
+                as_of_seq: None,
+            },
             map: 0,
             checkpoint: note.text.clone(),
             leaves: Vec::new(),

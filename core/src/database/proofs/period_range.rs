@@ -8,7 +8,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::answer::followed::{Coverage, GAPS_KEY, committed};
-use crate::proof::answer::{LogFacts, ShownLeaf};
+use crate::proof::answer::{DisclosedLeaf, LogFacts};
 use crate::proof::{LeafKind, Opening, period};
 use crate::shard::state::CollectionView;
 
@@ -132,8 +132,8 @@ pub(super) fn salt_and_body(leaf: &StoredLeaf) -> Option<Opening> {
 }
 
 /// The leaf at `seq` with its body, unless it is erased.
-pub(super) fn leaf_with_body(view: &CollectionView, seq: u64) -> Result<Option<ShownLeaf>> {
+pub(super) fn leaf_with_body(view: &CollectionView, seq: u64) -> Result<Option<DisclosedLeaf>> {
     let leaf = view.collection.read(seq)?;
     let Some(opening) = salt_and_body(&leaf) else { return Ok(None) };
-    Ok(Some(ShownLeaf { leaf: encode_leaf(view, &leaf)?, opening: Some(opening) }))
+    Ok(Some(DisclosedLeaf { leaf: encode_leaf(view, &leaf)?, opening: Some(opening) }))
 }

@@ -13,7 +13,7 @@ use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation};
-use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
+use crate::proof::answer::{Bound, MapCommitment, MapDefinition, ProvenQuery, ValueKinds};
 use crate::query::path::argument;
 use crate::query::{
     EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
@@ -172,7 +172,7 @@ impl<'a> TimeQuery<'a> {
     /// The request as a map sorts its values. `None` if the map cannot express it.
     fn request_for(
         &self,
-        definition: &Definition,
+        definition: &MapDefinition,
         kinds: &[ValueKinds],
     ) -> Option<CompletenessProofRequest<'a>> {
         let query = self.resolved.spelled_for(definition, kinds)?;
@@ -185,7 +185,7 @@ impl<'a> TimeQuery<'a> {
         &self,
         view: &CollectionView,
         spelled: &ProvenQuery,
-        definition: &Definition,
+        definition: &MapDefinition,
         kinds: &[ValueKinds],
     ) -> Result<Option<Error>> {
         let window = spelled.window(definition, kinds)?;
@@ -219,7 +219,7 @@ impl<'a> TimeQuery<'a> {
         let plain_field = argument("$time", time_field).unwrap_or(time_field);
         let converted_field = format!("$time({plain_field})");
         let existing_maps = view.descriptor.map_definitions()?;
-        let exists = |wanted: &Definition| {
+        let exists = |wanted: &MapDefinition| {
             existing_maps.iter().any(|map| {
                 map.fields().eq(wanted.fields())
                     && wanted.sum().is_none_or(|it| map.sum() == Some(it))
@@ -231,7 +231,9 @@ impl<'a> TimeQuery<'a> {
             let mut kinds = vec![ValueKinds::default(); fields.len()];
             fields.push(field);
             kinds.push(ValueKinds(kind));
-            let Ok(definition) = Definition::new(&fields, self.request.sum_field) else { continue };
+            let Ok(definition) = MapDefinition::new(&fields, self.request.sum_field) else {
+                continue;
+            };
             let spelled = self.resolved.spelled_for(&definition, &kinds);
             let Some(spelled) = spelled.filter(|it| it.window(&definition, &kinds).is_ok()) else {
                 continue;

@@ -21,7 +21,7 @@ use crate::error::{Code, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
-use crate::proof::answer::{AuditedCommitment, MapCommitment, StatedMap};
+use crate::proof::answer::{AuditedCommitment, CommittedMap, MapCommitment};
 use crate::proof::{LeafKind, Positions, hash_leaf, root_at};
 
 use log_scan::{AuditProgress, LogScan};
@@ -252,7 +252,7 @@ impl<'a> MapAudit<'a> {
     }
 
     /// Builds one map of the commitment at `seq`. Returns `None` if it is valid.
-    fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<MapAuditResult>> {
+    fn audit_map(&mut self, seq: u64, map: &CommittedMap) -> Result<Option<MapAuditResult>> {
         let definition = &map.definition;
         let erased = &self.applied_erasures.positions;
         let name = match definition.is_key_map() {

@@ -139,7 +139,7 @@ impl<'a> AdminOp<'a> {
         batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(key.as_bytes()),
-            revision: newest.as_ref().map_or(1, |hit| hit.rank + 1),
+            revision: newest.as_ref().map_or(1, |hit| hit.revision() + 1),
             prev_seq: newest.map(|hit| hit.seq),
             schema_version: 0,
             actor: None,

@@ -25,7 +25,7 @@ use crate::host::cancel::Cancellation;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::maps::{MAPS_FOLDER, MapRun, RunFolder, committed_map_from_runs};
-use crate::proof::answer::{Definition, LogFacts, MapCommitment};
+use crate::proof::answer::{LogFacts, MapCommitment, MapDefinition};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
@@ -156,7 +156,7 @@ impl LoadedMaps {
     }
 
     /// The full runs of a map, in order.
-    pub(super) fn full_runs_of(&self, definition: &Definition) -> Vec<Arc<MapRun>> {
+    pub(super) fn full_runs_of(&self, definition: &MapDefinition) -> Vec<Arc<MapRun>> {
         self.full_runs.iter().filter(|run| run.footer.definition == *definition).cloned().collect()
     }
 }
@@ -280,7 +280,7 @@ impl OpenCollection {
     pub(super) fn delete_unused_runs(
         &self,
         env: &ShardEnv,
-        definitions: &[Definition],
+        definitions: &[MapDefinition],
     ) -> Result<()> {
         // The next cosignature replaces a damaged file.
         let cosigned = none_if_corrupt(self.cosigned_file.signed_note(env, &self.dir))?.flatten();

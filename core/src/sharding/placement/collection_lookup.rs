@@ -198,8 +198,8 @@ impl GroupRouter {
         DirectoryRecord::Placement(name.to_owned(), next).commit(&admin_op).map(|()| true)
     }
 
-    /// The highest `stamp`, the fencing token of a placement, that a group can know for this collection name.
-    /// After a recovery of group 0, the groups can know the stamps of lost records. The new generation of
+    /// The highest fencing token of a placement that a group can know for this collection name.
+    /// After a recovery of group 0, the groups can know the tokens of lost records. The new generation of
     /// group 0 is far higher than these.
     pub(in crate::sharding) fn highest_fencing_token(&self, placement: Option<&Placement>) -> u64 {
         placement

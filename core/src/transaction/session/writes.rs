@@ -77,7 +77,9 @@ impl TransactionSession {
             None => collection.newest_revision(item.key.as_bytes(), current_view.end_seq)?,
         };
         let current_revision = own_index_and_revision
-            .map_or(newest_committed.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
+            .map_or(newest_committed.as_ref().map_or(0, |hit| hit.revision()), |(_, revision)| {
+                revision
+            });
         if precondition == KeyPrecondition::MustNotExist && own_index_and_revision.is_some() {
             return Err(collection_writes.already_written_error(&item));
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::error::{Code, Error, Result};
 use crate::proof::answer::{
-    AnswerDecoder, AnswerHeader, AnswerOptions, AnswerVerdict, Form, check_answer,
+    AnswerDecoder, AnswerHeader, AnswerOptions, AnswerVerdict, ResultForm, check_answer,
 };
 use crate::proof::period::{self, PeriodVerdict};
 use crate::proof::{CheckOptions, Checkpoint, Note, VerifierKeys, compare};
@@ -84,9 +84,9 @@ pub(super) fn check_proof_of_no_matches(
 }
 
 /// The position up to which the proof is complete, if it ignores later leaves that its map commitment covers.
-/// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
+/// See [`CompletenessClaim::earlier_position`](crate::proof::answer::CompletenessClaim::earlier_position).
 #[cfg(not(target_family = "wasm"))]
-pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
+pub fn earlier_position(claim: &crate::proof::answer::CompletenessClaim) -> Option<u64> {
     claim.earlier_position()
 }
 
@@ -112,7 +112,7 @@ fn check_proof(
     }
     let verdict = check_answer(answer, keys, options).map_err(to_error)?;
     // `question` is the query, and `form` its kind.
-    if verdict.claim.question.form == Form::Totals {
+    if verdict.claim.question.form == ResultForm::Totals {
         return Err(invalid_completeness_error("it has totals instead of records"));
     }
     // `content` is the document, or else the position and the reason of its erasure.

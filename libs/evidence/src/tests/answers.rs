@@ -1,7 +1,7 @@
 //! Evidence files of provable collections. They contain an answer: the completeness proof of their query.
 
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::proof::answer::{Answer, AnswerVerdict, Form};
+use blockdb::proof::answer::{Answer, AnswerVerdict, ResultForm};
 use blockdb::proof::{CheckOptions, Receipt};
 use blockdb::{Code, CollectionOptions, Document, EraseOptions, ProveFindOptions, Timestamp, doc};
 
@@ -75,7 +75,7 @@ fn a_file_has_the_answer_to_a_range_a_key_a_history_and_an_earlier_position() {
         let claim = shop.verdict(&html).claim;
         // The `claim` is what the proof establishes, and its `question` is the proven query.
         assert_eq!(claim.question.filter.to_object(), selection.filter);
-        assert_eq!(claim.question.form == Form::History, selection.all_revisions);
+        assert_eq!(claim.question.form == ResultForm::History, selection.all_revisions);
         // `earlier_position` is the past position up to which the proof is complete, or `None` for the present.
         assert_eq!(earlier_position(&claim), selection.as_of_seq);
     }

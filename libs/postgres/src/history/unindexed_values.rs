@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::proof::answer::Definition;
+use blockdb::proof::answer::MapDefinition;
 use blockdb::proof::answer::followed::column_hash;
 use blockdb::{Db, Document, Object, Result, Value};
 
@@ -14,14 +14,14 @@ use super::{CHANGE_METADATA_FIELD, UNINDEXED_VALUES_FIELD};
 const MESSAGE_FIELDS: [&str; 4] = ["user", "request", "context", "invalid_message"];
 
 /// The provable indexes of a collection.
-pub(super) struct ProvableIndexes(Vec<Definition>);
+pub(super) struct ProvableIndexes(Vec<MapDefinition>);
 
 impl ProvableIndexes {
     pub fn read(db: &Db, collection: &str) -> Result<Self> {
         let mut definitions = Vec::new();
         for index in db.collection(collection).describe()?.indexes.iter().filter(|it| it.provable) {
             let fields = Vec::from_iter(index.fields.iter().map(|it| it.trim_start_matches('-')));
-            definitions.push(Definition::new(&fields, index.sum.as_deref())?);
+            definitions.push(MapDefinition::new(&fields, index.sum.as_deref())?);
         }
         Ok(ProvableIndexes(definitions))
     }

@@ -77,9 +77,9 @@ impl Erasure {
 pub struct ErasureLeaf {
     /// Its position in the log.
     pub seq: u64,
-    /// The first record that it names.
+    /// The position of the first record that it names.
     pub first: u64,
-    /// The last record that it names.
+    /// The position of the last record that it names.
     pub last: u64,
 }
 

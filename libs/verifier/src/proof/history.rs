@@ -19,7 +19,7 @@ const EVERY_COLLECTION: &str = "*";
 pub struct LogName<'a> {
     /// The origin without the number. All logs with this name are one history.
     pub name: &'a str,
-    /// The number of the log. The origin of the first log has none, which means 1.
+    /// The log generation. The origin of the first log has none, which means 1.
     pub number: u64,
 }
 

@@ -1,5 +1,5 @@
 //! Logs with true map commitments, and with the false ones that only an audit can find. A *map* is an index,
-//! sorted by the fields of its `Definition`, and consists of *runs*: sorted Merkle trees over ranges of
+//! sorted by the fields of its `MapDefinition`, and consists of *runs*: sorted Merkle trees over ranges of
 //! leaves. In the names of cases, an "ending" is an entry that cancels a replaced record, and a "statement"
 //! is a map commitment.
 
@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
 use blockdb::proof::answer::{
-    Amount, Definition, Form, LogFacts, MapCommitment, ProvenQuery, ValueKinds,
+    Amount, LogFacts, MapCommitment, MapDefinition, ProvenQuery, ResultForm, ValueKinds,
 };
 use blockdb::proof::{Erasure, LeafKind, Signer, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, Code, Timestamp, Value, doc};
@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::forged_log::{ForgedLog, RunEntries};
 
-pub fn map_definitions() -> [Definition; 2] {
-    [Definition::default(), Definition::new(&["customer"], Some("amount")).unwrap()]
+pub fn map_definitions() -> [MapDefinition; 2] {
+    [MapDefinition::default(), MapDefinition::new(&["customer"], Some("amount")).unwrap()]
 }
 
 /// A log with six records and a revision of the first one, at the positions 1 to 7.
@@ -76,10 +76,10 @@ fn build_edge_value_log(log: &mut ForgedLog) {
             doc! { "v": values[n % 14].clone(), "o": { "amount": amounts[n % 5].clone() } },
         );
     }
-    let definition_for = |fields: &[&str]| Definition::new(fields, Some("o.amount")).unwrap();
+    let definition_for = |fields: &[&str]| MapDefinition::new(fields, Some("o.amount")).unwrap();
     log.commit_maps(
         &[
-            Definition::default(),
+            MapDefinition::default(),
             definition_for(&["v"]),
             definition_for(&["$number(v)", "$time(v)", "$actor"]),
         ],
@@ -99,7 +99,7 @@ fn build_spellings_log(log: &mut ForgedLog) {
     for (n, text) in amounts.split('|').map(str::to_owned).chain(times).chain(days).enumerate() {
         log.put(&format!("k{n}"), doc! { "v": text });
     }
-    log.commit_maps(&[Definition::new(&["$number(v)", "$time(v)"], None).unwrap()], &[]);
+    log.commit_maps(&[MapDefinition::new(&["$number(v)", "$time(v)"], None).unwrap()], &[]);
 }
 
 fn build_personal_key_log(log: &mut ForgedLog, erased: &[u64]) {
@@ -159,7 +159,7 @@ const AUDIT_CASES: &[AuditCase] = &[
     ("28 a record that cannot be in the map", EXPECT_WRONG, |it| {
         it.put("k9", doc! { "tags": ["a"] });
         commit_forged_commitment(it, |commitment| {
-            commitment.maps[1].definition = Definition::new(&["tags"], None).unwrap()
+            commitment.maps[1].definition = MapDefinition::new(&["tags"], None).unwrap()
         })
     }),
     ("29 an unsorted run", EXPECT_WRONG, |it| {
@@ -323,8 +323,11 @@ fn the_signature_of_an_auditor_holds_only_for_its_map_commitment_and_its_log() {
     let signed_audits = format!("torn{}", audited.sign(auditor).unwrap()).replace('\n', "\r\n");
     let keys = VerifierKeys::parse(&genuine_log.signers.verifier_key_file()).unwrap();
     let check = |log: &ForgedLog, committed, signer: &dyn Signer| {
-        let query =
-            ProvenQuery { filter: doc! { "$key": "k1" }, form: Form::Records, as_of_seq: None };
+        let query = ProvenQuery {
+            filter: doc! { "$key": "k1" },
+            form: ResultForm::Records,
+            as_of_seq: None,
+        };
         let key = signer.verifier().to_string();
         let options = AnswerOptions {
             auditor: Some(Auditor { key: &key, audits: &signed_audits }),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use blockdb::internals::host::simulated::SeededRng;
 use blockdb::proof::VerifierKeys;
-use blockdb::proof::answer::{Definition, Form, ProvenQuery, check_answer};
+use blockdb::proof::answer::{MapDefinition, ProvenQuery, ResultForm, check_answer};
 use blockdb::{
     AnswerOptions, Code, Collection, CollectionOptions, Document, Durability, Object,
     ProveFindOptions, Timestamp, Value, doc,
@@ -223,13 +223,13 @@ fn a_proof_has_the_records_that_find_has_or_is_refused() {
 fn an_earlier_proof_with_days_on_a_converted_time_is_not_proven() {
     let mut log = ForgedLog::new(1);
     log.put("k", doc! { "at": "2026-03-02T10:00:00Z" });
-    let maps = [Definition::new(&["$time(at)"], None).unwrap()];
+    let maps = [MapDefinition::new(&["$time(at)"], None).unwrap()];
     let committed = log.commit_maps(&maps, &[]);
     let keys = VerifierKeys::parse(&log.signers.verifier_key_file()).unwrap();
     let filter = |since: &str| doc! { "$time(at)": { "$gte": since } };
     let query = ProvenQuery {
         filter: filter("2026-03-01T00:00:00Z"),
-        form: Form::Records,
+        form: ResultForm::Records,
         as_of_seq: None,
     };
     let record_count = |since: &str| {

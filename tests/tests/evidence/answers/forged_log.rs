@@ -17,7 +17,8 @@ use blockdb::internals::maps::{
     RunFooter, RunScan, committed_map_from_runs, prove_leaves,
 };
 use blockdb::proof::answer::{
-    Answer, AnswerHeader, Bound, Checker, Definition, MapCommitment, Page, ProvenQuery, ShownLeaf,
+    Answer, AnswerHeader, Bound, Checker, DisclosedLeaf, MapCommitment, MapDefinition, Page,
+    ProvenQuery,
 };
 use blockdb::proof::{Checkpoint, Erasure, Erasures, Hash, LeafKind, commitment, root_at};
 use blockdb::{Document, doc};
@@ -188,7 +189,7 @@ impl ForgedLog {
     /// The true runs of a map that end at `run_end_seqs`, and at the end of the log.
     pub fn build_runs(
         &mut self,
-        definition: &Definition,
+        definition: &MapDefinition,
         run_end_seqs: &[u64],
     ) -> Vec<Arc<MapRun>> {
         let run_end_seqs = [&[0], run_end_seqs, &[self.seal()]].concat();
@@ -248,7 +249,7 @@ impl ForgedLog {
     /// Adds the true commitment to these maps.
     pub fn commit_maps(
         &mut self,
-        definitions: &[Definition],
+        definitions: &[MapDefinition],
         run_end_seqs: &[u64],
     ) -> CommittedMaps {
         let runs = definitions
@@ -268,7 +269,7 @@ impl ForgedLog {
     }
 
     /// These leaves and their path.
-    pub fn leaves_with_proof(&self, seqs: &[u64]) -> (Vec<ShownLeaf>, Vec<Hash>) {
+    pub fn leaves_with_proof(&self, seqs: &[u64]) -> (Vec<DisclosedLeaf>, Vec<Hash>) {
         let leaves: Vec<_> =
             seqs.iter().map(|seq| self.ledger.read(*seq).unwrap().unwrap()).collect();
         prove_leaves(&self.ledger, leaves.iter(), self.size()).unwrap()

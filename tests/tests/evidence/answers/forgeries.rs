@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use blockdb::proof::answer::hashes::{chain, chain_end, hash};
 use blockdb::proof::answer::{
-    Answer, Bound, Content, Definition, Form, Page, ProvenQuery, RunningTotals, ShownEntry,
-    ShownRun, ValueKinds, after, key_bound,
+    Answer, Bound, DisclosedEntry, DisclosedRun, EntryContent, MapDefinition, Page, ProvenQuery,
+    ResultForm, RunningTotals, ValueKinds, after, key_bound,
 };
 use blockdb::proof::{Checkpoint, ConsistencyProof, LeafKind, consistency_path};
 use blockdb::{Document, Timestamp, doc};
@@ -36,8 +36,8 @@ struct OrdersFixture {
     committed: CommittedMaps,
 }
 
-fn map_definitions() -> Vec<Definition> {
-    let definition_for = |fields: &[&str], sum| Definition::new(fields, sum).unwrap();
+fn map_definitions() -> Vec<MapDefinition> {
+    let definition_for = |fields: &[&str], sum| MapDefinition::new(fields, sum).unwrap();
     vec![
         definition_for(&[], None),
         definition_for(&["customer", "n"], Some("amount")),
@@ -59,24 +59,24 @@ fn order(n: i64, customer: i64) -> Document {
     }
 }
 
-fn proven_query(filter: Document, form: Form) -> ProvenQuery {
+fn proven_query(filter: Document, form: ResultForm) -> ProvenQuery {
     ProvenQuery { filter, form, as_of_seq: None }
 }
 
 fn key_query(key: &str) -> ProvenQuery {
-    proven_query(doc! { "$key": key }, Form::Records)
+    proven_query(doc! { "$key": key }, ResultForm::Records)
 }
 
 fn query_as_of(query: ProvenQuery, seq: u64) -> ProvenQuery {
     ProvenQuery { as_of_seq: Some(seq), ..query }
 }
 
-fn customer_query(customer: i64, form: Form) -> ProvenQuery {
+fn customer_query(customer: i64, form: ResultForm) -> ProvenQuery {
     proven_query(doc! { "customer": customer }, form)
 }
 
 fn key_range_query(low: &str, high: &str) -> ProvenQuery {
-    proven_query(doc! { "$key": { "$gte": low, "$lte": high } }, Form::Records)
+    proven_query(doc! { "$key": { "$gte": low, "$lte": high } }, ResultForm::Records)
 }
 
 impl OrdersFixture {
@@ -155,7 +155,7 @@ impl OrdersFixture {
     fn history_page(&self, window: Range<Bound>) -> Page {
         self.log.proof_page(
             &self.committed.runs[KEY_MAP],
-            &proven_query(doc! {}, Form::History),
+            &proven_query(doc! {}, ResultForm::History),
             window,
             100,
         )
@@ -182,7 +182,7 @@ pub fn valid_cases() -> Vec<ValidCase> {
     let first_seqs_of =
         |key_numbers: &[usize]| key_numbers.iter().map(|n| first_seqs[*n]).collect::<Vec<_>>();
     let newest_k07_seq = k07_seqs[4];
-    let records_query = |filter| proven_query(filter, Form::Records);
+    let records_query = |filter| proven_query(filter, ResultForm::Records);
     let noon = Timestamp::parse("2026-01-02T11:00:00Z").unwrap();
     let record_cases = [
         ("the newest revision", KEY_MAP, key_query("k07"), vec![newest_k07_seq]),
@@ -199,7 +199,7 @@ pub fn valid_cases() -> Vec<ValidCase> {
         (
             "a history",
             KEY_MAP,
-            proven_query(doc! { "$key": { "$eq": "k07" } }, Form::History),
+            proven_query(doc! { "$key": { "$eq": "k07" } }, ResultForm::History),
             k07_seqs.clone(),
         ),
         (
@@ -223,13 +223,13 @@ pub fn valid_cases() -> Vec<ValidCase> {
         (
             "a value with an ending",
             CUSTOMER_MAP,
-            customer_query(3, Form::Records),
+            customer_query(3, ResultForm::Records),
             first_seqs_of(&[8, 13, 18]),
         ),
         (
             "a value before its ending",
             CUSTOMER_MAP,
-            query_as_of(customer_query(3, Form::Records), k03_update_seq - 1),
+            query_as_of(customer_query(3, ResultForm::Records), k03_update_seq - 1),
             first_seqs_of(&[3, 8, 13, 18]),
         ),
         (
@@ -279,8 +279,8 @@ pub fn valid_cases() -> Vec<ValidCase> {
         ("totals of nothing", CUSTOMER_MAP, doc! { "customer": 9 }, 0, "0"),
         ("totals without a sum", CITY_MAP, doc! {}, 18, ""),
     ] {
-        let case =
-            fixture.to_case(name, &fixture.honest_proof(map, &proven_query(filter, Form::Totals)));
+        let case = fixture
+            .to_case(name, &fixture.honest_proof(map, &proven_query(filter, ResultForm::Totals)));
         cases.push((
             ProofCase { sum_field: (map == CUSTOMER_MAP).then_some("amount"), ..case },
             vec![],
@@ -324,7 +324,7 @@ fn hide_entries(page: &mut Page, is_hidden: impl Fn(u64, u64) -> bool) {
     for run in &mut page.runs {
         let count_before = run.entries.len();
         run.entries.retain(
-            |entry| !matches!(entry.content, Content::Whole { seq, by, .. } if is_hidden(seq, by)),
+            |entry| !matches!(entry.content, EntryContent::Whole { seq, by, .. } if is_hidden(seq, by)),
         );
         run.inside -= (count_before - run.entries.len()) as u64;
     }
@@ -414,7 +414,7 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
         fixture.edited_case(
             "10 a hidden ending",
             CUSTOMER_MAP,
-            &customer_query(3, Form::Records),
+            &customer_query(3, ResultForm::Records),
             |it| {
                 hide_entries(&mut it.pages[0], |_, by| by > 0);
                 fixture.replace_leaves(it, &[3, 8, 13, 18].map(|n| first_seqs[n]));
@@ -423,11 +423,11 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
         fixture.edited_case(
             "10 an invented ending",
             CUSTOMER_MAP,
-            &customer_query(0, Form::Records),
+            &customer_query(0, ResultForm::Records),
             |it| {
                 let run = &mut it.pages[0].runs[0];
                 let mut tombstone = run.entries[1].clone();
-                if let Content::Whole { by, .. } = &mut tombstone.content {
+                if let EntryContent::Whole { by, .. } = &mut tombstone.content {
                     *by = first_seqs[1];
                 }
                 run.entries.insert(2, tombstone);
@@ -438,14 +438,14 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
         fixture.edited_case(
             "14 a history without a middle revision",
             KEY_MAP,
-            &proven_query(doc! { "$key": "k07" }, Form::History),
+            &proven_query(doc! { "$key": "k07" }, ResultForm::History),
             |it| {
                 hide_entries(&mut it.pages[0], |seq, _| seq == k07_seqs[2]);
                 fixture.replace_leaves(it, &[0, 1, 3, 4].map(|i| k07_seqs[i]));
             },
         ),
     ];
-    type Edit = fn(&mut ShownRun);
+    type Edit = fn(&mut DisclosedRun);
     // n (`count`) is the number of entries of the run, i (`below`) the position of the lower neighbour, and
     // m (`inside`) the number of entries between the bounds.
     let count_edits: [(&str, Edit); 7] = [
@@ -461,7 +461,7 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
         cases.push(fixture.edited_case(&format!("9 {description}"), KEY_MAP, &three_keys, |it| {
             edit(&mut it.pages[0].runs[0])
         }));
-        let totals = customer_query(2, Form::Totals);
+        let totals = customer_query(2, ResultForm::Totals);
         cases.push(fixture.edited_case(
             &format!("9 {description} in totals"),
             CUSTOMER_MAP,
@@ -474,13 +474,15 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
 
 /// Discloses only the first `length` bytes of an entry. Its hash stays the same: it is a chain over the bytes
 /// from the last to the first, which starts from the secret `blind`. `rest` is the hash of the hidden part.
-fn truncate_entry(entry: &mut ShownEntry, length: usize) {
+fn truncate_entry(entry: &mut DisclosedEntry, length: usize) {
     let (bytes, rest) = match &entry.content {
-        Content::Whole { value, seq, by, blind } => (value, hash(&chain_end(blind, *seq, *by))),
-        Content::Cut { bytes, rest } => (bytes, *rest),
+        EntryContent::Whole { value, seq, by, blind } => {
+            (value, hash(&chain_end(blind, *seq, *by)))
+        }
+        EntryContent::Cut { bytes, rest } => (bytes, *rest),
     };
     entry.content =
-        Content::Cut { bytes: bytes[..length].to_vec(), rest: chain(&bytes[length..], rest) };
+        EntryContent::Cut { bytes: bytes[..length].to_vec(), rest: chain(&bytes[length..], rest) };
 }
 
 fn neighbour_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
@@ -591,7 +593,7 @@ fn page_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
             pages[1] = fixture.history_page(key_bound("k14")..pages[1].to.clone())
         }),
         edited("16 a page of other runs", &|pages| {
-            let runs = OrdersFixture::new(1).log.build_runs(&Definition::default(), &[5, 9]);
+            let runs = OrdersFixture::new(1).log.build_runs(&MapDefinition::default(), &[5, 9]);
             pages[1] = fixture.log.proof_page(
                 &runs,
                 &paged_proof.head.question,
@@ -643,14 +645,15 @@ fn query_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
                 ..fixture.to_case(name, &fixture.honest_proof(map, substituted_query))
             }
         };
-    let totals = customer_query(2, Form::Totals);
-    let ranged_totals = proven_query(doc! { "customer": 2, "n": { "$lt": 10 } }, Form::Totals);
+    let totals = customer_query(2, ResultForm::Totals);
+    let ranged_totals =
+        proven_query(doc! { "customer": 2, "n": { "$lt": 10 } }, ResultForm::Totals);
     vec![
         substituted_case("18 a narrower filter", KEY_MAP, wide.clone(), &narrow),
         substituted_case(
             "18 totals instead of records",
             CUSTOMER_MAP,
-            customer_query(2, Form::Records),
+            customer_query(2, ResultForm::Records),
             &totals,
         ),
         substituted_case(
@@ -680,7 +683,7 @@ fn query_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
             sum_field: Some("amount"),
             ..fixture.to_case(
                 "19 a map with another sum",
-                &fixture.honest_proof(TIME_MAP, &proven_query(doc! {}, Form::Totals)),
+                &fixture.honest_proof(TIME_MAP, &proven_query(doc! {}, ResultForm::Totals)),
             )
         },
         fixture.edited_case("20 changed totals", CUSTOMER_MAP, &totals, |it| {
@@ -759,8 +762,10 @@ fn commitment_forgeries() -> Vec<ProofCase> {
             runs[0] = fixture.log.forge_run(&runs[0], |entries| {
                 (entries[0].1.seq, entries[0].1.chain_hash) = (fixture.first_seqs[1], [0; 32])
             });
-            let (committed, requested_query) =
-                (fixture.log.commit_runs(vec![runs], |_| {}), customer_query(0, Form::Records));
+            let (committed, requested_query) = (
+                fixture.log.commit_runs(vec![runs], |_| {}),
+                customer_query(0, ResultForm::Records),
+            );
             let window = requested_query.window(&map_definitions()[CUSTOMER_MAP], &[]).unwrap();
             Answer {
                 head: fixture.log.proof_head(&committed, 0, &requested_query),
@@ -870,10 +875,10 @@ fn value_kind_forgeries() -> Vec<ProofCase> {
     ];
     let forged_case = |(name, filter, document): (&str, Document, Document)| {
         let mut fixture = OrdersFixture::new(1);
-        let map = Definition::new(&["v"], None).unwrap();
+        let map = MapDefinition::new(&["v"], None).unwrap();
         fixture.log.put("v", document);
         let committed = fixture.log.commit_maps(std::slice::from_ref(&map), &[]);
-        let requested_query = proven_query(filter, Form::Records);
+        let requested_query = proven_query(filter, ResultForm::Records);
         let window = requested_query.window(&map, &[ValueKinds::default()]).unwrap();
         let pages = vec![fixture.log.proof_page(&committed.runs[0], &requested_query, window, 100)];
         fixture.to_case(
@@ -890,11 +895,11 @@ fn a_neighbour_shows_one_byte_more_than_it_shares_with_the_bound() {
     for key in ["abe@x.org", "adam@x.org"] {
         log.put(key, doc! {});
     }
-    let committed = log.commit_maps(&[Definition::default()], &[]);
+    let committed = log.commit_maps(&[MapDefinition::default()], &[]);
     let proof = log.honest_proof(&committed, KEY_MAP, &key_query("ada"), 100);
     let shown = proof.pages[0].runs[0].entries.iter().map(|entry| match &entry.content {
-        Content::Cut { bytes, .. } => &bytes[1..],
-        Content::Whole { .. } => panic!("a whole neighbour"),
+        EntryContent::Cut { bytes, .. } => &bytes[1..],
+        EntryContent::Whole { .. } => panic!("a whole neighbour"),
     });
     assert_eq!(shown.collect::<Vec<_>>(), [&b"ab"[..], b"adam"]);
 }
@@ -951,7 +956,7 @@ fn a_receipt_refutes_an_answer_that_leaves_its_record_out() {
     );
     // It can be one of the two erased records.
     assert_eq!(
-        error_code(&false_commitment, CUSTOMER_MAP, customer_query(1, Form::Records)),
+        error_code(&false_commitment, CUSTOMER_MAP, customer_query(1, ResultForm::Records)),
         Some(blockdb::Code::Unverified)
     );
 }

@@ -5,9 +5,9 @@
 //! records of a time range; it is closed if the log continues after it, so that no record can be added.
 
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
-// In these names, an answer is a completeness proof. Its `Form` is the kind of its query.
+// In these names, an answer is a completeness proof. Its `ResultForm` is the kind of its query.
 use blockdb::proof::answer::{
-    Answer, AnswerHeader, AnswerVerdict, Form, LogFacts, ProvenQuery, check_answer,
+    Answer, AnswerHeader, AnswerVerdict, LogFacts, ProvenQuery, ResultForm, check_answer,
 };
 use blockdb::proof::period::{self, Period};
 use blockdb::proof::{Assessment, LeafKind, Note, Signer, VerifierKeys};
@@ -121,7 +121,7 @@ fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_change
     let committed = log.commit_maps(&map_definitions(), &[]);
     let keys = VerifierKeys::parse(&log.signers.verifier_key_file()).unwrap();
     let error_code = |filter, edit: fn(&mut Vec<u8>)| {
-        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        let query = ProvenQuery { filter, form: ResultForm::Records, as_of_seq: None };
         let Answer { head, pages } = log.honest_proof(&committed, 0, &query, 9);
         let (leaves, path) = log.leaves_with_proof(&[seq]);
         let mut note = Note::parse(&head.checkpoint).unwrap();
@@ -148,7 +148,7 @@ fn after_an_erasure_an_auditor_signs_each_map_that_it_can_still_build() {
     log.put("k2", doc! { "customer": 2 });
     let committed = log.commit_maps(&map_definitions(), &[]);
     let proofs = [(0, doc! { "$key": "k9" }), (1, doc! { "customer": 9 })].map(|(map, filter)| {
-        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        let query = ProvenQuery { filter, form: ResultForm::Records, as_of_seq: None };
         log.honest_proof(&committed, map, &query, 9).encode()
     });
     log.erase(&[erased_seq]);
@@ -204,10 +204,13 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
         ))
     };
     let all_seqs = [2, 3, 4, 5, 6, 7, replacing_seq, erasure_seq];
-    assert_eq!(check(&all_seqs, Form::Records).unwrap(), (vec![3], true, true));
-    assert_eq!(check(&all_seqs, Form::History).unwrap(), (vec![3, 5], true, true));
-    assert_eq!(check(&all_seqs[..6], Form::Records).unwrap(), (vec![3, 4, 5], true, true));
+    assert_eq!(check(&all_seqs, ResultForm::Records).unwrap(), (vec![3], true, true));
+    assert_eq!(check(&all_seqs, ResultForm::History).unwrap(), (vec![3, 5], true, true));
+    assert_eq!(check(&all_seqs[..6], ResultForm::Records).unwrap(), (vec![3, 4, 5], true, true));
     // After a gap, the proof is complete only up to an earlier time.
-    assert_eq!(check(&[2, 3, 5, 6, 7], Form::Records).unwrap(), (vec![3], false, false));
-    assert_eq!(check(&all_seqs[1..], Form::Records).unwrap_err().code(), Code::IntegrityViolation);
+    assert_eq!(check(&[2, 3, 5, 6, 7], ResultForm::Records).unwrap(), (vec![3], false, false));
+    assert_eq!(
+        check(&all_seqs[1..], ResultForm::Records).unwrap_err().code(),
+        Code::IntegrityViolation
+    );
 }

@@ -12,7 +12,7 @@ mod meaning;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::proof::answer::{AnswerVerdict, Form, ProvenQuery, check_answer};
+use blockdb::proof::answer::{AnswerVerdict, ProvenQuery, ResultForm, check_answer};
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{AnswerOptions, CheckedAnswer, Code, Result};
 use blockdb_tests::vectors::{ORIGIN, vectors_folder};
@@ -104,7 +104,7 @@ fn the_verifier_accepts_true_answers_and_refuses_every_lie() {
             case.check().unwrap_or_else(|error| panic!("{}: {error}", case.name)),
         );
         let actual_seqs: Vec<u64> = found.records.iter().map(|record| record.seq).collect();
-        let actual_totals = (case.query.form == Form::Totals)
+        let actual_totals = (case.query.form == ResultForm::Totals)
             .then(|| (found.count, found.sum.clone().unwrap_or_default()));
         assert_eq!((&actual_seqs, &actual_totals), (seqs, totals), "{}", case.name);
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::hosting::collections::EventTime;
-use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, Form};
+use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, ResultForm};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object, Reason};
 use blockdb_transfer::PeriodBound;
@@ -275,9 +275,9 @@ pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)
     let filter = &claim.question.filter;
     let as_of = as_of.unwrap_or_default();
     let form_text = match claim.question.form {
-        Form::History => "all revisions",
-        Form::Totals => "totals of the newest revisions",
-        Form::Records => "the newest revisions",
+        ResultForm::History => "all revisions",
+        ResultForm::Totals => "totals of the newest revisions",
+        ResultForm::Records => "the newest revisions",
     };
     // `content` is the document, or else the position and the reason of its erasure.
     let record_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;

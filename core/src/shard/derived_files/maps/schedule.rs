@@ -10,7 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancellation;
 use crate::maps::{MapRun, MapRunBuilder};
 use crate::proof::Positions;
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::environment::ShardEnv;
@@ -193,7 +193,7 @@ impl OpenCollection {
     /// Returns the builder for the run files of one map.
     pub(in crate::shard) fn map_builder<'a>(
         &'a self,
-        map: &'a Definition,
+        map: &'a MapDefinition,
         erased: &'a Positions,
         cancel: &'a dyn Cancellation,
     ) -> MapRunBuilder<'a> {
@@ -218,7 +218,7 @@ impl OpenCollection {
     }
 
     /// How far a map is built.
-    pub fn map_progress(&self, definition: &Definition) -> MapProgress {
+    pub fn map_progress(&self, definition: &MapDefinition) -> MapProgress {
         let target_seq = self.ledger.position().end_seq / self.leaves_per_shortest_run()
             * self.leaves_per_shortest_run();
         let progress = self.with_maps(|loaded| {

@@ -19,7 +19,7 @@ const RECORD_LOOKUP_COST_NS: u64 = 1500;
 /// The columns that a query can use.
 pub(super) struct UsableColumns {
     pub files: ColumnFileMap,
-    /// The fields or record properties (`Target`) that the query uses, each with the id of its column.
+    /// The fields or record properties that the query uses, each with the id of its column.
     pub fields: Vec<(Target, u64)>,
     /// The leaves of a stripe.
     pub stripe_rows: u64,

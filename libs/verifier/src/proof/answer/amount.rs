@@ -30,7 +30,8 @@ impl Amount {
         }
         let mut buffer = NumberBuffer::default();
         let decimal = Decimal::from_value(value, &mut buffer)?;
-        if decimal.precision() > DIGITS_MAX || decimal.first >= DECIMAL_PLACES {
+        let first_digit_exponent = decimal.first;
+        if decimal.precision() > DIGITS_MAX || first_digit_exponent >= DECIMAL_PLACES {
             return None;
         }
         let power = u8::try_from(decimal.last_digit_exponent() + DECIMAL_PLACES).ok()?;

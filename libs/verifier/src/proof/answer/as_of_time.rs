@@ -4,7 +4,7 @@
 
 use minicbor::Decoder;
 
-use super::ShownLeaf;
+use super::DisclosedLeaf;
 use super::encoding::{encode_cbor, read_hashes, read_leaf, read_list, write_leaves};
 use super::log_facts::signature_line_key_id;
 use super::page::SignedTree;
@@ -14,7 +14,7 @@ use crate::proof::{Hash, LeafKind, Note, NoteSignature, integrity_error};
 const SIGNATURE_LINE_NAME: &str = "blockdb/as-of";
 
 /// The signature line with one leaf and its proof.
-pub fn as_of_time_line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
+pub fn as_of_time_line(leaves: &[DisclosedLeaf], path: &[Hash]) -> NoteSignature {
     let signature = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
     NoteSignature {
         name: SIGNATURE_LINE_NAME.to_owned(),

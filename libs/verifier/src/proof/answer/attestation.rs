@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::Claim;
+use super::CompletenessClaim;
 use crate::error::{Code, Error, Result};
 use crate::proof::keys::{check_key_kind, sign_statement};
 use crate::proof::text_encoding::to_base64;
@@ -27,9 +27,10 @@ pub struct AuditedCommitment {
 
 impl AuditedCommitment {
     /// Whether this covers the map of an answer.
-    pub fn vouches_for(&self, claim: &Claim) -> bool {
-        AuditedCommitment { map: None, ..*self } == claim.statement
-            && self.map.is_none_or(|it| it == claim.map)
+    pub fn vouches_for(&self, claim: &CompletenessClaim) -> bool {
+        let CompletenessClaim { statement: commitment, map: map_index, .. } = *claim;
+        AuditedCommitment { map: None, ..*self } == commitment
+            && self.map.is_none_or(|it| it == map_index)
     }
 
     /// The signed note.
@@ -66,7 +67,7 @@ impl<'a> Auditor<'a> {
     }
 
     /// Returns the name of the auditor. Fails with `unverified` if no note about the map of `claim` has the signature.
-    pub(super) fn require_signature(&self, claim: &Claim) -> Result<String> {
+    pub(super) fn require_signature(&self, claim: &CompletenessClaim) -> Result<String> {
         let key_line = self.key.trim_start_matches('\u{FEFF}').trim();
         if key_line.contains('\n') {
             return Err(Error::invalid(

@@ -1,22 +1,23 @@
 //! The caveats of a completeness proof (an *answer*): soft-deleted ("ended") records, values of other types, erased
 //! records, and gaps of a followed table.
 
-use super::followed::CoverageWarning;
-use super::{Claim, Form};
+use super::followed::{Coverage, CoverageWarning};
+use super::{CompletenessClaim, ResultForm};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::proof::{Assessment, CheckStatus, integrity_error};
 
-impl Claim {
+impl CompletenessClaim {
     /// Refuses an answer that its facts contradict, or that counts soft-deleted records.
     pub(super) fn check_log_facts(&self) -> Result<()> {
         // The erased records include the expired ones.
-        if self.facts.expired.is_some_and(|(records, _)| records > self.erased) {
+        if self.facts.expired.is_some_and(|(expired_count, _)| expired_count > self.erased) {
             return Err(integrity_error(
                 "more records have expired than the statement counts as erased",
             ));
         }
-        match self.facts.ended_field.as_ref().filter(|it| self.question.counts_soft_deleted(it)) {
+        let soft_delete_field = self.facts.ended_field.as_ref();
+        match soft_delete_field.filter(|it| self.question.counts_soft_deleted(it)) {
             None => Ok(()),
             Some(field) => Err(Error::new(
                 Code::Unverified,
@@ -32,7 +33,9 @@ impl Claim {
     pub fn complete_until_us(&self) -> Option<i64> {
         let followed_until = match &self.facts.coverage {
             // While the table's first copy runs, the result is complete for no time.
-            Some(coverage) => Some(coverage.since.and(coverage.until)?),
+            Some(Coverage { since: first_copy_end, until: reached_time, .. }) => {
+                Some(first_copy_end.and(*reached_time)?)
+            }
             None => self.facts.followed_until,
         };
         Some(followed_until.map_or(self.time_us, |it| it.micros().min(self.time_us)))
@@ -41,7 +44,7 @@ impl Claim {
     fn assess_coverage(&self, assessment: &mut Assessment) {
         // The copy after a gap makes the newest state right again.
         let covers_past_state =
-            self.question.form == Form::History || self.question.as_of_seq.is_some();
+            self.question.form == ResultForm::History || self.question.as_of_seq.is_some();
         let commitment_time = Timestamp::from_micros(self.time_us);
         match &self.facts.coverage {
             Some(coverage) => coverage.assess(
@@ -69,8 +72,9 @@ impl Claim {
 
     /// Adds these facts to a verdict.
     pub fn assess(&self, assessment: &mut Assessment) {
+        let earlier_soft_delete_fields = &self.facts.ended_before;
         for field in
-            self.facts.ended_before.iter().filter(|it| self.question.counts_soft_deleted(it))
+            earlier_soft_delete_fields.iter().filter(|it| self.question.counts_soft_deleted(it))
         {
             let text = format!(
                 "the field {field:?} has marked soft-deleted records of this collection earlier, and the result counts such records; \
@@ -91,17 +95,19 @@ impl Claim {
                         excludes them";
             assessment.add_caveat("types", CheckStatus::Open, text);
         }
-        if let Some(sum_field) =
-            self.definition.converted_sum_field().filter(|_| self.question.form == Form::Totals)
+        if let Some(sum_field) = self
+            .definition
+            .converted_sum_field()
+            .filter(|_| self.question.form == ResultForm::Totals)
         {
             let text = format!(
                 "{sum_field} counts a value that it cannot read, such as \"1,000.00\", as 0; ask for the records to see such values"
             );
             assessment.add_notice("completeness", CheckStatus::Open, text);
         }
-        let expired_count = self.facts.expired.map_or(0, |(records, until)| {
-            let text = format!(
-                "{records} records of the collection have expired, all committed up to {until}; indexes and personal keys leave \
+        let expired_count = self.facts.expired.map_or(0, |(records, newest_commit_time)| {
+ let text = format!(
+                "{records} records of the collection have expired, all committed up to {newest_commit_time}; indexes and personal keys leave \
                  them out"
             );
             assessment.add_caveat("erasures", CheckStatus::Open, text);

@@ -1,9 +1,8 @@
 //! Checks a completeness proof (an *answer*), using only the keys that the caller configured. [`Checker`]
 //! takes it page by page, so that a client need not keep all of a long one.
 //!
-//! The *statement* is the map commitment. The *head* is the first part of the proof: the query
-//! (`question`), the checkpoint and the statement. The *window* is the range of a map's entries that the
-//! query selects. Each page shows a part of it.
+//! A proof begins with its head: the query, the checkpoint and the map commitment. Each page then shows a part of the
+//! query's window.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,9 +11,9 @@ use super::as_of_time::verify_as_of_time;
 use super::expected_receipt::{ExpectedReceipt, ReceiptOutcome};
 use super::page::{SignedTree, check_runs, encode_map_value};
 use super::{
-    AnswerDecoder, AnswerHeader, AuditedCommitment, Auditor, Bound, Definition, Entry, Form,
-    FoundRecord, LogFacts, MapCommitment, Page, ProvenQuery, StatedMap, Totals, after, is_answer,
-    key_bound, results,
+    AnswerDecoder, AnswerHeader, AuditedCommitment, Auditor, Bound, CommittedMap, Entry,
+    FoundRecord, LogFacts, MapCommitment, MapDefinition, Page, ProvenQuery, ResultForm, Totals,
+    after, is_answer, key_bound, results,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result};
@@ -40,7 +39,7 @@ pub struct AnswerOptions<'a> {
     /// The expected filter. Another spelling of the same conditions is accepted.
     pub filter: Option<&'a Document>,
     /// The expected form. If only a filter or a key is given, the answer can have any.
-    pub form: Option<Form>,
+    pub form: Option<ResultForm>,
     /// The expected position in the log. If a filter or a key is given without it, the answer must have none.
     pub as_of_seq: Option<u64>,
     /// The field that must be summed up.
@@ -53,12 +52,12 @@ pub struct AnswerOptions<'a> {
 
 /// What the head of an answer proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
-    /// The query. Compare it with yours.
+pub struct CompletenessClaim {
+    /// The proven query. Compare it with yours.
     pub question: ProvenQuery,
     /// The map that answers it.
-    pub definition: Definition,
-    /// The statement. The answer is complete for the leaves before its `end`.
+    pub definition: MapDefinition,
+    /// The map commitment. The answer is complete for the leaves before its `end`.
     pub statement: AuditedCommitment,
     /// The position of the map in it.
     pub map: u64,
@@ -80,7 +79,7 @@ pub struct Claim {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AnswerVerdict {
     /// The query, and up to where the answer is complete.
-    pub claim: Claim,
+    pub claim: CompletenessClaim,
     /// The collection, which is the last part of the origin. Compare it with the requested one.
     pub collection: String,
     /// The checkpoint.
@@ -181,24 +180,24 @@ impl AnswerOptions<'_> {
     /// Sets `form` from a caller's two flags. A sum implies totals. A filter or a key without a flag expects records,
     /// because totals have none, and could pass for a proof of absence.
     pub fn with_form(self, history: bool, totals: bool) -> Result<Self> {
-        let form = Form::of(history, totals || self.sum.is_some())?;
+        let form = ResultForm::of(history, totals || self.sum.is_some())?;
         let has_expectation =
-            form != Form::Records || self.filter.is_some() || self.log.key.is_some();
+            form != ResultForm::Records || self.filter.is_some() || self.log.key.is_some();
         Ok(AnswerOptions { form: has_expectation.then_some(form), ..self })
     }
 
     /// Refuses the answer to another query.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
         let claim = &checker.claim;
-        let StatedMap { definition, kinds, .. } = &checker.map;
+        let CommittedMap { definition, kinds: value_kinds, .. } = &checker.map;
         let ProvenQuery { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
         let windows = |filter: &Document, with_days: bool| -> Vec<Range<Bound>> {
             let query = ProvenQuery { filter: filter.clone(), ..claim.question };
             let in_timestamps = query.spelled_for(definition, &[]);
-            let in_days = query.spelled_for(definition, kinds).filter(|_| with_days);
+            let in_days = query.spelled_for(definition, value_kinds).filter(|_| with_days);
             let spellings = [Some(query), in_timestamps, in_days].into_iter().flatten();
-            spellings.filter_map(|it| it.window(definition, kinds).ok()).collect()
+            spellings.filter_map(|it| it.window(definition, value_kinds).ok()).collect()
         };
         let proven_windows = windows(filter, false);
         let is_other_filter = |expected: &Document| {
@@ -215,9 +214,9 @@ impl AnswerOptions<'_> {
         } else if has_expectation && self.as_of_seq != *as_of_seq {
             as_of_seq.map_or("no as_of_seq".to_owned(), |seq| format!("as_of_seq {seq}"))
         } else if self.sum.is_some()
-            && (*form != Form::Totals || self.sum != claim.definition.sum())
+            && (*form != ResultForm::Totals || self.sum != claim.definition.sum())
         {
-            let sum = claim.definition.sum().filter(|_| *form == Form::Totals);
+            let sum = claim.definition.sum().filter(|_| *form == ResultForm::Totals);
             sum.map_or("no sum".to_owned(), |field| format!("the sum of {field}"))
         } else {
             return Ok(());
@@ -226,13 +225,13 @@ impl AnswerOptions<'_> {
     }
 }
 
-impl Claim {
+impl CompletenessClaim {
     /// Fails with `unverified` unless the answer is complete for the first `size` leaves.
     pub fn require(&self, size: u64) -> Result<()> {
         self.require_for(size, self.question.as_of_seq)
     }
 
-    /// Like [`Claim::require`], for a reader who has requested the state at `requested_seq`. An answer as of another
+    /// Like [`CompletenessClaim::require`], for a reader who has requested the state at `requested_seq`. An answer as of another
     /// position ends there.
     pub fn require_for(&self, size: u64, requested_seq: Option<u64>) -> Result<()> {
         let position = self.earlier_position().filter(|seq| Some(*seq) != requested_seq);
@@ -257,10 +256,10 @@ impl Claim {
 #[derive(Debug)]
 pub struct Checker {
     /// What the head proves.
-    pub claim: Claim,
+    pub claim: CompletenessClaim,
     signed_tree: SignedTree,
     collection: [u8; 16],
-    map: StatedMap,
+    map: CommittedMap,
     /// The part of the query's window that no page has shown yet.
     remaining_window: Range<Bound>,
     totals: Totals,
@@ -322,7 +321,7 @@ impl Checker {
         let map = usize::try_from(head.map).ok().and_then(|index| maps.into_iter().nth(index));
         let map = map.ok_or_else(|| integrity_error("the statement does not have its map"))?;
         let remaining_window = head.question.window(&map.definition, &map.kinds)?;
-        let mut claim = Claim {
+        let mut claim = CompletenessClaim {
             question: head.question.clone(),
             definition: map.definition.clone(),
             statement: AuditedCommitment {
@@ -380,7 +379,7 @@ impl Checker {
         let is_erasable = !definition.is_key_map() || leaf.key.is_none();
         let reason = if leaf.collection != self.collection {
             "it is of another collection"
-        } else if self.claim.question.form == Form::Totals {
+        } else if self.claim.question.form == ResultForm::Totals {
             "totals show no records"
         } else if is_erasable && receipt.body.is_none() {
             "it has no document"
@@ -423,17 +422,14 @@ impl Checker {
         let (entries, totals) = check_runs(page, &self.map, question.form)?;
         let next_page_start = self.check_page_bounds(page, &entries)?;
         let result_entries = results(question, definition, &entries)?;
-        let records = self.signed_tree.verify_records(
-            page,
-            &result_entries,
-            (definition, self.collection),
-        )?;
+        let records =
+            self.signed_tree.verify_records(page, &result_entries, definition, self.collection)?;
         if let Some(ExpectedEntry { bound, .. }) = &self.expected_entry {
             // Older revisions of a key may be skipped, but a newer one must not.
             let entry = Entry { value: &bound.bytes, seq: bound.seq, by: 0 };
             self.is_expected_entry_missing |=
                 (&page.from..&page.to).contains(&bound) && entries.binary_search(&entry).is_err();
-            let tombstone = entries.iter().find(|it| it.seq == bound.seq && it.by > 0);
+            let tombstone = entries.iter().find(|it| it.seq == bound.seq && it.is_tombstone());
             self.superseded_by = self.superseded_by.or(tombstone.map(|it| it.by));
         }
         self.claim.add_proven_types(&self.map, page);
@@ -447,7 +443,7 @@ impl Checker {
         let Page { from, to, .. } = page;
         let Range { start, end } = &self.remaining_window;
         let ProvenQuery { form, as_of_seq, .. } = &self.claim.question;
-        let wants_newest = *form == Form::Records && self.map.definition.is_key_map();
+        let wants_newest = *form == ResultForm::Records && self.map.definition.is_key_map();
         // So the proof of the newest revision does not grow with the history.
         let skips_older = wants_newest
             && (&from.bytes, 0) == (&start.bytes, start.seq)
@@ -458,7 +454,7 @@ impl Checker {
         if from != start && !skips_older || from >= to || to > end {
             return Err(integrity_error("its bounds do not continue the range of the query"));
         }
-        if *form == Form::Totals && to != end {
+        if *form == ResultForm::Totals && to != end {
             return Err(integrity_error("totals have only one page"));
         }
         if !wants_newest || to.seq == 0 {
@@ -504,6 +500,6 @@ impl Checker {
         if self.totals.count > self.claim.statement.end {
             return Err(integrity_error("the totals count more records than the log has"));
         }
-        Ok((self.claim.question.form == Form::Totals).then_some(self.totals))
+        Ok((self.claim.question.form == ResultForm::Totals).then_some(self.totals))
     }
 }

@@ -13,14 +13,14 @@ use crate::limits::{INDEX_FIELDS_MAX, INDEX_VALUE_BYTES_MAX};
 
 /// The fields by which a map is sorted, and the field that it sums up. The default is the map of the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Definition {
+pub struct MapDefinition {
     fields: Vec<Target>,
     sum_field: Option<FieldPath>,
 }
 
-impl Definition {
+impl MapDefinition {
     /// Parses the paths. `fields` can contain `$actor`, and have no directions.
-    pub fn new(fields: &[&str], sum: Option<&str>) -> Result<Definition> {
+    pub fn new(fields: &[&str], sum: Option<&str>) -> Result<MapDefinition> {
         check_limit("the number of fields of a map", fields.len(), INDEX_FIELDS_MAX)?;
         let parse = |text: &&str| match *text {
             "$actor" => Ok(Target::Actor),
@@ -33,7 +33,7 @@ impl Definition {
                 "a map needs different fields, and a sum needs at least one",
             ));
         }
-        Ok(Definition { fields, sum_field: sum.map(FieldPath::parse).transpose()? })
+        Ok(MapDefinition { fields, sum_field: sum.map(FieldPath::parse).transpose()? })
     }
 
     /// Whether this is the map of the keys.

@@ -12,7 +12,7 @@ use minicbor::decode::Error as Malformed;
 use minicbor::{Decoder, Encoder};
 
 use super::hashes::Secret;
-use super::{Bound, Form, ProvenQuery, Sum, Totals};
+use super::{Bound, ProvenQuery, ResultForm, Sum, Totals};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::limits::PROOF_FRESHNESS_US;
@@ -49,7 +49,7 @@ pub struct AnswerHeader {
     /// The signed checkpoint.
     pub checkpoint: String,
     /// The last leaf that the statement covers, the statement, and headers of later blocks.
-    pub leaves: Vec<ShownLeaf>,
+    pub leaves: Vec<DisclosedLeaf>,
     /// Their proof.
     pub path: Vec<Hash>,
     /// The consistency proof from a checkpoint that the client held.
@@ -64,16 +64,16 @@ pub struct Page {
     /// The upper bound.
     pub to: Bound,
     /// A part of each run.
-    pub runs: Vec<ShownRun>,
+    pub runs: Vec<DisclosedRun>,
     /// Records and erasures, in the order of the log.
-    pub leaves: Vec<ShownLeaf>,
+    pub leaves: Vec<DisclosedLeaf>,
     /// Their proof.
     pub path: Vec<Hash>,
 }
 
 /// A leaf of the log that a proof discloses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownLeaf {
+pub struct DisclosedLeaf {
     /// The encoded leaf.
     pub leaf: Vec<u8>,
     /// Its salt and body.
@@ -82,7 +82,7 @@ pub struct ShownLeaf {
 
 /// The part of a run between the bounds of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownRun {
+pub struct DisclosedRun {
     /// The number of entries of the run.
     pub count: u64,
     /// The position of the lower neighbour.
@@ -90,23 +90,23 @@ pub struct ShownRun {
     /// The number of entries between the bounds.
     pub inside: u64,
     /// These and both neighbours. Totals leave out those between the first and the last one inside.
-    pub entries: Vec<ShownEntry>,
+    pub entries: Vec<DisclosedEntry>,
     /// Their proof.
     pub path: Vec<Hash>,
 }
 
 /// An entry of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownEntry {
+pub struct DisclosedEntry {
     /// All of it, or its beginning.
-    pub content: Content,
+    pub content: EntryContent,
     /// The totals of the run up to and with this entry.
     pub running: RunningTotals,
 }
 
 /// What is shown of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum EntryContent {
     /// The entry is disclosed completely.
     Whole {
         /// The encoded key or values.
@@ -138,12 +138,12 @@ pub enum RunningTotals {
     Open(Secret, Totals),
 }
 
-impl ShownRun {
+impl DisclosedRun {
     /// The positions of the entries that an answer of this form shows. The numbers must not overflow.
-    pub fn positions(below: u64, inside: u64, form: Form) -> impl Iterator<Item = u64> {
+    pub fn positions(below: u64, inside: u64, form: ResultForm) -> impl Iterator<Item = u64> {
         let (first, last) = (below + 1, below + inside);
         let skipped =
-            if form == Form::Totals && inside > 2 { first + 1..last } else { first..first };
+            if form == ResultForm::Totals && inside > 2 { first + 1..last } else { first..first };
         (below..skipped.start).chain(skipped.end..last + 2)
     }
 }
@@ -247,8 +247,9 @@ impl AnswerHeader {
         let filter = Document::from_canonical(decoder.bytes()?.to_vec().into());
         let filter = filter.map_err(|_| Malformed::message("the filter is not a document"))?;
         let name = decoder.str()?;
-        let form =
-            [Form::Records, Form::History, Form::Totals].into_iter().find(|it| it.as_str() == name);
+        let form = [ResultForm::Records, ResultForm::History, ResultForm::Totals]
+            .into_iter()
+            .find(|it| it.as_str() == name);
         let form = form.ok_or_else(|| Malformed::message("an unknown form"))?;
         Ok(AnswerHeader {
             question: ProvenQuery { filter, form, as_of_seq: decoder.decode()? },
@@ -313,12 +314,12 @@ pub(super) fn encode_cbor(
 }
 
 pub(super) fn write_leaves(
-    leaves: &[ShownLeaf],
+    leaves: &[DisclosedLeaf],
     path: &[Hash],
     out: &mut CborEncoder,
 ) -> EncodeResult {
     out.array(leaves.len() as u64)?;
-    for ShownLeaf { leaf, opening } in leaves {
+    for DisclosedLeaf { leaf, opening } in leaves {
         match opening {
             Some(Opening { salt, body }) => out.array(3)?.bytes(leaf)?.bytes(salt)?.bytes(body)?,
             None => out.array(1)?.bytes(leaf)?,
@@ -327,12 +328,12 @@ pub(super) fn write_leaves(
     out.bytes(path.as_flattened())?.ok()
 }
 
-fn write_entry(entry: &ShownEntry, out: &mut CborEncoder) -> EncodeResult {
+fn write_entry(entry: &DisclosedEntry, out: &mut CborEncoder) -> EncodeResult {
     match &entry.content {
-        Content::Whole { value, seq, by, blind } => {
+        EntryContent::Whole { value, seq, by, blind } => {
             out.array(5)?.bytes(value)?.u64(*seq)?.u64(*by)?.bytes(blind)?
         }
-        Content::Cut { bytes, rest } => out.array(3)?.bytes(bytes)?.bytes(rest)?,
+        EntryContent::Cut { bytes, rest } => out.array(3)?.bytes(bytes)?.bytes(rest)?,
     };
     match &entry.running {
         RunningTotals::Absent => out.bytes(&[])?.ok(),
@@ -365,7 +366,7 @@ fn read_bound(decoder: &mut Decoder<'_>) -> DecodeResult<Bound> {
     Ok(Bound { bytes: decoder.bytes()?.to_vec(), seq: decoder.u64()? })
 }
 
-pub(super) fn read_leaf(decoder: &mut Decoder<'_>) -> DecodeResult<ShownLeaf> {
+pub(super) fn read_leaf(decoder: &mut Decoder<'_>) -> DecodeResult<DisclosedLeaf> {
     let length = decoder.array()?;
     let leaf = decoder.bytes()?.to_vec();
     let opening = match length {
@@ -375,12 +376,12 @@ pub(super) fn read_leaf(decoder: &mut Decoder<'_>) -> DecodeResult<ShownLeaf> {
         }),
         _ => None,
     };
-    Ok(ShownLeaf { leaf, opening })
+    Ok(DisclosedLeaf { leaf, opening })
 }
 
-fn read_run(decoder: &mut Decoder<'_>) -> DecodeResult<ShownRun> {
+fn read_run(decoder: &mut Decoder<'_>) -> DecodeResult<DisclosedRun> {
     decoder.array()?;
-    Ok(ShownRun {
+    Ok(DisclosedRun {
         count: decoder.u64()?,
         below: decoder.u64()?,
         inside: decoder.u64()?,
@@ -389,17 +390,17 @@ fn read_run(decoder: &mut Decoder<'_>) -> DecodeResult<ShownRun> {
     })
 }
 
-fn read_entry(decoder: &mut Decoder<'_>) -> DecodeResult<ShownEntry> {
+fn read_entry(decoder: &mut Decoder<'_>) -> DecodeResult<DisclosedEntry> {
     let length = decoder.array()?;
     let bytes = decoder.bytes()?.to_vec();
     let content = match length {
-        Some(5) => Content::Whole {
+        Some(5) => EntryContent::Whole {
             value: bytes,
             seq: decoder.u64()?,
             by: decoder.u64()?,
             blind: to_byte_array(decoder.bytes()?)?,
         },
-        _ => Content::Cut { bytes, rest: to_byte_array(decoder.bytes()?)? },
+        _ => EntryContent::Cut { bytes, rest: to_byte_array(decoder.bytes()?)? },
     };
     let running = match decoder.bytes()? {
         [] => RunningTotals::Absent,
@@ -413,5 +414,5 @@ fn read_entry(decoder: &mut Decoder<'_>) -> DecodeResult<ShownEntry> {
         }
         hash => RunningTotals::Hidden(to_byte_array(hash)?),
     };
-    Ok(ShownEntry { content, running })
+    Ok(DisclosedEntry { content, running })
 }

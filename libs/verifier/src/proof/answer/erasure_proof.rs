@@ -3,7 +3,7 @@
 
 use minicbor::Decoder;
 
-use super::ShownLeaf;
+use super::DisclosedLeaf;
 use super::encoding::{encode_cbor, read_hashes, read_leaf, read_list, write_leaves};
 use super::log_facts::signature_line_key_id;
 use super::page::SignedTree;
@@ -14,7 +14,7 @@ use crate::proof::{Checkpoint, Erasure, Hash, LeafKind, Note, NoteSignature, int
 const SIGNATURE_LINE_NAME: &str = "blockdb/erasure";
 
 /// The signature line with an erasure leaf and its proof.
-pub fn erasure_signature_line(erasure: ShownLeaf, path: &[Hash]) -> NoteSignature {
+pub fn erasure_signature_line(erasure: DisclosedLeaf, path: &[Hash]) -> NoteSignature {
     let signature = encode_cbor(Vec::new(), |out| write_leaves(&[erasure], path, out));
     NoteSignature {
         name: SIGNATURE_LINE_NAME.to_owned(),
@@ -44,7 +44,7 @@ pub(crate) fn verify_erasure_line(
     let mut decoder = Decoder::new(&line.signature);
     let disclosed_leaves = read_list(&mut decoder, read_leaf).map_err(|_| invalid_error())?;
     let path = read_hashes(&mut decoder).map_err(|_| invalid_error())?;
-    let [ShownLeaf { opening: Some(opening), .. }] = &disclosed_leaves[..] else {
+    let [DisclosedLeaf { opening: Some(opening), .. }] = &disclosed_leaves[..] else {
         return Err(invalid_error());
     };
     // The first part of the result has the decoded leaves, now proven to be in the log.

@@ -1,6 +1,6 @@
 //! Compares a completeness proof (an *answer*) with a receipt that the reader has kept.
 
-use super::{Claim, FoundRecord};
+use super::{CompletenessClaim, FoundRecord};
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::{
     Assessment, CheckStatus, Checkpoint, LogName, Replacement, Verdict, VerifierKeys,
@@ -80,7 +80,7 @@ impl ExpectedReceipt<'_> {
     /// Finds the record among those of the answer. `superseded_by` is the later revision that an index names.
     pub fn find_outcome(
         self,
-        claim: &Claim,
+        claim: &CompletenessClaim,
         records: &[FoundRecord],
         superseded_by: Option<u64>,
     ) -> Result<ReceiptOutcome> {

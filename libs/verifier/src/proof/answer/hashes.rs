@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use sha2::{Digest, Sha256};
 
-use super::{Definition, Sum, Totals};
+use super::{MapDefinition, Sum, Totals};
 use crate::proof::Hash;
 
 /// A secret of 16 bytes: the key of a map, the blind of an entry, or the mask of its totals.
@@ -59,7 +59,7 @@ pub fn hash(message: &[u8]) -> Hash {
 }
 
 /// The key of a map. No answer contains it, or the salt of the log's first leaf.
-pub fn map_key(genesis_salt: &[u8; 16], definition: &Definition) -> Secret {
+pub fn map_key(genesis_salt: &[u8; 16], definition: &MapDefinition) -> Secret {
     secret_of(&hash(&[b"blockdb/map-key/v1\n", &genesis_salt[..], &definition.encode()].concat()))
 }
 

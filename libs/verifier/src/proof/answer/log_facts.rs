@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use super::encoding::{encode_cbor, read_hashes, read_leaf, read_list, write_leaves};
 use super::followed::{Coverage, Gap};
 use super::page::SignedTree;
-use super::{ProvenQuery, ShownLeaf};
+use super::{DisclosedLeaf, ProvenQuery};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::assessment::removals::expiry_days;
@@ -106,7 +106,7 @@ impl LogFacts {
     }
 
     /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.
-    pub fn line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
+    pub fn line(leaves: &[DisclosedLeaf], path: &[Hash]) -> NoteSignature {
         let signature = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
         NoteSignature {
             name: FACTS_MARKER.to_owned(),

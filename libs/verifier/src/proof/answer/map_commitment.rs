@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{Definition, ValueKinds};
+use super::{MapDefinition, ValueKinds};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::limits::INDEXES_MAX;
@@ -24,14 +24,14 @@ pub struct MapCommitment {
     /// The number of records that were erased by the erasure leaves before `end`.
     pub erased: u64,
     /// The maps.
-    pub maps: Vec<StatedMap>,
+    pub maps: Vec<CommittedMap>,
 }
 
 /// One map of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StatedMap {
+pub struct CommittedMap {
     /// Its definition.
-    pub definition: Definition,
+    pub definition: MapDefinition,
     /// The kinds of values in each field.
     pub kinds: Vec<ValueKinds>,
     /// The end of each run. They ascend, and the last one is that of the statement.
@@ -43,7 +43,7 @@ pub struct StatedMap {
 impl MapCommitment {
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
-        let maps: Vec<Object> = self.maps.iter().map(StatedMap::to_object).collect();
+        let maps: Vec<Object> = self.maps.iter().map(CommittedMap::to_object).collect();
         let mut object = Object::with_capacity(4);
         object.insert(MARKER_FIELD, VERSION);
         object.insert("end", self.end as i64);
@@ -88,12 +88,12 @@ impl MapCommitment {
         let end = as_u64(object.get("end")?)?;
         let erased = as_u64(object.get("erased")?)?;
         let maps = object.get("maps")?.as_array().filter(|maps| maps.len() <= INDEXES_MAX + 1)?;
-        let maps = maps.iter().map(|map| StatedMap::from_object(map.as_object()?, end));
+        let maps = maps.iter().map(|map| CommittedMap::from_object(map.as_object()?, end));
         Some(MapCommitment { end, erased, maps: maps.collect::<Option<_>>()? }).filter(|_| end > 0)
     }
 }
 
-impl StatedMap {
+impl CommittedMap {
     fn to_object(&self) -> Object {
         let mut object = Object::with_capacity(5);
         object.insert("fields", self.definition.fields().collect::<Vec<_>>());
@@ -104,13 +104,13 @@ impl StatedMap {
         object
     }
 
-    fn from_object(object: &Object, end: u64) -> Option<StatedMap> {
+    fn from_object(object: &Object, end: u64) -> Option<CommittedMap> {
         let list = |name: &str| Some(object.get(name)?.as_array()?.iter());
         let fields: Vec<&str> = list("fields")?.map(Value::as_str).collect::<Option<_>>()?;
         let parse_kinds =
             |value: &Value| as_u64(value).filter(|it| *it < 16).map(|it| ValueKinds(it as u8));
-        let map = StatedMap {
-            definition: Definition::new(&fields, object.get("sum")?.as_str()).ok()?,
+        let map = CommittedMap {
+            definition: MapDefinition::new(&fields, object.get("sum")?.as_str()).ok()?,
             kinds: list("kinds")?.map(parse_kinds).collect::<Option<_>>()?,
             ends: list("ends")?.map(as_u64).collect::<Option<_>>()?,
             root: object.get("root")?.as_bytes()?.try_into().ok()?,

@@ -11,8 +11,9 @@
 //! | map | a sorted list of entries that follows from the log: that of the keys, or that of the values of some fields |
 //! | run | the entries of the leaves `first..end`, with a tree of their own. A map consists of runs |
 //! | tombstone | also called an *ending*: the entry that says that a later revision has replaced a record |
-//! | statement | a map commitment: a leaf of the log with the root of each map |
+//! | map commitment, statement | a leaf of the log with the root of each map |
 //! | facts | a leaf before the statement that names the soft-delete field, and counts the expired records |
+//! | opening | the salt and the body of a leaf, from which its commitment is computed |
 //! | window | the entries between the two bounds that follow from a query |
 //! | audit | building the runs again from the log, and comparing their roots |
 //!
@@ -41,24 +42,28 @@ mod type_mismatch;
 pub use amount::{Amount, Sum, Totals};
 pub use as_of_time::as_of_time_line;
 pub use attestation::{AuditedCommitment, Auditor};
-pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
-pub use definition::{Definition, ValueKinds};
+pub use check::{
+    AnswerOptions, AnswerVerdict, Checker, CompletenessClaim, OTHER_QUESTION, check_answer,
+};
+pub use definition::{MapDefinition, ValueKinds};
 pub use encoding::{
-    ANSWER_MARK, Answer, AnswerDecoder, AnswerHeader, Content, Page, RunningTotals, ShownEntry,
-    ShownLeaf, ShownRun, is_answer,
+    ANSWER_MARK, Answer, AnswerDecoder, AnswerHeader, DisclosedEntry, DisclosedLeaf, DisclosedRun,
+    EntryContent, Page, RunningTotals, is_answer,
 };
 pub use erasure_proof::erasure_signature_line;
 pub(crate) use erasure_proof::verify_erasure_line;
 pub use expected_receipt::ReceiptOutcome;
 pub use log_facts::LogFacts;
-pub use map_commitment::{MapCommitment, RUNS_MAX, StatedMap};
+pub use map_commitment::{CommittedMap, MapCommitment, RUNS_MAX};
 pub use page::{Entry, FoundRecord, results};
-pub use query::{Bound, Form, ProvenQuery, after, key_bound};
+pub use query::{Bound, ProvenQuery, ResultForm, after, key_bound};
 
-// Programs for version 0.1 use these names.
+// Programs for earlier versions use these names.
 #[doc(hidden)]
 pub use self::{
     AnswerDecoder as Pieces, AnswerHeader as Head, AuditedCommitment as Audited,
-    MapCommitment as Statement, ProvenQuery as Question, ReceiptOutcome as Fate,
-    RunningTotals as Running, ValueKinds as Kinds,
+    CommittedMap as StatedMap, CompletenessClaim as Claim, DisclosedEntry as ShownEntry,
+    DisclosedLeaf as ShownLeaf, DisclosedRun as ShownRun, EntryContent as Content,
+    MapCommitment as Statement, MapDefinition as Definition, ProvenQuery as Question,
+    ReceiptOutcome as Fate, ResultForm as Form, RunningTotals as Running, ValueKinds as Kinds,
 };

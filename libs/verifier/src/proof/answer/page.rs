@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use super::hashes::{self, hash};
 use super::{
-    Bound, Content, Definition, Form, Page, ProvenQuery, RunningTotals, ShownEntry, ShownLeaf,
-    ShownRun, StatedMap, Totals, key_bound,
+    Bound, CommittedMap, DisclosedEntry, DisclosedLeaf, DisclosedRun, EntryContent, MapDefinition,
+    Page, ProvenQuery, ResultForm, RunningTotals, Totals, key_bound,
 };
 use crate::document::Document;
 use crate::error::Result;
@@ -31,6 +31,13 @@ pub struct Entry<'a> {
     pub by: u64,
 }
 
+impl Entry<'_> {
+    /// Whether it says that a later revision has replaced its record.
+    pub(super) fn is_tombstone(&self) -> bool {
+        self.by > 0
+    }
+}
+
 /// A record of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundRecord {
@@ -45,14 +52,14 @@ pub struct FoundRecord {
 /// The entries among the sorted `entries` whose records answer a query.
 pub fn results<'a>(
     query: &ProvenQuery,
-    definition: &Definition,
+    definition: &MapDefinition,
     entries: &[Entry<'a>],
 ) -> Result<Vec<Entry<'a>>> {
     let last_seq = query.as_of_seq.unwrap_or(u64::MAX);
     let mut live_entries: Vec<Entry<'a>> = Vec::new();
     for entry in entries.iter().filter(|entry| entry.seq <= last_seq && entry.by <= last_seq) {
         let previous = live_entries.last().filter(|previous| previous.value == entry.value);
-        if entry.by > 0 {
+        if entry.is_tombstone() {
             if definition.is_key_map() || previous.is_none_or(|previous| previous.seq != entry.seq)
             {
                 return Err(integrity_error(format!(
@@ -63,7 +70,7 @@ pub fn results<'a>(
             live_entries.pop();
             continue;
         }
-        if previous.is_some() && definition.is_key_map() && query.form == Form::Records {
+        if previous.is_some() && definition.is_key_map() && query.form == ResultForm::Records {
             live_entries.pop();
         }
         live_entries.push(*entry);
@@ -75,8 +82,8 @@ pub fn results<'a>(
 /// them.
 pub(super) fn check_runs<'p>(
     page: &'p Page,
-    map: &StatedMap,
-    form: Form,
+    map: &CommittedMap,
+    form: ResultForm,
 ) -> Result<(Vec<Entry<'p>>, Totals)> {
     if page.runs.len() != map.ends.len() {
         return Err(integrity_error(format!(
@@ -109,10 +116,14 @@ pub(super) fn check_runs<'p>(
             return Err(integrity_error("an entry is not inside the window"));
         }
         match (form, lower.running, inside_entries.last().map(|last| last.running)) {
-            (Form::Totals, RunningTotals::Open(_, before), Some(RunningTotals::Open(_, after))) => {
+            (
+                ResultForm::Totals,
+                RunningTotals::Open(_, before),
+                Some(RunningTotals::Open(_, after)),
+            ) => {
                 totals = totals.plus(after.minus(before));
             }
-            (Form::Totals, ..) => {}
+            (ResultForm::Totals, ..) => {}
             _ => add_entries(inside_entries, &seqs, &mut entries)?,
         }
     }
@@ -124,28 +135,42 @@ pub(super) fn check_runs<'p>(
 }
 
 /// The root of the tree that the entries and the path of a run lead to.
-fn run_root(run: &ShownRun, form: Form, is_key_map: bool) -> Result<Hash> {
-    let last_inside_position =
-        run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
+fn run_root(run: &DisclosedRun, form: ResultForm, is_key_map: bool) -> Result<Hash> {
+    let DisclosedRun {
+        count: entry_count,
+        below: lower_neighbour_position,
+        inside: inside_count,
+        ..
+    } = *run;
+    let last_inside_position = lower_neighbour_position
+        .checked_add(inside_count)
+        .filter(|last| *last < entry_count.saturating_sub(1));
     let last_inside_position =
         last_inside_position.ok_or_else(|| integrity_error("a window ends outside its run"))?;
-    let disclosed_count = if form == Form::Totals { run.inside.min(2) } else { run.inside };
+    let disclosed_count =
+        if form == ResultForm::Totals { inside_count.min(2) } else { inside_count };
     if run.entries.len() as u64 != disclosed_count + 2 {
         return Err(integrity_error("a run does not have the stated number of entries"));
     }
     let mut leaves = Vec::with_capacity(run.entries.len());
-    for (position, entry) in ShownRun::positions(run.below, run.inside, form).zip(&run.entries) {
+    for (position, entry) in
+        DisclosedRun::positions(lower_neighbour_position, inside_count, form).zip(&run.entries)
+    {
         // A value is hashed byte by byte from its end, so that a prefix can be disclosed.
         let value_chain_hash = match &entry.content {
-            Content::Whole { value, seq, by, blind } if !value.is_empty() => {
-                hashes::chain(value, hash(&hashes::chain_end(blind, *seq, *by)))
+            EntryContent::Whole { value, seq, by: superseded_by, blind: blinding }
+                if !value.is_empty() =>
+            {
+                hashes::chain(value, hash(&hashes::chain_end(blinding, *seq, *superseded_by)))
             }
-            Content::Cut { bytes, rest } if !bytes.is_empty() => hashes::chain(bytes, *rest),
+            EntryContent::Cut { bytes: prefix, rest: rest_hash } if !prefix.is_empty() => {
+                hashes::chain(prefix, *rest_hash)
+            }
             _ => return Err(integrity_error("an entry has no value")),
         };
-        let discloses_totals = form == Form::Totals
-            && run.inside > 0
-            && [run.below, last_inside_position].contains(&position);
+        let discloses_totals = form == ResultForm::Totals
+            && inside_count > 0
+            && [lower_neighbour_position, last_inside_position].contains(&position);
         leaves.push((
             position,
             match (&entry.running, is_key_map, discloses_totals) {
@@ -160,37 +185,42 @@ fn run_root(run: &ShownRun, form: Form, is_key_map: bool) -> Result<Hash> {
             },
         ));
     }
-    Ok(multi_root(&leaves, run.count, &run.path)?.0)
+    Ok(multi_root(&leaves, entry_count, &run.path)?.0)
 }
 
-fn is_below(entry: &ShownEntry, bound: &Bound) -> bool {
+fn is_below(entry: &DisclosedEntry, bound: &Bound) -> bool {
     match &entry.content {
-        Content::Whole { value, seq, .. } => bound.is_above(value, *seq),
-        Content::Cut { bytes, .. } => *bytes < bound.bytes && !bound.bytes.starts_with(bytes),
+        EntryContent::Whole { value, seq, .. } => bound.is_above(value, *seq),
+        EntryContent::Cut { bytes: prefix, .. } => {
+            *prefix < bound.bytes && !bound.bytes.starts_with(prefix)
+        }
     }
 }
 
 /// Whether an entry is provably at or above a bound. For a disclosed prefix, both this and `is_below` can be false.
-fn is_at_or_above(entry: &ShownEntry, bound: &Bound) -> bool {
+fn is_at_or_above(entry: &DisclosedEntry, bound: &Bound) -> bool {
     match &entry.content {
-        Content::Whole { value, seq, .. } => !bound.is_above(value, *seq),
-        Content::Cut { bytes, .. } => !bound.is_above(bytes, 0),
+        EntryContent::Whole { value, seq, .. } => !bound.is_above(value, *seq),
+        EntryContent::Cut { bytes: prefix, .. } => !bound.is_above(prefix, 0),
     }
 }
 
 fn add_entries<'p>(
-    inside_entries: &'p [ShownEntry],
+    inside_entries: &'p [DisclosedEntry],
     seqs: &Range<u64>,
     entries: &mut Vec<Entry<'p>>,
 ) -> Result<()> {
     let start = entries.len();
     for disclosed in inside_entries {
-        let Content::Whole { value, seq, by, .. } = &disclosed.content else {
+        let EntryContent::Whole { value, seq, by: superseded_by, .. } = &disclosed.content else {
             return Err(integrity_error("an entry inside the window is cut"));
         };
-        let entry = Entry { value, seq: *seq, by: *by };
-        let belongs_to_run =
-            if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
+        let entry = Entry { value, seq: *seq, by: *superseded_by };
+        let belongs_to_run = if entry.is_tombstone() {
+            seqs.contains(superseded_by) && seq < superseded_by
+        } else {
+            seqs.contains(seq)
+        };
         if !belongs_to_run || entries[start..].last().is_some_and(|previous| *previous >= entry) {
             return Err(integrity_error(format!(
                 "the entry of leaf {seq} is at the wrong position"
@@ -213,12 +243,12 @@ impl SignedTree {
     /// one.
     pub fn verify_leaves<'s>(
         &self,
-        disclosed_leaves: &'s [ShownLeaf],
+        disclosed_leaves: &'s [DisclosedLeaf],
         path: &[Hash],
     ) -> Result<(Vec<LeafRef<'s>>, Hash)> {
         let mut leaves = Vec::new();
         let mut hashes = Vec::new();
-        for ShownLeaf { leaf: bytes, opening } in disclosed_leaves {
+        for DisclosedLeaf { leaf: bytes, opening } in disclosed_leaves {
             let leaf = decode_leaf(bytes)?;
             opening.iter().try_for_each(|opening| leaf.check_body(&opening.salt, &opening.body))?;
             hashes.push((leaf.seq, hash_leaf(bytes)));
@@ -240,7 +270,8 @@ impl SignedTree {
         &self,
         page: &Page,
         result_entries: &[Entry<'_>],
-        (definition, collection): (&Definition, [u8; 16]),
+        definition: &MapDefinition,
+        collection_id: [u8; 16],
     ) -> Result<Vec<FoundRecord>> {
         if result_entries.is_empty() && page.leaves.is_empty() && page.path.is_empty() {
             return Ok(Vec::new());
@@ -261,7 +292,8 @@ impl SignedTree {
             let seq = entry.seq;
             let index = leaves.binary_search_by_key(&seq, |leaf| leaf.seq).ok();
             let index = index.filter(|index| {
-                leaves[*index].kind == LeafKind::Record && leaves[*index].collection == collection
+                leaves[*index].kind == LeafKind::Record
+                    && leaves[*index].collection == collection_id
             });
             let index = index
                 .ok_or_else(|| integrity_error(format!("the record of leaf {seq} is missing")))?;
@@ -310,7 +342,7 @@ fn parse_document(bytes: &[u8]) -> Result<Document> {
 
 /// The value of a record in a map. An index map needs its document.
 pub(super) fn encode_map_value(
-    definition: &Definition,
+    definition: &MapDefinition,
     key: &str,
     document: Option<&Document>,
     actor: Option<&str>,

@@ -18,7 +18,8 @@ use self::accumulator::PeriodAccumulator;
 use super::followed::{self, Coverage, CoverageWarning, Gap};
 use super::page::SignedTree;
 use super::{
-    ANSWER_MARK, AnswerDecoder, AnswerHeader, AnswerOptions, Form, OTHER_QUESTION, ProvenQuery,
+    ANSWER_MARK, AnswerDecoder, AnswerHeader, AnswerOptions, OTHER_QUESTION, ProvenQuery,
+    ResultForm,
 };
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Reason, Result};
@@ -49,7 +50,7 @@ pub fn encode(header: &AnswerHeader) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<AnswerHeader> {
     let mut decoder = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
     let header = decoder.decode_head_after_magic()?;
-    match decoder.0.is_empty() && header.map == 0 && header.question.form != Form::Totals {
+    match decoder.0.is_empty() && header.map == 0 && header.question.form != ResultForm::Totals {
         true => Ok(header),
         false => Err(integrity_error("not the proof of a period")),
     }
@@ -227,7 +228,7 @@ impl Period {
                     && period_leaves.get(seq).is_some_and(|it| it.key == later_revision.key)
             };
             if let Some(seq) = later_revision.prev_seq.filter(replaces)
-                && question.form == Form::Records
+                && question.form == ResultForm::Records
                 && period.records.remove(&seq)
             {
                 period.count -= 1;
@@ -254,7 +255,7 @@ impl Period {
         if is_other_period
             || options.log.key.is_some()
             || options.sum.is_some()
-            || options.form == Some(Form::Totals)
+            || options.form == Some(ResultForm::Totals)
             || has_expectation && options.as_of_seq != *as_of_seq
         {
             let mut detail = format!("{OTHER_QUESTION}: it has {}", self.asked());
@@ -277,7 +278,7 @@ impl Period {
             return Err(Error::invalid("the receipt is of another collection than this period"));
         }
         let has_its_seq =
-            |it: &&super::ShownLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
+            |it: &&super::DisclosedLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
         let disclosed =
             header.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
         let is_in_scope = self.times().contains(&leaf.time_us)
@@ -454,7 +455,7 @@ impl Period {
                 assessment.demand("completeness", early.message_for("the collection"));
             }
         }
-        if options.form == Some(Form::History) && self.replaced > 0 {
+        if options.form == Some(ResultForm::History) && self.replaced > 0 {
             assessment.demand("completeness", self.skipped_warning());
         }
     }

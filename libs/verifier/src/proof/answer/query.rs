@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::{Definition, ValueKinds};
+use super::{MapDefinition, ValueKinds};
 use crate::document::fields::decimal::{Decimal, NumberBuffer};
 use crate::document::fields::order;
 use crate::document::{Document, Object, Timestamp, Value};
@@ -16,7 +16,7 @@ const FILTER_BYTES_MAX: usize = 64 << 10;
 
 /// What an answer shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Form {
+pub enum ResultForm {
     /// The newest revisions that match.
     #[default]
     Records,
@@ -26,25 +26,25 @@ pub enum Form {
     Totals,
 }
 
-impl Form {
+impl ResultForm {
     /// The form that a caller's two flags name.
-    pub fn of(history: bool, totals: bool) -> Result<Form> {
+    pub fn of(history: bool, totals: bool) -> Result<ResultForm> {
         match (history, totals) {
             (true, true) => {
                 Err(Error::invalid("a completeness proof has a history or totals, but not both"))
             }
-            (true, false) => Ok(Form::History),
-            (false, true) => Ok(Form::Totals),
-            (false, false) => Ok(Form::Records),
+            (true, false) => Ok(ResultForm::History),
+            (false, true) => Ok(ResultForm::Totals),
+            (false, false) => Ok(ResultForm::Records),
         }
     }
 
     /// The name in files and reports.
     pub fn as_str(self) -> &'static str {
         match self {
-            Form::Records => "records",
-            Form::History => "history",
-            Form::Totals => "totals",
+            ResultForm::Records => "records",
+            ResultForm::History => "history",
+            ResultForm::Totals => "totals",
         }
     }
 }
@@ -56,7 +56,7 @@ pub struct ProvenQuery {
     /// keys has the field `$key`.
     pub filter: Document,
     /// What the answer shows.
-    pub form: Form,
+    pub form: ResultForm,
     /// Later leaves are ignored.
     pub as_of_seq: Option<u64>,
 }
@@ -106,15 +106,15 @@ impl ProvenQuery {
     }
 
     /// Whether the filter names the first fields of a map, and no others, and the map allows the form.
-    pub fn fits(&self, definition: &Definition) -> bool {
+    pub fn fits(&self, definition: &MapDefinition) -> bool {
         let filter = self.filter.to_object();
         let filtered_fields =
             field_names(definition).into_iter().take_while(|name| filter.contains(name));
         filtered_fields.count() == filter.len()
             && match self.form {
-                Form::Records => true,
-                Form::History => definition.is_key_map(),
-                Form::Totals => !definition.is_key_map(),
+                ResultForm::Records => true,
+                ResultForm::History => definition.is_key_map(),
+                ResultForm::Totals => !definition.is_key_map(),
             }
     }
 
@@ -122,10 +122,10 @@ impl ProvenQuery {
     pub fn check(&self) -> Result<()> {
         check_limit("the size of a filter in bytes", self.filter.len_bytes(), FILTER_BYTES_MAX)?;
         match self.form {
-            Form::History if self.key().is_none() => {
+            ResultForm::History if self.key().is_none() => {
                 Err(Error::invalid(r#"a history needs one key: the filter {"$key": KEY}"#))
             }
-            Form::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
+            ResultForm::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
                 "totals cannot be proven for an earlier position in the log; leave out as_of_seq",
             )),
             _ => Ok(()),
@@ -133,7 +133,7 @@ impl ProvenQuery {
     }
 
     /// The window of a map whose fields have values of these `kinds`. Fails with `invalid_argument` if there is none.
-    pub fn window(&self, definition: &Definition, kinds: &[ValueKinds]) -> Result<Range<Bound>> {
+    pub fn window(&self, definition: &MapDefinition, kinds: &[ValueKinds]) -> Result<Range<Bound>> {
         self.check()?;
         if !self.fits(definition) {
             return Err(Error::invalid("the filter does not name the first fields of the map"));
@@ -162,7 +162,7 @@ impl ProvenQuery {
     }
 }
 
-fn field_names(definition: &Definition) -> Vec<&str> {
+fn field_names(definition: &MapDefinition) -> Vec<&str> {
     if definition.is_key_map() { vec![KEY_FIELD] } else { definition.fields().collect() }
 }
 

@@ -10,7 +10,7 @@
 //! The maker and the checker of a proof both use [`ProvenQuery::spelled_for`], so they agree.
 
 use super::query::equality_operand;
-use super::{Definition, ProvenQuery, ValueKinds};
+use super::{MapDefinition, ProvenQuery, ValueKinds};
 use crate::document::fields::path::argument;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
@@ -129,7 +129,7 @@ impl ProvenQuery {
     /// The query with its ranges of times as a map sorts them, if its fields have values of these `kinds`. `None` if
     /// the map has no field for such a range, or cannot express it.
     #[doc(hidden)]
-    pub fn spelled_for(&self, definition: &Definition, kinds: &[ValueKinds]) -> Option<Self> {
+    pub fn spelled_for(&self, definition: &MapDefinition, kinds: &[ValueKinds]) -> Option<Self> {
         let mut filter = self.filter.to_object();
         let mut has_range = false;
         for (index, field) in definition.fields().enumerate() {

@@ -5,7 +5,7 @@
 //! This line has no proof, and can only add warnings.
 
 use super::log_facts::signature_line_key_id;
-use super::{Claim, Content, Page, ProvenQuery, StatedMap, ValueKinds};
+use super::{CommittedMap, CompletenessClaim, EntryContent, Page, ProvenQuery, ValueKinds};
 use crate::document::fields::order::{self, tag};
 use crate::error::Result;
 use crate::proof::{Note, NoteSignature};
@@ -51,7 +51,7 @@ impl ProvenQuery {
     /// bytes.
     pub fn types_line(
         &self,
-        map: &StatedMap,
+        map: &CommittedMap,
         has_prefix: &dyn Fn(Vec<u8>) -> Result<bool>,
     ) -> Result<Option<NoteSignature>> {
         if map.definition.is_key_map() {
@@ -75,7 +75,7 @@ impl ProvenQuery {
     }
 }
 
-impl Claim {
+impl CompletenessClaim {
     /// Adds the types that the line in `note` names.
     pub(super) fn add_claimed_types(&mut self, note: &str) -> Result<()> {
         // A server checks its own later pages without a note.
@@ -91,11 +91,11 @@ impl Claim {
     }
 
     /// Adds the types that the statement and the neighbours of `page` prove.
-    pub(super) fn add_proven_types(&mut self, map: &StatedMap, page: &Page) {
+    pub(super) fn add_proven_types(&mut self, map: &CommittedMap, page: &Page) {
         let boundary_entries =
             page.runs.iter().flat_map(|run| [run.entries.first(), run.entries.last()]);
         let neighbours = boundary_entries.flatten().map(|entry| match &entry.content {
-            Content::Whole { value: bytes, .. } | Content::Cut { bytes, .. } => bytes,
+            EntryContent::Whole { value: bytes, .. } | EntryContent::Cut { bytes, .. } => bytes,
         });
         for (field_index, prefix, operand_type) in self.question.typed_operands(&page.from.bytes) {
             let Some((field, ValueKinds(kinds))) =

@@ -17,7 +17,7 @@ use crate::proof::answer::encoding::{
     encode_cbor, read_hashes, read_leaf, read_list, write_leaves,
 };
 use crate::proof::answer::page::SignedTree;
-use crate::proof::answer::{AnswerHeader, Form, ShownLeaf};
+use crate::proof::answer::{AnswerHeader, DisclosedLeaf, ResultForm};
 use crate::proof::check::{collection_of, part_error};
 use crate::proof::leaf::{DecodeResult, to_byte_array};
 use crate::proof::{
@@ -73,7 +73,7 @@ pub fn write_run(leaves: &[RunLeaf<'_>], proof: &RangeProof, file: &mut Vec<u8>)
 }
 
 /// Appends the frame with the revisions that the records of the next run replace. `path` is their common proof.
-pub fn write_earlier_revisions(leaves: &[ShownLeaf], path: &[Hash], file: &mut Vec<u8>) {
+pub fn write_earlier_revisions(leaves: &[DisclosedLeaf], path: &[Hash], file: &mut Vec<u8>) {
     let frame = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
     file.extend((frame.len() as u32).to_be_bytes());
     file.extend(frame);
@@ -207,7 +207,7 @@ impl StreamCheck {
     pub fn new(frame: &[u8], keys: &VerifierKeys) -> Result<StreamCheck> {
         let head = decode(frame)?;
         let is_full_history =
-            head.question.form == Form::History && head.question.as_of_seq.is_none();
+            head.question.form == ResultForm::History && head.question.as_of_seq.is_none();
         if !is_full_history || !head.leaves.is_empty() || !head.path.is_empty() {
             return Err(integrity_error("not the head of a period file"));
         }
