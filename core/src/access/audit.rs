@@ -277,9 +277,10 @@ impl AuditLog {
     /// Fails with `rate_limited` if too many different operations of `user` were refused or have failed within the
     /// last minute.
     pub fn check_not_throttled(&self, user: &str) -> Result<()> {
-        match self.is_any_throttled.load(Ordering::Relaxed) {
-            true => self.deduplicator.lock().check_not_throttled(user, self.now_us()),
-            false => Ok(()),
+        if self.is_any_throttled.load(Ordering::Relaxed) {
+            self.deduplicator.lock().check_not_throttled(user, self.now_us())
+        } else {
+            Ok(())
         }
     }
 

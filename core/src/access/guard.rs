@@ -87,17 +87,14 @@ impl AccessGuard {
             return self.check(operation, AccessRequirement::Single(Permission::Audit), None);
         }
         let prefix_pattern = CollectionPattern::parse(&format!("{prefix}*"))?;
-        match self
+        if self
             .audited_read_patterns
             .iter()
             .any(|pattern| pattern.intersect(&prefix_pattern).is_some())
         {
-            true => self.audit_log.record(&self.build_event(
-                operation,
-                Some(prefix),
-                AuditOutcome::Begun,
-            )),
-            false => Ok(()),
+            self.audit_log.record(&self.build_event(operation, Some(prefix), AuditOutcome::Begun))
+        } else {
+            Ok(())
         }
     }
 
@@ -259,9 +256,10 @@ impl AccessGuard {
     /// Fails unless [`AccessGuard::may_see_documents`]. An operation needs this if its proofs list documents, because
     /// `prove` alone only opens records whose keys the caller knows.
     pub fn check_may_see_documents(&self, operation: &str, name: &str) -> Result<()> {
-        match self.may_see_documents(name) {
-            true => Ok(()),
-            false => self.check(operation, AccessRequirement::Single(Permission::Read), Some(name)),
+        if self.may_see_documents(name) {
+            Ok(())
+        } else {
+            self.check(operation, AccessRequirement::Single(Permission::Read), Some(name))
         }
     }
 

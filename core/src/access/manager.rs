@@ -36,11 +36,12 @@ const TOKENS_PER_ENTRY_MAX: usize = 500;
 fn check_name(name: &str) -> Result<()> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
     let has_valid_start = name.starts_with(|c: char| c.is_ascii_alphanumeric());
-    match has_valid_start && name.len() <= NAME_BYTES_MAX && name.chars().all(is_plain) {
-        true => Ok(()),
-        false => Err(Error::invalid(format!(
+    if has_valid_start && name.len() <= NAME_BYTES_MAX && name.chars().all(is_plain) {
+        Ok(())
+    } else {
+        Err(Error::invalid(format!(
             "invalid name {name:?}: use 1 to {NAME_BYTES_MAX} of A-Z a-z 0-9 . _ - @ +, beginning with a letter or digit"
-        ))),
+        )))
     }
 }
 

@@ -96,22 +96,21 @@ impl Archive {
         }
         let FolderFingerprint { hash: own_fingerprint, created_us } = self.fingerprint()?;
         // Earlier versions wrote no claims, so a copy of such a folder is recognised only by its age.
-        let is_copy = match claims.is_empty() {
-            true => self.identity().predates_folder(created_us),
-            false => claims.iter().any(|it| it.fingerprint != own_fingerprint),
+        let is_copy = if claims.is_empty() {
+            self.identity().predates_folder(created_us)
+        } else {
+            claims.iter().any(|it| it.fingerprint != own_fingerprint)
         };
         // A folder has many spellings, and a mount can put another one under the same path.
-        let backup_key = match address.contains("://") || !is_copy {
-            true => address.to_owned(),
-            false => {
-                let path = self
-                    .vfs
-                    .resolve_symlinks(Path::new(address))
-                    .during("resolve", Path::new(address))?;
-                let created_us =
-                    self.vfs.folder_identity(&path).during("inspect", &path)?.created_us;
-                format!("{} {}", path.display(), created_us.unwrap_or_default())
-            }
+        let backup_key = if address.contains("://") || !is_copy {
+            address.to_owned()
+        } else {
+            let path = self
+                .vfs
+                .resolve_symlinks(Path::new(address))
+                .during("resolve", Path::new(address))?;
+            let created_us = self.vfs.folder_identity(&path).during("inspect", &path)?.created_us;
+            format!("{} {}", path.display(), created_us.unwrap_or_default())
         };
         if !is_copy || backups.get(&backup_key) == Some(&own_fingerprint) {
             return Ok(());

@@ -180,9 +180,10 @@ impl LogChecker<'_> {
             return Ok(false);
         }
         if let Some(waiver_reason) = claim.waiver_reason(&checkpoint.origin, &self.keys) {
-            match claim.receipt_leaf.is_some() || claim.proven_result.is_some() {
-                true => report.add_not_compared(name, waiver_reason, false),
-                false => claim.report_waiver(&waiver_reason, report),
+            if claim.receipt_leaf.is_some() || claim.proven_result.is_some() {
+                report.add_not_compared(name, waiver_reason, false)
+            } else {
+                claim.report_waiver(&waiver_reason, report)
             }
             return Ok(false);
         }

@@ -128,9 +128,10 @@ impl LogChecker<'_> {
                 return Err(error.within("compared with the checkpoint in your file"));
             }
         }
-        match audit_state.should_track(log)? {
-            true => log.read_new_leaves(audit_state, progress),
-            false => Ok(LogSummary::new(&log.name)),
+        if audit_state.should_track(log)? {
+            log.read_new_leaves(audit_state, progress)
+        } else {
+            Ok(LogSummary::new(&log.name))
         }
     }
 }

@@ -288,13 +288,14 @@ impl Database {
 }
 
 pub(crate) fn check_not_reserved(name: &str, action: &str) -> Result<()> {
-    match is_reserved_name(name) {
-        true => Err(Error::new(
+    if is_reserved_name(name) {
+        Err(Error::new(
             Code::PermissionDenied,
             format!(
                 "collection {name:?} cannot be {action}: it records changes of the other collections"
             ),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -77,10 +77,11 @@ fn acquire_lock_with_suffix(
             };
             // A process that has just taken the lock, or is about to release it, may not be known. It counts as one
             // that shares, so that the caller looks again.
-            let reason = match holder.is_empty() || holder.ends_with(SHARED_SUFFIX) {
-                true => Reason::FolderShared,
-                false => Reason::FolderNotShared,
-            };
+            let reason = if holder.is_empty() || holder.ends_with(SHARED_SUFFIX) {
+Reason::FolderShared
+} else {
+Reason::FolderNotShared
+};
             Error::because(reason, format!("the database in {} is {error}, {advice}", dir.display()))
         }
         _ => Error::storage("lock", &path, error),

@@ -428,9 +428,12 @@ impl Database {
             return Ok(());
         }
         shard.env.check_healthy()?;
-        let deadline_us = || match should_sync_all_ledgers {
-            true => u64::MAX,
-            false => shard.env.host.clock.monotonic_us() + CLOSING_STEP_US_MAX,
+        let deadline_us = || {
+            if should_sync_all_ledgers {
+                u64::MAX
+            } else {
+                shard.env.host.clock.monotonic_us() + CLOSING_STEP_US_MAX
+            }
         };
         if shard.is_replica() {
             self.stop_workers();

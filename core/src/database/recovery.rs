@@ -64,9 +64,10 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     // Lock the folder, and read its restart point, or create the database.
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
-    let (lock, has_concurrent_writer) = match options.read_only {
-        true => (None, options.assumes_external_writer || is_locked(vfs, dir)?),
-        false => (Some(wait_for_lock(dir, options)?), false),
+    let (lock, has_concurrent_writer) = if options.read_only {
+        (None, options.assumes_external_writer || is_locked(vfs, dir)?)
+    } else {
+        (Some(wait_for_lock(dir, options)?), false)
     };
     let group_identity =
         options.parent_group.as_ref().map(|parent| parent.group_identity(options.group_id));
@@ -257,9 +258,10 @@ pub(super) fn finish_recovery(shard: &Shard, report: &mut RecoveryReport) -> Res
     }
     let write_result = shard.write_sealed_blocks().map(drop);
     // The ledgers of a running replica can be behind its log at any time.
-    match write_result.is_err() && (shard.is_replica() || has_required_blocks(shard)) {
-        true => defer_if_disk_full(env, write_result),
-        false => write_result,
+    if write_result.is_err() && (shard.is_replica() || has_required_blocks(shard)) {
+        defer_if_disk_full(env, write_result)
+    } else {
+        write_result
     }
 }
 
@@ -302,15 +304,16 @@ fn has_required_blocks(shard: &Shard) -> bool {
 /// group would be unknown to the other nodes.
 fn cluster_mismatch_error(dir: &Path, is_member: bool) -> Error {
     let dir = dir.display();
-    Error::invalid(match is_member {
-        true => format!(
+    Error::invalid(if is_member {
+        format!(
             "{dir} belongs to a node of a cluster; start it with `blockdb --db {dir} serve` and \
              connect to it, or open it read-only. If the administrator's token is lost, add `--new-admin` to `serve`"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{dir} belongs to no cluster; `blockdb --db {dir} cluster init` makes it the first node \
              of one"
-        ),
+        )
     })
 }
 

@@ -152,9 +152,10 @@ impl Database {
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let id = self.begin_index_build(&admin_op, name, &declaration, options.if_not_exists)?;
         drop(admin_op);
-        match options.background {
-            true => self.index_progress(name, index_name),
-            false => self.wait_for_index(id, &declaration),
+        if options.background {
+            self.index_progress(name, index_name)
+        } else {
+            self.wait_for_index(id, &declaration)
         }
     }
 
@@ -169,16 +170,17 @@ impl Database {
         let view = self.shard.snapshot().by_name(name)?.clone();
         let index_name = &declaration.name;
         if let Some(existing) = view.descriptor.index(index_name) {
-            return match if_not_exists
+            return if if_not_exists
                 && declaration.matches_descriptor(existing)
                 && existing.accepts_new_entries()
             {
-                true => Ok(view.collection.id),
-                false => Err(Error::invalid(format!(
+                Ok(view.collection.id)
+            } else {
+                Err(Error::invalid(format!(
                     "collection {name:?} has an index {index_name:?} on {} ({}); drop it first",
                     existing.fields.join(","),
                     existing.state.as_str()
-                ))),
+                )))
             };
         }
         self.log_new_index(admin_op, name, declaration)

@@ -280,9 +280,12 @@ impl LedgerFiles {
         let file = self.pool.get_or_open_wrapped(path, FileAccess::Read, |file| {
             self.archived_segments().wrap_if_stub(path, file)
         });
-        file.map_err(|error| match error.is_not_found() {
-            true => Error::corrupt(path, 0, "the file is missing"),
-            false => error,
+        file.map_err(|error| {
+            if error.is_not_found() {
+                Error::corrupt(path, 0, "the file is missing")
+            } else {
+                error
+            }
         })
     }
 

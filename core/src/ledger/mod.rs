@@ -387,11 +387,12 @@ impl Ledger {
         if path.starts_with(self.files.tiles_dir()) {
             return Ok(none_if_corrupt(self.rebuild_tiles())?.is_some());
         }
-        let segments = match path == self.files.dir() {
-            true => (1..=self.position().segment_number)
+        let segments = if path == self.files.dir() {
+            (1..=self.position().segment_number)
                 .map(|number| self.files.segment_path(number))
-                .collect(),
-            false => vec![path.to_owned()],
+                .collect()
+        } else {
+            vec![path.to_owned()]
         };
         let mut is_corrected = false;
         for segment in segments {

@@ -306,9 +306,10 @@ fn parse_erasures(body: &[u8], position: &mut usize) -> ParseResult<Erasures> {
         previous = last;
     }
     let positions = Positions::from_runs(runs.iter().copied());
-    match positions.runs() == runs {
-        true => Ok(Erasures { positions, leaves, records, keys }),
-        false => Err(invalid_error),
+    if positions.runs() == runs {
+        Ok(Erasures { positions, leaves, records, keys })
+    } else {
+        Err(invalid_error)
     }
 }
 

@@ -285,9 +285,12 @@ impl Table {
 
     /// Opens the file. A missing file is `corrupt`.
     fn open(&self, path: &Path) -> Result<Arc<dyn VfsFile>> {
-        self.files.pool().get(path, FileAccess::Read).map_err(|error| match error.is_not_found() {
-            true => Error::corrupt(path, 0, "the file is missing"),
-            false => error,
+        self.files.pool().get(path, FileAccess::Read).map_err(|error| {
+            if error.is_not_found() {
+                Error::corrupt(path, 0, "the file is missing")
+            } else {
+                error
+            }
         })
     }
 

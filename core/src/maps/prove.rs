@@ -158,9 +158,10 @@ impl MapProver<'_> {
                 next.take_if(|entry_ref| group_bound_of(entry_ref.entry()) == bound)
             {
                 if needs_newest_only && group.len() == self.records_max {
-                    return match bound == remaining_window.start {
-                        true => self.fill_page_with_newest(readers, &bound.bytes, leaves),
-                        false => Ok(remaining_window.start.clone()..bound),
+                    return if bound == remaining_window.start {
+                        self.fill_page_with_newest(readers, &bound.bytes, leaves)
+                    } else {
+                        Ok(remaining_window.start.clone()..bound)
                     };
                 }
                 leaves.bytes += ENTRY_OVERHEAD_BYTES + bound.bytes.len();
@@ -341,11 +342,9 @@ pub fn prove_leaves<'l>(
         revealed_leaves.push(DisclosedLeaf { leaf, opening });
         positions.push(stored_leaf.seq);
     }
-    match positions.is_empty() {
-        true => Ok((revealed_leaves, Vec::new())),
-        false => Ok((
-            revealed_leaves,
-            multi_path(&ledger.tiles().proof_source(), &positions, tree_size)?,
-        )),
+    if positions.is_empty() {
+        Ok((revealed_leaves, Vec::new()))
+    } else {
+        Ok((revealed_leaves, multi_path(&ledger.tiles().proof_source(), &positions, tree_size)?))
     }
 }

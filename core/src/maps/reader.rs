@@ -172,15 +172,14 @@ impl<'r> MapRunReader<'r> {
         }
         let path = &self.run.path;
         let root_page = &self.run.root_page;
-        let file_range = match height < root_page.height {
-            true => {
-                let parent = self.page(height + 1, page_number >> MERKLE_LEVELS_PER_PAGE)?;
-                parent
-                    .children
-                    .get(page_number as usize % ITEMS_PER_PAGE)
-                    .map(|child| child.file_range.clone())
-            }
-            false => Some(root_page.handle.file_range.clone()),
+        let file_range = if height < root_page.height {
+            let parent = self.page(height + 1, page_number >> MERKLE_LEVELS_PER_PAGE)?;
+            parent
+                .children
+                .get(page_number as usize % ITEMS_PER_PAGE)
+                .map(|child| child.file_range.clone())
+        } else {
+            Some(root_page.handle.file_range.clone())
         };
         let file_range = file_range.ok_or_else(|| pages::corrupt_page_error(path, 0))?;
         let mut bytes = vec![0; (file_range.end - file_range.start) as usize];

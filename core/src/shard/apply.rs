@@ -35,14 +35,10 @@ impl Shard {
         commit_state: &mut CommitState,
         entries: Vec<StagedEntry>,
     ) -> Result<()> {
-        match entries.is_empty() {
-            true => Ok(()),
-            false => self.apply_entries(
-                commit_state,
-                ShardState::clone(&commit_state.state),
-                entries,
-                true,
-            ),
+        if entries.is_empty() {
+            Ok(())
+        } else {
+            self.apply_entries(commit_state, ShardState::clone(&commit_state.state), entries, true)
         }
     }
 
@@ -183,9 +179,10 @@ impl Shard {
         let mut progress = collection.progress.lock();
         let count = part.record_slots.len() as u64;
         if part.first_seq != progress.next_seq {
-            return match part.first_seq + count <= progress.next_seq {
-                true => Ok(None),
-                false => Err(gap_error(id, part.first_seq, progress.next_seq)),
+            return if part.first_seq + count <= progress.next_seq {
+                Ok(None)
+            } else {
+                Err(gap_error(id, part.first_seq, progress.next_seq))
             };
         }
         let tables = collection.tables.load();

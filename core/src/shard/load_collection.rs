@@ -161,9 +161,10 @@ impl ShardRecovery {
             manifest = self.rebuild_outdated_indexes(shard, collection, descriptor, manifest)?;
         }
         // Find the end of the ledger. An emptied collection needs no tables.
-        let dir_entries = match shard.env.read_only {
-            true => read_appended_blocks(&shard.env, collection).map(|()| Vec::new())?,
-            false => truncate_ledger(&shard.env, collection)?,
+        let dir_entries = if shard.env.read_only {
+            read_appended_blocks(&shard.env, collection).map(|()| Vec::new())?
+        } else {
+            truncate_ledger(&shard.env, collection)?
         };
         let manifest = remove_dropped_indexes(&shard.env, collection, descriptor, manifest)?;
         if descriptor.status.is_data_deleted() {
@@ -260,9 +261,10 @@ impl ShardRecovery {
         // apply.
         // Records from `backfill_end_seq` on are indexed when they are written. The index builder adds the earlier
         // ones, and `backfilled_end_seq` is how far it has come.
-        let from_seq = match stored_index.tables.is_empty() {
-            true => index_descriptor.backfill_end_seq,
-            false => index_descriptor.backfill_end_seq.max(watermark_seq),
+        let from_seq = if stored_index.tables.is_empty() {
+            index_descriptor.backfill_end_seq
+        } else {
+            index_descriptor.backfill_end_seq.max(watermark_seq)
         };
         let sinks =
             [IndexSink { index: index.clone(), memtable: memtable.clone(), first_seq: from_seq }];
@@ -337,14 +339,13 @@ fn check_watermark(collection: &OpenCollection, manifest: &TableManifest) -> Res
     let end_seq = collection.ledger.position().end_seq;
     let built_seq = manifest.indexes.iter().map(|index| index.built_end_seq).max().unwrap_or(0);
     let covered_seq = manifest.watermark_seq.max(built_seq);
-    match covered_seq > end_seq {
-        false => Ok(()),
-        true => {
-            let path = collection.dir.join("MANIFEST");
-            let detail =
-                format!("the manifest covers leaf {covered_seq}, but the ledger ends at {end_seq}");
-            Err(Error::corrupt(&path, 0, detail))
-        }
+    if covered_seq > end_seq {
+        let path = collection.dir.join("MANIFEST");
+        let detail =
+            format!("the manifest covers leaf {covered_seq}, but the ledger ends at {end_seq}");
+        Err(Error::corrupt(&path, 0, detail))
+    } else {
+        Ok(())
     }
 }
 
@@ -494,9 +495,10 @@ fn remove_orphans(
 ) -> Result<()> {
     let live_tables = manifest.tables.iter().map(|meta| meta.number).collect();
     collection.table_files.remove_unlisted(&live_tables, entries)?;
-    match entries.iter().any(|entry| entry.is_dir && entry.name == "indexes") {
-        true => remove_index_orphans(env, collection, manifest),
-        false => Ok(()),
+    if entries.iter().any(|entry| entry.is_dir && entry.name == "indexes") {
+        remove_index_orphans(env, collection, manifest)
+    } else {
+        Ok(())
     }
 }
 

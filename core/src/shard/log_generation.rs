@@ -256,9 +256,10 @@ fn add_lost_erasure(
     let known_erasures = view.collection.erasures.load_full();
     let mut lost_positions = positions.clone();
     lost_positions.remove(&known_erasures.positions);
-    let superseded = match view.collection.has_personal_keys {
-        true => superseded_seqs(view, &lost_positions)?,
-        false => HashSet::new(),
+    let superseded = if view.collection.has_personal_keys {
+        superseded_seqs(view, &lost_positions)?
+    } else {
+        HashSet::new()
     };
     let mut record_count = 0;
     let mut key_count = 0;

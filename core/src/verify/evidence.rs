@@ -270,9 +270,10 @@ impl VerifiedClaim {
     /// The text of the fault if `origin` is another log of its name, and lacks this checkpoint.
     pub fn fork_description(&self, origin: &str) -> Option<String> {
         let claimed_origin = &self.checkpoint.origin;
-        let error = match LogName::of(claimed_origin).number < LogName::of(origin).number {
-            true => second_history(&self.checkpoint, origin),
-            false => replaced_log(origin, claimed_origin),
+        let error = if LogName::of(claimed_origin).number < LogName::of(origin).number {
+            second_history(&self.checkpoint, origin)
+        } else {
+            replaced_log(origin, claimed_origin)
         };
         is_other_generation(origin, claimed_origin).then(|| error.detail().to_owned())
     }

@@ -128,9 +128,10 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
 impl IndexCheck {
     /// Whether the tables must hold the entries of the record at `seq`.
     fn covers(&self, seq: u64) -> bool {
-        let is_in_tables = match seq < self.index.backfill_end_seq {
-            true => seq < self.built_end_seq,
-            false => seq < self.watermark_seq,
+        let is_in_tables = if seq < self.index.backfill_end_seq {
+            seq < self.built_end_seq
+        } else {
+            seq < self.watermark_seq
         };
         is_in_tables && !self.erasures.contains(seq)
     }

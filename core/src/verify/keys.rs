@@ -208,9 +208,10 @@ impl Verification<'_> {
     ) {
         let vfs = &*self.shard.env.host.vfs;
         if matches!(vfs.is_private(path), Ok(Some(false))) {
-            let advice = match cfg!(windows) {
-                true => "remove their permissions with `icacls`",
-                false => "set its mode to 0600",
+            let advice = if cfg!(windows) {
+                "remove their permissions with `icacls`"
+            } else {
+                "set its mode to 0600"
             };
             report.not_checked.push(format!(
                 "{}: other users can read the signing key; {advice}",
@@ -248,9 +249,10 @@ fn check_key_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()>
         return Err(integrity_error(format!("number {} is missing", index + 1)));
     }
     let mut names = std::iter::once(&pair.log).chain(&pair.cose).map(VerifierKey::name);
-    match names.all(|name| name == first.log.name()) {
-        true => Ok(()),
-        false => Err(integrity_error("its name differs from that of the first key")),
+    if names.all(|name| name == first.log.name()) {
+        Ok(())
+    } else {
+        Err(integrity_error("its name differs from that of the first key"))
     }
 }
 

@@ -259,13 +259,15 @@ fn compare_answer(
     if let Some(totals) = comparison.actual_totals {
         let actual_totals =
             format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
-        match is_erased_since {
-            true => not_checked.push(format!(
+        if is_erased_since {
+            not_checked.push(format!(
                 "the totals of the answer given, because records were erased since; now {actual_totals}"
-            )),
-            false => {
-                report_fault(commitment.seq, format!("the answer given has false totals: {actual_totals}"))
-            }
+            ))
+        } else {
+            report_fault(
+                commitment.seq,
+                format!("the answer given has false totals: {actual_totals}"),
+            )
         }
     }
     if !comparison.erased_seqs.is_empty() {

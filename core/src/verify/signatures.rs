@@ -385,9 +385,12 @@ impl SignatureCheck {
                     fork_message.clone().unwrap_or(description),
                 )
             };
-            let mut report_skipped = |description: String| match is_from_caller {
-                true => report.add_not_compared(name, description, false),
-                false => report.not_checked.push(format!("{name}: {description}")),
+            let mut report_skipped = |description: String| {
+                if is_from_caller {
+                    report.add_not_compared(name, description, false)
+                } else {
+                    report.not_checked.push(format!("{name}: {description}"))
+                }
             };
             let is_checkpoint_file = *file == checkpoint_note_path(&view.collection);
             let is_from_caller_or_collection_dir =
@@ -449,9 +452,10 @@ impl SignatureCheck {
         // loss.
         let was_closed = verification.database.is_unchanged_since_close()
             && !verification.shard.env.has_external_writer;
-        let is_overdue = match was_closed {
-            true => span_duration_us(self.unsigned_span.leaf_time_range_us) > SIGN_INTERVAL_US,
-            false => self.unsigned_span.longest_active_period_us > 3 * SIGN_INTERVAL_US,
+        let is_overdue = if was_closed {
+            span_duration_us(self.unsigned_span.leaf_time_range_us) > SIGN_INTERVAL_US
+        } else {
+            self.unsigned_span.longest_active_period_us > 3 * SIGN_INTERVAL_US
         };
         let is_live = view.descriptor.status == CollectionStatus::Live;
         // The signatures of a running follower are only in its log.

@@ -96,9 +96,12 @@ impl CallExecutor {
     /// Ends after `duration`, without a thread.
     pub fn sleep(&self, duration: Duration) -> CallFuture<()> {
         let mut has_slept = false;
-        self.run(move || match std::mem::replace(&mut has_slept, true) {
-            true => Ok(()),
-            false => suspension::sleep(duration),
+        self.run(move || {
+            if std::mem::replace(&mut has_slept, true) {
+                Ok(())
+            } else {
+                suspension::sleep(duration)
+            }
         })
     }
 
@@ -234,9 +237,10 @@ impl Task {
     /// Runs the call up to its end or its next wait. Returns whether it has ended.
     fn run(&self) -> bool {
         let is_cancelled_early = self.call.is_cancelled() && !self.call.is_resumed();
-        self.run_step_or_fail(match is_cancelled_early {
-            true => Err(Error::new(Code::Timeout, "the call was cancelled before it began")),
-            false => Ok(&self.call),
+        self.run_step_or_fail(if is_cancelled_early {
+            Err(Error::new(Code::Timeout, "the call was cancelled before it began"))
+        } else {
+            Ok(&self.call)
         })
     }
 
@@ -368,9 +372,10 @@ impl ThreadPool {
                 return None;
             }
             // Sleep until the next deadline or notification.
-            let next_deadline_us = match state.ready.is_empty() {
-                true => state.suspended.first_key_value().map_or(u64::MAX, |(key, _)| key.0),
-                false => stall_deadline_us,
+            let next_deadline_us = if state.ready.is_empty() {
+                state.suspended.first_key_value().map_or(u64::MAX, |(key, _)| key.0)
+            } else {
+                stall_deadline_us
             };
             let until_us =
                 if is_needed { next_deadline_us } else { next_deadline_us.min(idle_until_us) };

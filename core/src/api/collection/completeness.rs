@@ -141,11 +141,12 @@ impl Collection {
         filter.insert(field, range);
         let filter = Document::from_value(&filter)?;
         AnswerOptions { filter: Some(&filter), ..expected }.compare(checker)?;
-        match is_declared_as_time {
-            true => Ok(()),
-            false => Err(Error::invalid(format!(
+        if is_declared_as_time {
+            Ok(())
+        } else {
+            Err(Error::invalid(format!(
                 "no proof shows that the field {field:?} holds times; write {converted_field} in the filter"
-            ))),
+            )))
         }
     }
 

@@ -79,9 +79,10 @@ impl RevisionComparison {
         let follows_erased = self.previous_revision + 1 < revision;
         let replaced_row = if follows_erased { &no_row } else { &self.previous_document };
         for Difference { field_path, .. } in differences(&self.previous_document, &document) {
-            let author = match self.is_captured_from_postgres {
-                true => column_author(replaced_row, &document, &field_path[0]),
-                false => ColumnAuthor::Transaction,
+            let author = if self.is_captured_from_postgres {
+                column_author(replaced_row, &document, &field_path[0])
+            } else {
+                ColumnAuthor::Transaction
             };
             let actor = actor.clone().filter(|_| author == ColumnAuthor::Transaction);
             let is_from_migration = author == ColumnAuthor::Migration;
@@ -125,9 +126,10 @@ impl RevisionComparison {
             let (before, after) = (before.cloned(), after.cloned());
             fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
         }
-        let unknown_fields = match self.is_captured_from_postgres {
-            true => unknown_columns(&self.first_document, document),
-            false => Vec::new(),
+        let unknown_fields = if self.is_captured_from_postgres {
+            unknown_columns(&self.first_document, document)
+        } else {
+            Vec::new()
         };
         let unknown_fields = unknown_fields.into_iter().map(str::to_owned).collect();
         Ok(Change {

@@ -157,9 +157,10 @@ impl Operation for ProveFind {
             uses_last_commitment: self.last,
             cursor: self.cursor.as_deref(),
         };
-        let (bytes, next_cursor) = match self.period {
-            true => (context.database.prover().prove_period(&self.collection, &request)?, None),
-            false => context.database.prover().prove_find(&self.collection, &request)?,
+        let (bytes, next_cursor) = if self.period {
+            (context.database.prover().prove_period(&self.collection, &request)?, None)
+        } else {
+            context.database.prover().prove_find(&self.collection, &request)?
         };
         Ok(CompletenessProofChunk { answer: Base64(bytes), next_cursor })
     }

@@ -177,19 +177,16 @@ impl Operation for CreateCollection {
     fn run(&self, context: &OperationContext<'_>) -> Result<DeclaredCollection> {
         let name = &self.name;
         let options = self.options();
-        let (view, mut warnings) = match self.update {
-            true => {
-                validate_collection_name(name)?;
-                context.database.apply_declaration(
-                    name,
-                    &options,
-                    context.actor,
-                    context.may_see_documents(name),
-                )?
-            }
-            false => {
-                (context.database.create_collection(name, &options, context.actor)?, Vec::new())
-            }
+        let (view, mut warnings) = if self.update {
+            validate_collection_name(name)?;
+            context.database.apply_declaration(
+                name,
+                &options,
+                context.actor,
+                context.may_see_documents(name),
+            )?
+        } else {
+            (context.database.create_collection(name, &options, context.actor)?, Vec::new())
         };
         warnings.extend(context.database.warnings_of_omissions(&view.descriptor, &options)?);
         Ok(DeclaredCollection { info: CollectionInfo::from_view(&view), warnings })
@@ -257,13 +254,14 @@ impl Operation for DropCollection {
             .cli_command("drop");
 
     fn facts(&self) -> OperationSpec {
-        match self.purge {
-            true => OperationSpec {
+        if self.purge {
+            OperationSpec {
                 name: "purge_collection",
                 needs: AccessRequirement::Single(Permission::Purge),
                 ..Self::FACTS
-            },
-            false => Self::FACTS,
+            }
+        } else {
+            Self::FACTS
         }
     }
 
@@ -382,15 +380,16 @@ impl Operation for ConfigureCollection {
         let defaults = CollectionSettings::default();
         let view = snapshot.by_name(&self.collection);
         let settings = view.map_or(&defaults, |view| &view.descriptor.settings);
-        match settings.is_retention_shortened_by(days_setting(&self.changes, "retain_max_days")) {
-            true => require_extra_permission(
+        if settings.is_retention_shortened_by(days_setting(&self.changes, "retain_max_days")) {
+            require_extra_permission(
                 guard,
                 Self::FACTS.name,
                 Permission::Erase,
                 &self.collection,
                 ERASE_PERMISSION_REASON,
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 

@@ -143,9 +143,10 @@ impl Operation for ListErased {
                 continue;
             }
             // List the records that concern the range, as many as the page can take.
-            let mut positions = match is_leaf_in_range {
-                true => erasure.positions.within(from_seq, u64::MAX),
-                false => erasure.positions.within(from_seq.max(first_seq), end_seq),
+            let mut positions = if is_leaf_in_range {
+                erasure.positions.within(from_seq, u64::MAX)
+            } else {
+                erasure.positions.within(from_seq.max(first_seq), end_seq)
             };
             if let Some(entries) = &key_revisions {
                 let seqs = entries.iter().rev().map(|entry| entry.seq);

@@ -142,9 +142,10 @@ impl Operation for Checkpoint {
     }
 
     fn run(&self, context: &OperationContext<'_>) -> Result<CheckpointResponse> {
-        let note = match self.last {
-            true => context.database.prover().last_checkpoint(&self.collection)?,
-            false => Some(context.database.prover().checkpoint(&self.collection)?),
+        let note = if self.last {
+            context.database.prover().last_checkpoint(&self.collection)?
+        } else {
+            Some(context.database.prover().checkpoint(&self.collection)?)
         };
         Ok(CheckpointResponse { note: note.map(|note| note.text.clone()) })
     }

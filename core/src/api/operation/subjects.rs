@@ -96,9 +96,10 @@ impl Operation for EraseSubject {
     fn run(&self, context: &OperationContext<'_>) -> Result<SubjectReport> {
         let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
-        match self.dry_run {
-            true => context.database.eraser().preview_subject_erasure(&query, &self.reason),
-            false => context.database.eraser().erase_subject(&query, &self.reason, context.actor),
+        if self.dry_run {
+            context.database.eraser().preview_subject_erasure(&query, &self.reason)
+        } else {
+            context.database.eraser().erase_subject(&query, &self.reason, context.actor)
         }
     }
 }
@@ -180,9 +181,10 @@ impl Operation for ExportSubject {
 
 /// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
 fn pattern_strings(patterns: Vec<CollectionPattern>) -> Vec<String> {
-    match patterns.iter().any(CollectionPattern::matches_all_collections) {
-        true => Vec::new(),
-        false => patterns.into_iter().map(String::from).collect(),
+    if patterns.iter().any(CollectionPattern::matches_all_collections) {
+        Vec::new()
+    } else {
+        patterns.into_iter().map(String::from).collect()
     }
 }
 

@@ -270,11 +270,10 @@ impl CosignExchange {
         let other_history_error = || {
             let reason = "has cosigned another history of this log";
             // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = match names_accept_line(&quoted_response) {
-                true => {
-                    "only the witness's owner can add this line, to its file of logs".to_owned()
-                }
-                false => self.other_history_advice(),
+            let advice = if names_accept_line(&quoted_response) {
+                "only the witness's owner can add this line, to its file of logs".to_owned()
+            } else {
+                self.other_history_advice()
             };
             refusal_error(Code::IntegrityViolation, reason)
                 .with_reason(Reason::OtherHistory)
@@ -290,10 +289,11 @@ impl CosignExchange {
                     return Err(other_history_error());
                 }
                 self.last_cosigned_size = self.checked_size(size?)?;
-                match self.request_count < REQUESTS_MAX {
-                    true => Ok(None),
-                    false => Err(refusal_error(Code::Unavailable, "reports another size each time")),
-                }
+                if self.request_count < REQUESTS_MAX {
+Ok(None)
+} else {
+Err(refusal_error(Code::Unavailable, "reports another size each time"))
+}
             }
             403 | 404 => Err(refusal_error(Code::PermissionDenied, "does not accept this log").note(
                 "give its operator the lines of `blockdb verifier-key`; other software than BlockDB needs a key for each \
@@ -318,19 +318,20 @@ impl CosignExchange {
             None => 0,
         };
         let origin = &self.checkpoint.origin;
-        Err(match size <= newest_size {
-            true => Error::new(
+        Err(if size <= newest_size {
+            Error::new(
                 Code::Conflict,
                 format!("the witness {name} has cosigned a newer checkpoint of {origin} already"),
-            ),
-            false => Error::because(
+            )
+        } else {
+            Error::because(
                 Reason::OtherHistory,
                 format!(
                     "the witness {name} has cosigned {size} leaves of {origin}, but the log has only \
                      {newest_size}: it was rolled back"
                 ),
             )
-            .note(self.other_history_advice()),
+            .note(self.other_history_advice())
         })
     }
 

@@ -127,11 +127,10 @@ impl ProofRecipient<'_> {
 
     /// What the maker can do about missing witnesses.
     pub fn missing_witnesses_advice(&self) -> &'static str {
-        match self.has_server {
-            true => "check that the server reaches them, and make the file again",
-            false => {
-                "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
-            }
+        if self.has_server {
+            "check that the server reaches them, and make the file again"
+        } else {
+            "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
         }
     }
 

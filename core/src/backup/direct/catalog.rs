@@ -144,9 +144,12 @@ impl CatalogLog {
 
     /// Removes the copies of the first `archived_end_seq` leaves, which are archived, and the references to later ones.
     pub fn align_with_archive(&mut self, archived_end_seq: u64) {
-        self.pieces.retain(|first_seq, piece| match piece.is_archive_reference() {
-            true => piece.end_seq <= archived_end_seq,
-            false => *first_seq >= archived_end_seq,
+        self.pieces.retain(|first_seq, piece| {
+            if piece.is_archive_reference() {
+                piece.end_seq <= archived_end_seq
+            } else {
+                *first_seq >= archived_end_seq
+            }
         });
     }
 

@@ -191,9 +191,10 @@ impl<'a> BackupRun<'a> {
         let mut base_unpacker = None;
         if let Some(head) = attempt.previous_head {
             let unpacker = ObjectUnpacker::new(&env.host, attempt.bucket, head, false)?;
-            run.catalog = match is_in_bucket(attempt, &head.catalog) {
-                true => unpacker.read(&head.catalog)?,
-                false => salvage_catalog(attempt, &unpacker, head, database_id)?,
+            run.catalog = if is_in_bucket(attempt, &head.catalog) {
+                unpacker.read(&head.catalog)?
+            } else {
+                salvage_catalog(attempt, &unpacker, head, database_id)?
             };
             run.has_references = run.catalog.pieces().any(LogPiece::is_archive_reference);
             run.packer.key.clone_from(&unpacker.key);
@@ -332,12 +333,13 @@ impl<'a> BackupRun<'a> {
             let previous = LogEnd::from_source(&log.source);
             // Segments can move to the archive and back while a log stays the same. Sending one piece again would save
             // little.
-            match previous.head_hash == current.head_hash && log.pieces.len() < 2 {
-                true => log.advance_to_snapshot(source.clone(), &Positions::default()),
-                false => changed_logs_by_group
+            if previous.head_hash == current.head_hash && log.pieces.len() < 2 {
+                log.advance_to_snapshot(source.clone(), &Positions::default())
+            } else {
+                changed_logs_by_group
                     .entry(*group)
                     .or_default()
-                    .push((ChangedLog { previous, current }, source)),
+                    .push((ChangedLog { previous, current }, source))
             }
         }
         // Remove the pieces whose records were erased or archived since.

@@ -94,13 +94,14 @@ impl Options {
         let check_state = |catalog: &BackupCatalog, state: &BackupSnapshot| {
             let complete_us = catalog.last_complete_time_us(state.time_us);
             self.check_partial_state_accepted(state.partial.as_ref(), state.time_us, complete_us)?;
-            match self.restore_cluster_node_count.is_some()
+            if self.restore_cluster_node_count.is_some()
                 && state.other_group_descriptors().is_empty()
             {
-                true => Err(Error::invalid(format!(
+                Err(Error::invalid(format!(
                     "the backup in {address} has no collections in shards; restore it without --nodes"
-                ))),
-                false => Ok(()),
+                )))
+            } else {
+                Ok(())
             }
         };
         let group = self.restore_cluster_node_count.map(|_| 0);

@@ -94,9 +94,10 @@ impl Options {
         let system_end_seq = system_end_seq_of(&target_state);
         let mut losses = RestoreLosses::default();
         let mut latest_descriptors = read_descriptors(&open_ledger(&database_id), u64::MAX)?;
-        let mut descriptors = match system_end_seq == system_end_seq_of(&latest) {
-            true => latest_descriptors.clone(),
-            false => read_descriptors(&open_ledger(&database_id), system_end_seq)?,
+        let mut descriptors = if system_end_seq == system_end_seq_of(&latest) {
+            latest_descriptors.clone()
+        } else {
+            read_descriptors(&open_ledger(&database_id), system_end_seq)?
         };
         latest.merge_other_group_descriptors(&mut latest_descriptors);
         target_state.merge_other_group_descriptors(&mut descriptors);
@@ -192,9 +193,10 @@ impl Options {
             let is_purged_since = (is_purged(&latest_descriptors, id) && retained_seqs.is_none()
                 || is_purged_by_file)
                 && !is_purged(&descriptors, id);
-            let end_seq = match is_purged_since {
-                true => source_ledger.position().end_seq,
-                false => requested_end_seqs.get(id).copied().unwrap_or(target_position.end_seq),
+            let end_seq = if is_purged_since {
+                source_ledger.position().end_seq
+            } else {
+                requested_end_seqs.get(id).copied().unwrap_or(target_position.end_seq)
             };
             let descriptor = descriptors.get(id).filter(|_| *id != database_id);
             // Apply the file of erasures to this collection.
@@ -217,9 +219,10 @@ impl Options {
                 }
             }
             // Copy the blocks up to `end_seq`, and note the documents that are missing.
-            let status = match is_purged_since {
-                true => Some(CollectionStatus::Purged),
-                false => descriptor.map(|descriptor| descriptor.status),
+            let status = if is_purged_since {
+                Some(CollectionStatus::Purged)
+            } else {
+                descriptor.map(|descriptor| descriptor.status)
             };
             let ledger_restore = LedgerRestore {
                 target_ledgers: &target_ledgers,

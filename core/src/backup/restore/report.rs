@@ -19,9 +19,10 @@ impl RestoreReport {
         if let Some(requested_time) =
             requested_time.filter(|requested_time| state_time_us < requested_time.micros())
         {
-            let cause = match self.is_earlier {
-                true => "only the stored states of this backup are consistent",
-                false => "the backup ends there, and all of it was restored",
+            let cause = if self.is_earlier {
+                "only the stored states of this backup are consistent"
+            } else {
+                "the backup ends there, and all of it was restored"
             };
             self.since.insert(
                 0,

@@ -111,9 +111,10 @@ impl BackupManager<'_> {
         let prefix =
             if restart_point.partial_backup.is_some() { PARTIAL_PREFIX } else { COMPLETE_PREFIX };
         for path in &metadata.damaged_states {
-            match *path == earlier_states::state_path(dir, prefix, restart_point.last_time_us) {
-                true => replace_file(vfs, path, &restart_point.encode(database_id, SHARD_NUMBER))?,
-                false => remove_if_exists(vfs, path)?,
+            if *path == earlier_states::state_path(dir, prefix, restart_point.last_time_us) {
+                replace_file(vfs, path, &restart_point.encode(database_id, SHARD_NUMBER))?
+            } else {
+                remove_if_exists(vfs, path)?
             }
         }
         if metadata.is_restart_point_damaged {
@@ -164,11 +165,10 @@ impl BackupManager<'_> {
     /// Fails unless the database has the last block of the backup's log `id`. Its hash covers all earlier leaves.
     fn check_same_log(&self, dir: &Path, id: CollectionId, end: &LedgerPosition) -> Result<()> {
         let leaves = self.leaves_from(id, end.end_seq.saturating_sub(1))?;
-        match leaves.first().is_some_and(|last| hash_leaf(&last.encoded_leaf) == end.head_hash) {
-            true => Ok(()),
-            false => {
-                Err(history_mismatch_error(dir, format!("it has other blocks of collection {id}")))
-            }
+        if leaves.first().is_some_and(|last| hash_leaf(&last.encoded_leaf) == end.head_hash) {
+            Ok(())
+        } else {
+            Err(history_mismatch_error(dir, format!("it has other blocks of collection {id}")))
         }
     }
 

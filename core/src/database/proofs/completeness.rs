@@ -108,9 +108,10 @@ impl Prover<'_> {
             Some(_) => i64::MIN,
             None => self.shard.env.commit_clock.now_us() - PROOF_FRESHNESS_US,
         };
-        let commitment = match request.uses_last_commitment {
-            true => self.last_commitment(view)?,
-            false => self.fresh_commitment(view, commitment_time_us_min)?,
+        let commitment = if request.uses_last_commitment {
+            self.last_commitment(view)?
+        } else {
+            self.fresh_commitment(view, commitment_time_us_min)?
         };
         // Use the soft-delete field that was recorded with the commitment, which may differ from the current one.
         let soft_delete_field =
@@ -364,14 +365,13 @@ impl CompletenessProofRequest<'_> {
         let Some(field) = soft_delete_field.filter(|it| self.query.counts_soft_deleted(it)) else {
             return Ok(());
         };
-        let advice = match self.query.filter.to_object().contains("$key") {
-            true => {
-                "no index has the key, so ask for one key, or for the evidence file of a period"
-                    .to_owned()
-            }
-            false => format!(
+        let advice = if self.query.filter.to_object().contains("$key") {
+            "no index has the key, so ask for one key, or for the evidence file of a period"
+                .to_owned()
+        } else {
+            format!(
                 "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter"
-            ),
+            )
         };
         Err(Error::invalid(format!(
             "queries of collection {name:?} leave out soft-deleted records, but maps have them; {advice}"

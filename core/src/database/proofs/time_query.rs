@@ -124,9 +124,10 @@ impl<'a> TimeQuery<'a> {
         let Err(error) = self.request.validate(descriptor) else { return Ok(()) };
         let maps = descriptor.map_definitions()?;
         let mut spellings = maps.iter().filter_map(|map| self.request_for(map, &[]));
-        match spellings.any(|request| request.validate(descriptor).is_ok()) {
-            true => Ok(()),
-            false => Err(self.advise(view, error)?),
+        if spellings.any(|request| request.validate(descriptor).is_ok()) {
+            Ok(())
+        } else {
+            Err(self.advise(view, error)?)
         }
     }
 

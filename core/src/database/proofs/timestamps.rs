@@ -120,10 +120,10 @@ impl TimestampStore<'_> {
     pub(crate) fn commit_timestamp(&self, id: CollectionId, stamp: &StoredTimestamp) -> Result<()> {
         let checkpoint = Checkpoint::parse_text(&stamp.checkpoint_text)?;
         let admin_op = AdminOp::begin(self.shard)?;
-        match self.is_stored(id, &checkpoint)? {
-            true => Ok(()),
-            false => admin_op
-                .commit_system_record(&record_key(id, checkpoint.size), &stamp.to_document()?),
+        if self.is_stored(id, &checkpoint)? {
+            Ok(())
+        } else {
+            admin_op.commit_system_record(&record_key(id, checkpoint.size), &stamp.to_document()?)
         }
     }
 
@@ -160,17 +160,16 @@ impl TimestampStore<'_> {
         let tree_head = inclusion.checkpoint.tree_head;
         let mut note = Note::parse(&inclusion.checkpoint.text)?;
         let StoredTimestamp { checkpoint_text: text, authority, token } = stamp;
-        let line = match text == note.text() {
-            true => timestamp_line(&authority, token)?,
-            false => {
-                let path = consistency_proof(
-                    &inclusion.view,
-                    size.min(tree_head.size),
-                    size.max(tree_head.size),
-                )?;
-                // The time stamp is of another checkpoint, so it comes with the consistency proof between the two.
-                EarlierStamp { authority, text, path, token }.to_line()?
-            }
+        let line = if text == note.text() {
+            timestamp_line(&authority, token)?
+        } else {
+            let path = consistency_proof(
+                &inclusion.view,
+                size.min(tree_head.size),
+                size.max(tree_head.size),
+            )?;
+            // The time stamp is of another checkpoint, so it comes with the consistency proof between the two.
+            EarlierStamp { authority, text, path, token }.to_line()?
         };
         note.put(line)?;
         Ok(LeafInclusion {

@@ -37,9 +37,8 @@ impl ErasureFile {
             for (keyword, BlockErasures { block_number: id, hash, positions }) in
                 blocks.chain(postponed)
             {
-                let format_run = |(first, last): &(u64, u64)| match first == last {
-                    true => first.to_string(),
-                    false => format!("{first}-{last}"),
+                let format_run = |(first, last): &(u64, u64)| {
+                    if first == last { first.to_string() } else { format!("{first}-{last}") }
                 };
                 let runs: Vec<String> = positions.runs().iter().map(format_run).collect();
                 lines.push(format!("{keyword} {id} {} {}", hex(hash), runs.join(",")));

@@ -120,13 +120,12 @@ impl Eraser<'_> {
                 .extend(missing.map(|version| format!("{name} (schema version {version})")));
             let mut schemas: Vec<Object> = versions.into_values().collect();
             schemas.retain(|schema| DataSubjectMarks::from_schema(schema).is_some());
-            match schemas.is_empty() {
-                true => not_searched.push(name.clone()),
-                false => {
-                    let renames = self.group_handle.column_renames(&view.descriptor)?;
-                    let aliases = ColumnAliases::from_renames(renames);
-                    marked.push(SearchableCollection { view, schemas, aliases });
-                }
+            if schemas.is_empty() {
+                not_searched.push(name.clone())
+            } else {
+                let renames = self.group_handle.column_renames(&view.descriptor)?;
+                let aliases = ColumnAliases::from_renames(renames);
+                marked.push(SearchableCollection { view, schemas, aliases });
             }
         }
         // The log of a dropped collection is closed, so it cannot get an erasure.

@@ -281,9 +281,10 @@ impl ArchivedSegments<'_> {
                 ..object.clone()
             }));
         }
-        match to_erase.is_all() {
-            true => allowed_missing = Positions::all(),
-            false => allowed_missing.add(&self.files.hidden_records.all()),
+        if to_erase.is_all() {
+            allowed_missing = Positions::all();
+        } else {
+            allowed_missing.add(&self.files.hidden_records.all())
         }
         let requirements = ObjectRequirements {
             to_erase,
@@ -299,11 +300,12 @@ impl ArchivedSegments<'_> {
     fn add_former_store_hint(&self, object_store: &ArchiveStore, error: Error) -> Error {
         let is_current =
             self.archive().is_ok_and(|it| it.settings().place == object_store.address());
-        match error.code() != Code::Corrupt && !is_current {
-            true => error.note(
+        if error.code() != Code::Corrupt && !is_current {
+            error.note(
                 "if this former destination is gone for good, `blockdb archive --clean --yes` forgets it",
-            ),
-            false => error,
+            )
+        } else {
+            error
         }
     }
 

@@ -108,13 +108,10 @@ impl Ledger {
             .try_for_each(|index| self.files.finished_segment(&view, index).map(drop))?;
         let Some(active_segment) = &view.active_segment else { return Ok(()) };
         let window = self.files.open_window(active_segment.number, HEADER_BYTES)?;
-        match window.file_bytes() < view.end.offset {
-            true => Err(Error::corrupt(
-                window.path(),
-                window.file_bytes(),
-                "the segment ends too early",
-            )),
-            false => Ok(()),
+        if window.file_bytes() < view.end.offset {
+            Err(Error::corrupt(window.path(), window.file_bytes(), "the segment ends too early"))
+        } else {
+            Ok(())
         }
     }
 }

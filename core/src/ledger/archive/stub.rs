@@ -234,9 +234,10 @@ impl ArchivedSegments<'_> {
         Stub::read_half(&*file, &path, first)?;
         let expected_bytes =
             Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
-        match file.size().during("size", &path)? == expected_bytes {
-            true => Ok(()),
-            false => Err(damaged_stub_error(&path, expected_bytes)),
+        if file.size().during("size", &path)? == expected_bytes {
+            Ok(())
+        } else {
+            Err(damaged_stub_error(&path, expected_bytes))
         }
     }
 

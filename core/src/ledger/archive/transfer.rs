@@ -277,9 +277,10 @@ impl SegmentUpload<'_> {
         }
         // Read the newest generation back, and compare it with the local blocks.
         let mut allowed_missing = contents.erased_with_headers.clone();
-        match self.options.may_lack_erasures {
-            true => allowed_missing = Positions::all(),
-            false => allowed_missing.add(&self.files.hidden_records.all()),
+        if self.options.may_lack_erasures {
+            allowed_missing = Positions::all();
+        } else {
+            allowed_missing.add(&self.files.hidden_records.all())
         }
         let requirements = ObjectRequirements {
             seqs,
@@ -352,9 +353,10 @@ impl ArchivedSegments<'_> {
             let segment = self.write_blocks(number, window, trailer, temporary_path, cancel)?;
             rewrite_guard = Some(self.files.rewrite_lock.lock());
             cancel.check()?;
-            match has_hidden_records() {
-                true => Err(Error::new(Code::Conflict, "an erasure has reached the segment")),
-                false => Ok(segment),
+            if has_hidden_records() {
+                Err(Error::new(Code::Conflict, "an erasure has reached the segment"))
+            } else {
+                Ok(segment)
             }
         });
         match result {

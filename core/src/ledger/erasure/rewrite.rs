@@ -178,30 +178,27 @@ impl<'a> SegmentCopy<'a> {
         let is_synced = self.read_offset == blocks_end && !is_finished;
         self.copy_blocks(&mut files.open_window(number, STREAM_READ_BYTES)?, blocks_end)?;
         // Describe the new file in the view. A finished segment also needs a new footer.
-        let old_file_id = match is_finished {
-            true => {
-                let old = files.finished_segment(&view, number as usize - 1)?;
-                let old_file_id = old.file_id;
-                let old_trailer = old.trailer;
-                let footer_offset = self.write_offset;
-                let index_entry_count = self.index.len();
-                let trailer = SegmentTrailer { footer_offset, index_entry_count, ..old_trailer };
-                let footer = self.index.encode_footer(&trailer);
-                self.file.write_all_at(&footer, self.write_offset).during("write", &self.path)?;
-                view.replace_segment(files.new_finished_segment(number, trailer));
-                old_file_id
-            }
-            false => {
-                let not_indexed_error =
-                    || Error::new(Code::Internal, "the unfinished segment is not indexed");
-                let active_segment = view.active_segment.as_mut().ok_or_else(not_indexed_error)?;
-                active_segment.index = Some(self.index.clone());
-                view.end.offset = self.write_offset;
-                std::mem::replace(
-                    &mut active_segment.file_id,
-                    files.cache().new_file_id(CacheKind::Frames),
-                )
-            }
+        let old_file_id = if is_finished {
+            let old = files.finished_segment(&view, number as usize - 1)?;
+            let old_file_id = old.file_id;
+            let old_trailer = old.trailer;
+            let footer_offset = self.write_offset;
+            let index_entry_count = self.index.len();
+            let trailer = SegmentTrailer { footer_offset, index_entry_count, ..old_trailer };
+            let footer = self.index.encode_footer(&trailer);
+            self.file.write_all_at(&footer, self.write_offset).during("write", &self.path)?;
+            view.replace_segment(files.new_finished_segment(number, trailer));
+            old_file_id
+        } else {
+            let not_indexed_error =
+                || Error::new(Code::Internal, "the unfinished segment is not indexed");
+            let active_segment = view.active_segment.as_mut().ok_or_else(not_indexed_error)?;
+            active_segment.index = Some(self.index.clone());
+            view.end.offset = self.write_offset;
+            std::mem::replace(
+                &mut active_segment.file_id,
+                files.cache().new_file_id(CacheKind::Frames),
+            )
         };
         // Make the copy durable, rename it, and publish the view.
         if !is_synced {
@@ -246,9 +243,10 @@ impl<'a> SegmentCopy<'a> {
             }
             let new_offset = self.write_offset + (offset - unchanged_start);
             let entry = BlockIndexEntry { first_seq, block_id: head.id(), offset: new_offset };
-            match follows_damage {
-                true => self.index.add_ignoring_stride(entry),
-                false => self.index.add_if_stride_reached(entry),
+            if follows_damage {
+                self.index.add_ignoring_stride(entry)
+            } else {
+                self.index.add_if_stride_reached(entry)
             }
             if should_erase {
                 let bytes = self.rewrite.rewrite_block(window, offset, &head, &mut None)?;

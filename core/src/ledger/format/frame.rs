@@ -190,9 +190,10 @@ pub(in crate::ledger) fn read_commitment(raw: &[u8], count: usize, index: usize)
     let entry = find_entry(raw, count, index)?;
     let flags = *entry.first()?;
     let extra_flags = *entry.get(1)?;
-    match flags & HAS_EXTRA_FLAGS != 0 && extra_flags & HAS_COMMITMENT != 0 {
-        true => entry.last_chunk().copied(),
-        false => None,
+    if flags & HAS_EXTRA_FLAGS != 0 && extra_flags & HAS_COMMITMENT != 0 {
+        entry.last_chunk().copied()
+    } else {
+        None
     }
 }
 
@@ -282,9 +283,10 @@ impl BodyFrameBuilder {
         self.raw.extend_from_slice(&self.erased_bitmap);
         let has_u16_offsets = self.raw.len() + 2 * self.offsets.len() <= U16_OFFSET_FRAME_BYTES_MAX;
         for offset in self.offsets.drain(..) {
-            match has_u16_offsets {
-                true => self.raw.extend_from_slice(&(offset as u16).to_le_bytes()),
-                false => self.raw.extend_from_slice(&offset.to_le_bytes()),
+            if has_u16_offsets {
+                self.raw.extend_from_slice(&(offset as u16).to_le_bytes())
+            } else {
+                self.raw.extend_from_slice(&offset.to_le_bytes())
             }
         }
         &self.raw
@@ -330,9 +332,10 @@ pub(in crate::ledger) fn borrow_body(
     index: usize,
 ) -> Option<BorrowedBody<'_>> {
     let (range, is_live) = find_slot(raw, count, index)?;
-    match is_live {
-        true => Some(BorrowedBody::Live { backing_bytes: raw, body: raw.get(range)? }),
-        false => read_slot(raw, count, index).map(|_| BorrowedBody::Erased),
+    if is_live {
+        Some(BorrowedBody::Live { backing_bytes: raw, body: raw.get(range)? })
+    } else {
+        read_slot(raw, count, index).map(|_| BorrowedBody::Erased)
     }
 }
 
@@ -361,9 +364,10 @@ fn find_slot(raw: &[u8], count: usize, index: usize) -> Option<(Range<usize>, bo
     let bitmap_offset = table_offset.checked_sub(count.div_ceil(8))?;
     let payload_offset = count.checked_mul(SALT_BYTES)?;
     let start = payload_offset.checked_add(offset_at(raw, table_offset, index, width)?)?;
-    let end = match index + 1 < count {
-        true => payload_offset.checked_add(offset_at(raw, table_offset, index + 1, width)?)?,
-        false => bitmap_offset,
+    let end = if index + 1 < count {
+        payload_offset.checked_add(offset_at(raw, table_offset, index + 1, width)?)?
+    } else {
+        bitmap_offset
     };
     if start > end || end > bitmap_offset {
         return None;

@@ -92,9 +92,10 @@ impl FileWindow {
     /// Reads all of an archived block into the buffer. Otherwise an outage between two frames would look like their
     /// damage.
     pub fn fetch_block(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
-        match self.is_archived() {
-            true => self.get(offset, head.block_bytes() as usize).map(drop),
-            false => Ok(()),
+        if self.is_archived() {
+            self.get(offset, head.block_bytes() as usize).map(drop)
+        } else {
+            Ok(())
         }
     }
 

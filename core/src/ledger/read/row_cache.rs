@@ -127,10 +127,7 @@ pub(in crate::ledger) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> 
         Some(range) => Some(std::str::from_utf8(row.get(range)?).ok()?.to_owned()),
     };
     let is_key_in_body = read_u64_field(0) & KEY_IN_BODY != 0;
-    let prefix_bytes = match is_key_in_body {
-        true => keyed_head(key.len() as u16).1 + key.len(),
-        false => 0,
-    };
+    let prefix_bytes = if is_key_in_body { keyed_head(key.len() as u16).1 + key.len() } else { 0 };
     let row_key = row.slice(row_key);
     let txn = txn.map(|range| row.slice(range));
     // The document takes over the reference to the row.

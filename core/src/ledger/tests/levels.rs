@@ -59,13 +59,12 @@ fn an_older_version_refuses_a_new_ledger_and_names_the_reason() {
             // Earlier versions know no features of segments.
             let result = header.check(bytes.first_chunk().expect("a file header"), &path);
             // Only the format of earlier versions stores leaf hashes.
-            match stores_leaf_hashes {
-                true => result.expect("readable by every version"),
-                false => {
-                    let error = result.expect_err("a newer format");
-                    assert_eq!(error.code(), Code::Unsupported, "{error}");
-                    assert!(error.to_string().contains("needs a newer BlockDB"), "{error}");
-                }
+            if stores_leaf_hashes {
+                result.expect("readable by every version")
+            } else {
+                let error = result.expect_err("a newer format");
+                assert_eq!(error.code(), Code::Unsupported, "{error}");
+                assert!(error.to_string().contains("needs a newer BlockDB"), "{error}");
             }
         }
     }

@@ -22,9 +22,10 @@ fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
         for (seq, leaf) in (0..).zip(&streamed) {
             assert_eq!(leaf.seq, seq);
             assert_eq!(ledger.read(seq).expect("readable").as_ref(), Some(leaf));
-            match is_header_leaf(&ledger, seq) {
-                true => assert_eq!(leaf.kind, LeafKind::BlockHeader),
-                false => SampleLeaf::with_kind_by_seq(seq).assert_matches(leaf),
+            if is_header_leaf(&ledger, seq) {
+                assert_eq!(leaf.kind, LeafKind::BlockHeader)
+            } else {
+                SampleLeaf::with_kind_by_seq(seq).assert_matches(leaf)
             }
             assert_eq!(reader.read(seq).expect("readable").as_ref(), Some(leaf));
             let borrowed = reader.borrowed_leaf(seq).expect("readable");

@@ -366,10 +366,11 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
     };
     check_segments(files, &end, &names, last_segment_bytes, &mut add_fault)?;
     for name in tile_names.iter().filter(|name| tiles::parse_tile_file_name(name).is_none()) {
-        let (kind, detail) = match rebuild::is_leftover_tile_file(name) {
+        let (kind, detail) = if rebuild::is_leftover_tile_file(name) {
             // `Ledger::truncate_to_position` removes this file.
-            true => (LedgerFaultKind::BeyondEnd, "left by an interrupted repair"),
-            false => (LedgerFaultKind::Unknown, "not a file of tiles"),
+            (LedgerFaultKind::BeyondEnd, "left by an interrupted repair")
+        } else {
+            (LedgerFaultKind::Unknown, "not a file of tiles")
         };
         add_fault(kind, files.tiles_dir().join(name), 0, detail);
     }

@@ -139,9 +139,10 @@ impl PreparedBlock {
             let builder = &mut scratch.builder;
             let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
-            let slot = match is_erased {
-                true => BodySlotRef::Erased(&leaf.commitment),
-                false => BodySlotRef::Live(&leaf.salt, leaf.body),
+            let slot = if is_erased {
+                BodySlotRef::Erased(&leaf.commitment)
+            } else {
+                BodySlotRef::Live(&leaf.salt, leaf.body)
             };
             builder.push_slot(slot, frame_bytes, options.compression);
         }

@@ -255,9 +255,10 @@ impl<'a> MapAudit<'a> {
     fn audit_map(&mut self, seq: u64, map: &CommittedMap) -> Result<Option<MapAuditResult>> {
         let definition = &map.definition;
         let erased = &self.applied_erasures.positions;
-        let name = match definition.is_key_map() {
-            true => "the map of the keys".to_owned(),
-            false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),
+        let name = if definition.is_key_map() {
+            "the map of the keys".to_owned()
+        } else {
+            format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(","))
         };
         let unchecked_result = |missing_seq: u64| {
             MapAuditResult::Unchecked(

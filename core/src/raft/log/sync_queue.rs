@@ -65,10 +65,11 @@ impl RaftSyncQueue {
                 pending.iter().all(|(batch, _)| batch <= newest_batch),
                 "a sync covers all entries that it reports as durable"
             );
-            let sync_result = match seeded_bug!("report_without_sync") {
-                true => Ok(()),
+            let sync_result = if seeded_bug!("report_without_sync") {
+                Ok(())
+            } else {
                 // `commit` returns when the batch is written and synced.
-                false => inner.commit(*newest_batch).map_err(|error| error.to_string()),
+                inner.commit(*newest_batch).map_err(|error| error.to_string())
             };
             for (_, callback) in pending {
                 callback(sync_result.clone().map_err(io::Error::other));

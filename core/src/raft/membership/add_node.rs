@@ -232,9 +232,10 @@ pub(in crate::raft) fn reserve_node_id(
     addresses: MemberAddresses,
 ) -> Result<()> {
     let op = AdminOp::begin(&database.shard)?;
-    match node_records::load_all(database)?.contains_key(&node_id) {
-        true => Ok(()),
-        false => NodeRecord::default().write(&op, node_id, &addresses),
+    if node_records::load_all(database)?.contains_key(&node_id) {
+        Ok(())
+    } else {
+        NodeRecord::default().write(&op, node_id, &addresses)
     }
 }
 

@@ -214,9 +214,10 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
             .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
         end_states.push((restart_point.applied_index, restart_point.ledger_positions));
     }
-    match end_states.iter().all(|end| *end == end_states[0]) {
-        true => Ok(()),
-        false => Err(Error::new(Code::Internal, "the copies of the database differ")),
+    if end_states.iter().all(|end| *end == end_states[0]) {
+        Ok(())
+    } else {
+        Err(Error::new(Code::Internal, "the copies of the database differ"))
     }
 }
 

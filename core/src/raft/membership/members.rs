@@ -335,10 +335,11 @@ pub fn status(
             behind: is_follower.then(|| last_log_index.saturating_sub(progress.unwrap_or(0))),
             silent_ms: ms_since_last_response(&metrics, *node_id).filter(|_| is_follower),
             behind_ms: None,
-            applied: match *node_id == local_identity.node_id {
-                true => Some(applied),
+            applied: if *node_id == local_identity.node_id {
+                Some(applied)
+            } else {
                 // Without a confirmed entry, the report may be from an earlier term.
-                false => progress.and(positions.reported_by(*node_id)),
+                progress.and(positions.reported_by(*node_id))
             },
         }
     };

@@ -301,9 +301,10 @@ fn incomplete_copy_error(dir: &Path, old_node: Option<&member::MemberState>) -> 
             other_nodes.map(|(node_id, it)| format!("node {node_id} ({})", it.client_address())),
         );
     }
-    let others = match other_members.is_empty() {
-        true => String::new(),
-        false => format!(" The other members were {}.", other_members.join(", ")),
+    let others = if other_members.is_empty() {
+        String::new()
+    } else {
+        format!(" The other members were {}.", other_members.join(", "))
     };
     let dir = dir.display();
     Ok(Error::invalid(format!(

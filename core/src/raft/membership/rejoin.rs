@@ -302,12 +302,11 @@ impl<C: GroupTypeConfig> RejoinTask<C> {
             // Wait for the next response, or until the state has to be checked again.
             let poll_interval =
                 if self.gate.is_complete() { SLOW_RETRY_DELAY } else { POLL_INTERVAL };
-            let response = match requests.is_empty() {
-                true => {
-                    C::sleep(poll_interval).await;
-                    None
-                }
-                false => C::timeout(poll_interval, requests.next()).await.ok().flatten(),
+            let response = if requests.is_empty() {
+                C::sleep(poll_interval).await;
+                None
+            } else {
+                C::timeout(poll_interval, requests.next()).await.ok().flatten()
             };
             // If this node has lost entries that it has acknowledged, it stops voting and begins
             // again.

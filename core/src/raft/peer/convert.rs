@@ -60,9 +60,10 @@ pub fn encode_vote(vote: &Vote) -> wire::Vote {
 
 pub fn decode_vote(vote: Option<&wire::Vote>) -> Result<Vote> {
     let vote = vote.ok_or_else(|| missing_field_error("vote"))?;
-    Ok(match vote.committed {
-        true => Vote::new_committed(vote.term, vote.node),
-        false => Vote::new(vote.term, vote.node),
+    Ok(if vote.committed {
+        Vote::new_committed(vote.term, vote.node)
+    } else {
+        Vote::new(vote.term, vote.node)
     })
 }
 

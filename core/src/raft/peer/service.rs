@@ -232,9 +232,10 @@ impl PeerService {
         if request.transfers_lead && !request.is_trial {
             self.state.record_leader_transfer(decoded.vote.leader_id.term);
         }
-        let response = match request.is_trial {
-            true => self.node.pre_vote(decoded).await,
-            false => self.node.vote(decoded).await,
+        let response = if request.is_trial {
+            self.node.pre_vote(decoded).await
+        } else {
+            self.node.vote(decoded).await
         };
         Ok(Response::new(convert::encode_vote_response(&response.map_err(unavailable_status)?)))
     }
@@ -268,9 +269,10 @@ impl PeerService {
         self.check_target(target.as_ref())?;
         let ack = ack.map(|wire::Support { node, term }| VoterAck { node, term });
         self.read_index.announce_commit().await;
-        let response = match ack.is_some() && lease_ms > 0 {
-            true => self.read_index.grant_lease(ack, Duration::from_millis(lease_ms)).await,
-            false => self.read_index.confirmed_index(ack).await.map(|applied| (applied, None)),
+        let response = if ack.is_some() && lease_ms > 0 {
+            self.read_index.grant_lease(ack, Duration::from_millis(lease_ms)).await
+        } else {
+            self.read_index.confirmed_index(ack).await.map(|applied| (applied, None))
         };
         let (applied, lease) = response.map_err(unavailable_status)?;
         let lease = lease.map(|ReadLease { term, start_index, duration }| wire::Lease {

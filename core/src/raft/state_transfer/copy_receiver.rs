@@ -324,9 +324,10 @@ fn validate_file_name(name: &str) -> Result<&Path> {
     let path = Path::new(name);
     let is_plain = |part| matches!(part, Component::Normal(_));
     let is_known = path.starts_with("collections") || path.starts_with("global_metadata/keys");
-    match is_known && path.components().all(is_plain) {
-        true => Ok(path),
-        false => Err(Error::invalid(format!("{name:?} is not a ledger file"))),
+    if is_known && path.components().all(is_plain) {
+        Ok(path)
+    } else {
+        Err(Error::invalid(format!("{name:?} is not a ledger file")))
     }
 }
 

@@ -119,9 +119,10 @@ impl Archiver {
     /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an
     /// archive.
     pub(crate) fn request_encryption(&self, shard: &Shard) -> Result<()> {
-        match shard.env.archive.has_ever_had_object_store() || shard.has_archived_segments() {
-            true => shard.env.archive.request_encryption(),
-            false => Ok(()),
+        if shard.env.archive.has_ever_had_object_store() || shard.has_archived_segments() {
+            shard.env.archive.request_encryption()
+        } else {
+            Ok(())
         }
     }
 

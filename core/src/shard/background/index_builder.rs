@@ -140,10 +140,11 @@ impl TableWorkers {
             self.mark_damaged_indexes_failed(shard, &view.collection)?;
             return Ok(true);
         }
-        let step_result = match index.is_complete() {
-            true => Ok(BuildProgress::Complete),
-            false => (shard.env.check_reserve_unused())
-                .and_then(|()| self.build_step(shard, view, &index, cancel)),
+        let step_result = if index.is_complete() {
+            Ok(BuildProgress::Complete)
+        } else {
+            (shard.env.check_reserve_unused())
+                .and_then(|()| self.build_step(shard, view, &index, cancel))
         };
         let finish_result = match step_result {
             Ok(BuildProgress::Complete) => Some(self.finish_build(shard, id, &index, cancel)),
@@ -218,11 +219,10 @@ impl TableWorkers {
             let Some(document) = leaf.record_document() else { continue };
             let keys =
                 index_keys_of_record(indexes, &document, leaf.actor.as_deref()).and_then(|keys| {
-                    match is_first_build {
-                        true => {
-                            check_unique_values_comparable(indexes, &document, &keys).map(|()| keys)
-                        }
-                        false => Ok(keys),
+                    if is_first_build {
+                        check_unique_values_comparable(indexes, &document, &keys).map(|()| keys)
+                    } else {
+                        Ok(keys)
                     }
                 });
             match keys {
@@ -288,13 +288,15 @@ impl TableWorkers {
         if index.is_unique && state.two_phase.any_prepared_in(id).is_some() {
             return Ok(false);
         }
-        let duplicates = match index.is_unique {
-            true => find_duplicates(&shard.env, view, index, cancel)?,
-            false => Vec::new(),
+        let duplicates = if index.is_unique {
+            find_duplicates(&shard.env, view, index, cancel)?
+        } else {
+            Vec::new()
         };
-        match duplicates.is_empty() {
-            true => set_index_state(shard, id, index.id, IndexState::Ready)?,
-            false => self.fail_index(shard, id, index.id, duplicates)?,
+        if duplicates.is_empty() {
+            set_index_state(shard, id, index.id, IndexState::Ready)?
+        } else {
+            self.fail_index(shard, id, index.id, duplicates)?
         }
         Ok(true)
     }
@@ -443,9 +445,10 @@ fn publish_step(
     built_seq: u64,
 ) -> Result<()> {
     let collection = &view.collection;
-    let metas = match memtable.is_empty() {
-        true => Vec::new(),
-        false => write_index_memtable(&shard.env, view, index, memtable)?,
+    let metas = if memtable.is_empty() {
+        Vec::new()
+    } else {
+        write_index_memtable(&shard.env, view, index, memtable)?
     };
     let tables = open_tables(&shard.env, &index.files, &metas);
     sync_admin_ops(shard)?;

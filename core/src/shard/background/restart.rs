@@ -157,11 +157,10 @@ impl Sealer {
         state: &ShardState,
     ) -> Result<()> {
         new_restart_point.applied_index = state.last_index_in_ledgers();
-        new_restart_point.two_phase = match seeded_bug!("restart_point_ahead") {
-            true => TwoPhaseState::clone(&state.two_phase),
-            false => {
-                self.two_phase_history.lock().advance_to(new_restart_point.applied_index)?.clone()
-            }
+        new_restart_point.two_phase = if seeded_bug!("restart_point_ahead") {
+            TwoPhaseState::clone(&state.two_phase)
+        } else {
+            self.two_phase_history.lock().advance_to(new_restart_point.applied_index)?.clone()
         };
         let views = state.collections.iter();
         new_restart_point.signed_tree_heads =
@@ -261,14 +260,15 @@ impl Sealer {
         }
         let durable_end_seq =
             restart_point.ledger_positions.get(&id).map_or(0, |position| position.end_seq);
-        match durable_end_seq >= end_seq {
-            true => Ok(()),
-            false => Err(Error::new(
+        if durable_end_seq >= end_seq {
+            Ok(())
+        } else {
+            Err(Error::new(
                 Code::Internal,
                 format!(
                     "collection {id}: sealed to {durable_end_seq}, but a memtable ends at {end_seq}"
                 ),
-            )),
+            ))
         }
     }
 

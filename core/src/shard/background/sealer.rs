@@ -385,15 +385,16 @@ fn check_recent_header(collection: &OpenCollection, job: &SealJob) -> Result<()>
         Some((newest_id, hash)) if newest_id == block_id => Some(hash),
         _ => collection.ledger.header(block_id)?.map(|(_, hash)| hash),
     };
-    match local_hash == Some(expected) {
-        true => Ok(()),
-        false => Err(Error::new(
+    if local_hash == Some(expected) {
+        Ok(())
+    } else {
+        Err(Error::new(
             Code::Corrupt,
             format!(
                 "collection {}: block {block_id} differs from the header in its log",
                 collection.id
             ),
-        )),
+        ))
     }
 }
 

@@ -219,9 +219,10 @@ impl Shard {
     /// result, and after any failure that has disabled writes.
     fn with_outcome(&self, ticket: &WriteTicket, error: Error) -> Error {
         let is_write = ticket.permit.is_some();
-        match is_write && (error.code() == Code::Timeout || self.env.check_healthy().is_err()) {
-            true => error.with_unknown_outcome(),
-            false => error,
+        if is_write && (error.code() == Code::Timeout || self.env.check_healthy().is_err()) {
+            error.with_unknown_outcome()
+        } else {
+            error
         }
     }
 
@@ -437,9 +438,10 @@ impl Shard {
 }
 
 pub(in crate::shard) fn not_writable_error(read_only: bool) -> Error {
-    match read_only {
-        true => Error::new(Code::ReadOnly, "the database was opened read-only"),
-        false => Error::new(Code::Closed, "the database was closed"),
+    if read_only {
+        Error::new(Code::ReadOnly, "the database was opened read-only")
+    } else {
+        Error::new(Code::Closed, "the database was closed")
     }
 }
 

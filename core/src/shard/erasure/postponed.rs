@@ -198,9 +198,10 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
             newest_unfinished_seq = Some(request.seq);
         }
     }
-    match newest_unfinished_seq == view.descriptor.postponed_erasure_seq {
-        true => Ok(()),
-        false => set_postponed_seq(admin_op, view, newest_unfinished_seq),
+    if newest_unfinished_seq == view.descriptor.postponed_erasure_seq {
+        Ok(())
+    } else {
+        set_postponed_seq(admin_op, view, newest_unfinished_seq)
     }
 }
 

@@ -187,10 +187,11 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
         shard
             .env
             .wait_for_workers("erased documents to be removed", poll, || shard.run_background())?;
-    let is_log_clean = match shard.is_replica() {
+    let is_log_clean = if shard.is_replica() {
         // If a repeated call began a new removal from the log, no call could find it complete.
-        true => shard.log_cleaner.erase_if_due(shard).map(|()| false)?,
-        false => shard.log_cleaner.remove_logged_entries_from_wal(shard)?,
+        shard.log_cleaner.erase_if_due(shard).map(|()| false)?
+    } else {
+        shard.log_cleaner.remove_logged_entries_from_wal(shard)?
     };
     removal_result.map(|()| is_log_clean).map_err(|error| {
         let note = match error.code() {

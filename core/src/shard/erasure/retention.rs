@@ -81,15 +81,14 @@ impl<'v> RetentionChecker<'v> {
     pub fn at_time(view: &'v CollectionView, shard: &Shard, now_us: i64) -> Result<Self> {
         let event_time_field = view.descriptor.settings.event_time()?;
         // `$words` matched differently in earlier versions. A record for which a filter is undecided stays held.
-        let make_compatible = |filter: Filter| match shard
-            .env
-            .feature_levels
-            .all_nodes_support(FeatureLevel::Queries)
-        {
-            true => filter
-                .including_legacy_word_matches()
-                .including_undecided(event_time_field.as_ref()),
-            false => filter.with_legacy_words(),
+        let make_compatible = |filter: Filter| {
+            if shard.env.feature_levels.all_nodes_support(FeatureLevel::Queries) {
+                filter
+                    .including_legacy_word_matches()
+                    .including_undecided(event_time_field.as_ref())
+            } else {
+                filter.with_legacy_words()
+            }
         };
         let to_active_hold = |hold: &'v LegalHold| {
             let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(make_compatible);
@@ -118,9 +117,10 @@ impl<'v> RetentionChecker<'v> {
 
     /// Succeeds if the record at `seq` may be erased. Otherwise fails with `retained`, and names the rule.
     pub fn check_erasable(&self, seq: u64) -> Result<()> {
-        match self.min_age_us == 0 && self.holds.is_empty() {
-            true => Ok(()),
-            false => self.check_leaf(&self.view.collection.read(seq)?),
+        if self.min_age_us == 0 && self.holds.is_empty() {
+            Ok(())
+        } else {
+            self.check_leaf(&self.view.collection.read(seq)?)
         }
     }
 

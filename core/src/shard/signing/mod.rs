@@ -600,16 +600,17 @@ fn check_consistency(view: &CollectionView, next_head: &TreeHead) -> Result<()> 
         )
         .is_ok()
     };
-    match is_consistent {
-        true => Ok(()),
-        false => Err(Error::new(
+    if is_consistent {
+        Ok(())
+    } else {
+        Err(Error::new(
             Code::IntegrityViolation,
             format!(
                 "collection {}: the signed checkpoint of {} leaves does not match the log of {} \
                  leaves, so nothing is signed; run `blockdb verify`",
                 view.collection.id, last_signed.size, next_head.size
             ),
-        )),
+        ))
     }
 }
 

@@ -49,9 +49,12 @@ impl GroupCall for GetLastCommitTimeCall {
     type Reply = i64;
 
     fn handle(&self, context: &CallContext<'_>) -> Result<i64> {
-        context.linearizable_read(|| match self.waits_for_prepared {
-            true => Ok(context.shard().prepared_txn_barrier().wait_for_all()?.last_time_us),
-            false => Ok(context.shard().current_state().last_time_us),
+        context.linearizable_read(|| {
+            if self.waits_for_prepared {
+                Ok(context.shard().prepared_txn_barrier().wait_for_all()?.last_time_us)
+            } else {
+                Ok(context.shard().current_state().last_time_us)
+            }
         })
     }
 }
@@ -285,9 +288,10 @@ impl ChangeFeed for PrefixFeed {
 
     fn start_cursor(&self) -> Option<String> {
         let start = self.fetched_until;
-        Some(match start == FeedPosition::at_time(start.time_us) {
-            true => Timestamp::from_micros(start.time_us).to_string(),
-            false => start.encode(),
+        Some(if start == FeedPosition::at_time(start.time_us) {
+            Timestamp::from_micros(start.time_us).to_string()
+        } else {
+            start.encode()
         })
     }
 

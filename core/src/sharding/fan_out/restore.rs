@@ -135,18 +135,22 @@ impl ReplicaFolder {
         let ReplicaFolder { group, dir, options } = self;
         let missing_erasure_file_error =
             || Error::new(Code::Corrupt, "_system lacks the file of erasures of the restore");
-        let erasures = match pending.has_erasures {
-            true => Some(
+        let erasures = if pending.has_erasures {
+            Some(
                 stored_erasure_file(&router.group_zero_database.shard)?
                     .ok_or_else(missing_erasure_file_error)?,
-            ),
-            false => None,
+            )
+        } else {
+            None
         };
         let options = options.clone().apply_erasures(erasures.as_deref());
         // Without a deadline, `should_stop_waiting` is true only if the node is stopping.
-        let check_cancelled = || match router.should_stop_waiting(u64::MAX) {
-            true => Err(Error::new(Code::Closed, "the node is stopping")),
-            false => group_with_replica(&router.directory(), *group, id).map(drop),
+        let check_cancelled = || {
+            if router.should_stop_waiting(u64::MAX) {
+                Err(Error::new(Code::Closed, "the node is stopping"))
+            } else {
+                group_with_replica(&router.directory(), *group, id).map(drop)
+            }
         };
         let bucket = router.transport.open_bucket(&pending.backup)?;
         let download_dir = dir.join(DOWNLOAD_FOLDER);

@@ -175,9 +175,10 @@ impl GroupRouter {
         let is_idle = current_placement
             .as_ref()
             .is_none_or(|placement| placement.moving.is_none() && placement.group == source_group);
-        match is_idle && self.replace_placement(name, current_placement.as_ref(), placement)? {
-            true => Ok(()),
-            false => Err(already_moving_error(name, target_group)),
+        if is_idle && self.replace_placement(name, current_placement.as_ref(), placement)? {
+            Ok(())
+        } else {
+            Err(already_moving_error(name, target_group))
         }
     }
 

@@ -122,10 +122,10 @@ impl<'a> ReplicaAllocator<'a> {
         let has_no_replicas =
             |node: &u64| layout.groups.values().all(|group| !group.nodes.contains(node));
         let mut targets = survey.plan(true).filter_map(|(_, step)| step.receiving_node());
-        match layout.nodes.keys().any(has_no_replicas) && targets.any(|node| has_no_replicas(&node))
-        {
-            true => router.update_placement_policy(|policy| policy.is_balancing = true),
-            false => Ok(()),
+        if layout.nodes.keys().any(has_no_replicas) && targets.any(|node| has_no_replicas(&node)) {
+            router.update_placement_policy(|policy| policy.is_balancing = true)
+        } else {
+            Ok(())
         }
     }
 

@@ -51,11 +51,12 @@ pub enum StartPrerequisite {
 impl ReplicaFolder {
     /// The id of the replica whose data is in the folder, or was before an interrupted copy.
     pub(in crate::sharding) fn replica_id(&self) -> Result<Option<ReplicaId>> {
-        match bootstrap::is_cluster_folder(&self.options, &self.dir)? {
-            true => Ok(Some(
+        if bootstrap::is_cluster_folder(&self.options, &self.dir)? {
+            Ok(Some(
                 bootstrap::identity_and_peer_client_addresses(&self.options, &self.dir)?.0.node_id,
-            )),
-            false => Ok(None),
+            ))
+        } else {
+            Ok(None)
         }
     }
 

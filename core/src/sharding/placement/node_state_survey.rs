@@ -69,12 +69,13 @@ impl GroupCall for TransferLeadershipCall {
     type Reply = ();
 
     fn handle(&self, context: &CallContext<'_>) -> Result<()> {
-        match context.replica.raft.members().caught_up.contains(&self.to) {
-            true => context.replica.raft.apply_change(GroupChange::TransferLeadership(self.to)),
-            false => Err(Error::new(
+        if context.replica.raft.members().caught_up.contains(&self.to) {
+            context.replica.raft.apply_change(GroupChange::TransferLeadership(self.to))
+        } else {
+            Err(Error::new(
                 Code::Conflict,
                 format!("node {} has not caught up", replica_node_id(self.to)),
-            )),
+            ))
         }
     }
 }
@@ -257,9 +258,10 @@ impl ClusterSurvey {
             } else if !unresponsive_nodes.is_empty() {
                 let replica_count = nodes().count();
                 let running_count = nodes().count() - unresponsive_nodes.len();
-                let warning = match 2 * (running_count - 1) > replica_count {
-                    true => "",
-                    false => ", and cannot lose another one",
+                let warning = if 2 * (running_count - 1) > replica_count {
+                    ""
+                } else {
+                    ", and cannot lose another one"
                 };
                 problems.push(format!(
                     "group {group_id} has {running_count} of {replica_count} replicas that respond{warning}: start node {}",

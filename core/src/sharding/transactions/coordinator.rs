@@ -126,14 +126,13 @@ impl TxnCoordinator {
         router.group_zero_database.check_open()?;
         let started_us = router.group_zero_database.shard.env.host.clock.wall_us();
         let deadline_us = router.now_us() + options.timeout_ms * 1000;
-        let (txn, snapshot_directory, branches) = match options.read_only {
-            true => {
-                let snapshot = ConsistentSnapshot::take(router, &[], |snapshot_id| {
-                    BeginSnapshotReadCall { snapshot_id, options }
-                })?;
-                (snapshot.id, Some(snapshot.directory), snapshot.leaders)
-            }
-            false => (router.new_txn_id(), None, BTreeMap::new()),
+        let (txn, snapshot_directory, branches) = if options.read_only {
+            let snapshot = ConsistentSnapshot::take(router, &[], |snapshot_id| {
+                BeginSnapshotReadCall { snapshot_id, options }
+            })?;
+            (snapshot.id, Some(snapshot.directory), snapshot.leaders)
+        } else {
+            (router.new_txn_id(), None, BTreeMap::new())
         };
         let replicas = branches.iter().map(|(group, node)| (*node, *group));
         router.open_transactions.0.lock().insert(txn, replicas.collect());
@@ -164,9 +163,8 @@ impl TxnCoordinator {
     fn run_if_active<T>(&self, call: impl FnOnce(&mut TxnProgress) -> Result<T>) -> Result<T> {
         let mut progress = self.progress.lock();
         self.check_active(&mut progress)?;
-        call(&mut progress).map_err(|error| match ends_transaction(&error) {
-            true => self.fail(&mut progress, error),
-            false => error,
+        call(&mut progress).map_err(|error| {
+            if ends_transaction(&error) { self.fail(&mut progress, error) } else { error }
         })
     }
 
@@ -367,10 +365,10 @@ impl TxnCoordinator {
 
 /// Turns the loss of a branch into `conflict`, so that the transaction runs again.
 pub(in crate::sharding) fn conflict_if_branch_lost(error: Error) -> Error {
-    match is_outcome_unknown(&error) || error.code() == Code::NotLeader {
-        true => Error::new(Code::Conflict, error.detail())
-            .note("the leader of a group may have changed"),
-        false => error,
+    if is_outcome_unknown(&error) || error.code() == Code::NotLeader {
+        Error::new(Code::Conflict, error.detail()).note("the leader of a group may have changed")
+    } else {
+        error
     }
 }
 

@@ -114,9 +114,10 @@ impl LogSummary {
                 Kind::Restore(_) | Kind::EmptyLog(_) if name.starts_with('_') => continue,
                 Kind::Restore(number) | Kind::EmptyLog(number) => {
                     let earlier_log = LogName { number: number.saturating_sub(1), ..log };
-                    match keys.separates(earlier_log, LogName { number, ..log }) {
-                        true => verdict.add_caveat("restores", CheckStatus::Open, text),
-                        false => verdict.add_notice("restores", CheckStatus::Open, text),
+                    if keys.separates(earlier_log, LogName { number, ..log }) {
+                        verdict.add_caveat("restores", CheckStatus::Open, text)
+                    } else {
+                        verdict.add_notice("restores", CheckStatus::Open, text)
                     }
                 }
             }

@@ -322,11 +322,10 @@ impl CoseReceipt {
                 && key.until().is_none_or(|until| size.is_some_and(|size| size <= until))
                 && messages.iter().any(|message| key.verify(message, &self.signature).is_ok())
         });
-        match is_signed {
-            true => Ok(()),
-            false => {
-                Err(integrity_error("no configured key for COSE receipts has signed this root"))
-            }
+        if is_signed {
+            Ok(())
+        } else {
+            Err(integrity_error("no configured key for COSE receipts has signed this root"))
         }
     }
 }

@@ -25,9 +25,12 @@ impl Erasure {
     /// The body of the leaf.
     pub fn to_document(&self) -> Result<Document> {
         let number = |count: u64| Value::Int(count as i64);
-        let encode_run = |(first, last): &Run| match first == last {
-            true => number(*first),
-            false => Value::Array(vec![number(*first), number(*last)]),
+        let encode_run = |(first, last): &Run| {
+            if first == last {
+                number(*first)
+            } else {
+                Value::Array(vec![number(*first), number(*last)])
+            }
         };
         let mut object = Object::with_capacity(4);
         object.insert("keys", number(self.keys));
@@ -65,9 +68,10 @@ impl Erasure {
                 "the erasure at seq {seq} names no earlier record"
             )));
         }
-        match erasure.to_document()? == *body {
-            true => Ok(erasure),
-            false => Err(integrity_error("not the canonical body of an erasure leaf")),
+        if erasure.to_document()? == *body {
+            Ok(erasure)
+        } else {
+            Err(integrity_error("not the canonical body of an erasure leaf"))
         }
     }
 }

@@ -186,10 +186,8 @@ pub fn compare_in_history(
     // A missing proof is not evidence.
     let is_decided =
         proof.map_or(held.size == presented.size, |proof| proof.held_size == held.size);
-    compare(&held_with_presented_origin, presented, proof).map_err(|error| match is_decided {
-        true => second_history(earlier, &later.origin),
-        false => error,
-    })
+    compare(&held_with_presented_origin, presented, proof)
+        .map_err(|error| if is_decided { second_history(earlier, &later.origin) } else { error })
 }
 
 /// The error for the log `later`, which does not contain the checkpoint `earlier` of its predecessor.

@@ -157,12 +157,13 @@ impl Receipt {
     /// files about a log.
     pub(super) fn check_is_not_checkpoint(bytes: &[u8]) -> Result<()> {
         let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
-        match is_checkpoint {
-            true => Err(Error::invalid(
+        if is_checkpoint {
+            Err(Error::invalid(
                 "this is a checkpoint of a log, and not a receipt of a record: `prove` makes receipts, and `check --since` \
                  compares one with this checkpoint",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

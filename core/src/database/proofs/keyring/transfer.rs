@@ -24,11 +24,10 @@ impl KeyManager<'_> {
                 }
             }
         }
-        match lines.is_empty() {
-            true => {
-                Err(Error::new(Code::NotFound, "the folder of the database has no signing keys"))
-            }
-            false => Ok(lines),
+        if lines.is_empty() {
+            Err(Error::new(Code::NotFound, "the folder of the database has no signing keys"))
+        } else {
+            Ok(lines)
         }
     }
 }

@@ -216,9 +216,10 @@ fn after_a_crash_at_any_step_the_collection_exists_or_no_file_has_its_documents(
         let reopened = open_small(image, 2 + step as u64);
         let is_live = reopened.collections("").unwrap().iter().any(|info| info.name == "erased");
         is_live_by_step.push(is_live);
-        match is_live {
-            true => assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1),
-            false => assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}"),
+        if is_live {
+            assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1)
+        } else {
+            assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}")
         }
         assert_eq!(reopened.collection("kept").count().unwrap(), 8 * 40, "step {step}");
     }

@@ -50,9 +50,10 @@ impl<'a> PathValues<'a> {
         document: DocumentRef<'_>,
         path: &FieldPath,
     ) -> Result<Option<(usize, Self)>> {
-        match path.is_plain_dotted_path() {
-            true => decode::values_in_one_array(document.as_bytes(), path.as_str()),
-            false => Ok(None),
+        if path.is_plain_dotted_path() {
+            decode::values_in_one_array(document.as_bytes(), path.as_str())
+        } else {
+            Ok(None)
         }
     }
 

@@ -462,9 +462,10 @@ impl Checker {
         }
         // No other key begins with the value of a whole key.
         let is_whole_key = to.bytes.last() == key_bound("").bytes.last();
-        match is_whole_key && *as_of_seq == Some(to.seq - 1) {
-            true => Ok(after(&to.bytes)),
-            false => Err(integrity_error("it ends between the revisions of a key")),
+        if is_whole_key && *as_of_seq == Some(to.seq - 1) {
+            Ok(after(&to.bytes))
+        } else {
+            Err(integrity_error("it ends between the revisions of a key"))
         }
     }
 
@@ -481,14 +482,15 @@ impl Checker {
             let message = format!(
                 "the record of the receipt, seq {seq}, belongs in the result and is missing"
             );
-            return Err(match *is_erasable && self.claim.erased > 0 {
-                true => Error::new(
+            return Err(if *is_erasable && self.claim.erased > 0 {
+                Error::new(
                     Code::Unverified,
                     format!("{message}; it can be among the {} erased ones", self.claim.erased),
-                ),
-                false => integrity_error(format!(
+                )
+            } else {
+                integrity_error(format!(
                     "{message}; keep both files, which prove that the operator has signed a false statement"
-                )),
+                ))
             });
         }
         if !self.is_complete() {

@@ -69,11 +69,12 @@ impl ExpectedReceipt<'_> {
             );
             return Err(Error::new(Code::Unverified, detail));
         }
-        match self.is_log_replaced()
+        if self.is_log_replaced()
             && replaces.is_some_and(|replacement| !replacement.may_contain(required_leaf_count))
         {
-            true => Err(self.log_replaced_error()),
-            false => Ok(()),
+            Err(self.log_replaced_error())
+        } else {
+            Ok(())
         }
     }
 
@@ -132,18 +133,20 @@ impl ExpectedReceipt<'_> {
              collection was dropped and created again",
             self.receipt.leaf.seq
         );
-        match self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
-            true => Error::new(Code::Unverified, detail),
-            false => Error::because(Reason::OtherHistory, detail),
+        if self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
+            Error::new(Code::Unverified, detail)
+        } else {
+            Error::because(Reason::OtherHistory, detail)
         }
     }
 
     fn contradiction_error(self, detail: &str) -> Error {
-        match self.is_log_replaced() {
-            true => self.log_replaced_error(),
-            false => integrity_error(format!(
+        if self.is_log_replaced() {
+            self.log_replaced_error()
+        } else {
+            integrity_error(format!(
                 "the receipt and the completeness proof are of two histories: {detail}; keep both files, which prove this"
-            )),
+            ))
         }
     }
 }

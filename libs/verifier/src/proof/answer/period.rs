@@ -50,9 +50,10 @@ pub fn encode(header: &AnswerHeader) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<AnswerHeader> {
     let mut decoder = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
     let header = decoder.decode_head_after_magic()?;
-    match decoder.0.is_empty() && header.map == 0 && header.question.form != ResultForm::Totals {
-        true => Ok(header),
-        false => Err(integrity_error("not the proof of a period")),
+    if decoder.0.is_empty() && header.map == 0 && header.question.form != ResultForm::Totals {
+        Ok(header)
+    } else {
+        Err(integrity_error("not the proof of a period"))
     }
 }
 
@@ -287,14 +288,15 @@ impl Period {
         let missing_text = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
         match disclosed {
             Some(disclosed) if disclosed.leaf == leaf.encode() => {
-                match self.records.contains(&leaf.seq) || !is_in_scope {
-                    true => Ok(()),
-                    false => Err(Error::new(
+                if self.records.contains(&leaf.seq) || !is_in_scope {
+                    Ok(())
+                } else {
+                    Err(Error::new(
                         Code::Unverified,
                         format!(
                             "{missing_text}, because it is erased, or a later revision replaces it"
                         ),
-                    )),
+                    ))
                 }
             }
             None if !is_in_scope => Ok(()),
@@ -461,11 +463,10 @@ impl Period {
     }
 
     fn early_end_warning(&self) -> String {
-        let when = match self.uses_source_times() {
-            true => {
-                "the follower has passed it, or for a period up to this time if the table was dropped"
-            }
-            false => "the period is over",
+        let when = if self.uses_source_times() {
+            "the follower has passed it, or for a period up to this time if the table was dropped"
+        } else {
+            "the period is over"
         };
         format!(
             "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when {when}",
