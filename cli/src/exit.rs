@@ -229,8 +229,8 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
         let violation_text = format!("{rule}, found {found}");
         // The message of a wrong filter already contains its first faults, and that of a unique value its index.
         // `shows` tells whether the message of the error already contains a text.
-        if error.shows(&violation_text)
-            || (rule == "unique" && error.shows(&format!("index {found:?}")))
+        if error.detail_contains(&violation_text)
+            || (rule == "unique" && error.detail_contains(&format!("index {found:?}")))
         {
             continue;
         }

@@ -62,7 +62,7 @@ impl EventPeriodArgs {
     pub fn filter_for(&self, collection: &Collection, filter: Object) -> Result<Object> {
         let period = self.period.for_collection(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
-        if let Some(field) = period.field().filter(|it| *it != followed::TIME)
+        if let Some(field) = period.field().filter(|it| *it != followed::COMMIT_TIME_FIELD)
             && self.time.is_none()
             && !period.is_unbounded()
             && let Some(count) = count_undated(collection, field, &filter)
@@ -78,7 +78,7 @@ impl EventPeriodArgs {
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_unbounded()) {
             // For a followed table, the time of PostgreSQL's commit is what users expect.
             // `followed::TIME` is the field with that time in a collection that captures a PostgreSQL table.
-            Some(Some(field)) if field != followed::TIME => print_note(
+            Some(Some(field)) if field != followed::COMMIT_TIME_FIELD => print_note(
                 format,
                 &format!(
                     "the period is that of the field {field:?}; --time '{COMMIT_TIME_FIELD}' uses the commit time"

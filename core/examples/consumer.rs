@@ -28,7 +28,7 @@ fn catch_up(db: &Db) -> Result<i64> {
 
     // `changes` ends at the present, while `watch` would wait for further records. Without a cursor, the read begins at
     // the first record.
-    let start_bound = LogBound::parse_given(total.cursor.as_deref())?;
+    let start_bound = LogBound::parse_optional(total.cursor.as_deref())?;
     for record in db.collection("orders").changes(start_bound, None)? {
         let record = record?;
         total.cents += record.document.deserialize::<Order>()?.cents;

@@ -77,8 +77,8 @@ impl Corpus {
         let database_keys = VerifierKeys::parse(&db.verifier_key()?)?;
         let origin = parse_checkpoint(&notes[0]).origin;
         // `logs` and `cose` return the keys that may sign checkpoints and COSE receipts of an origin.
-        let log = &database_keys.logs(&origin)[0];
-        let cose = &database_keys.cose(&origin)[0];
+        let log = &database_keys.log_keys_for(&origin)[0];
+        let cose = &database_keys.cose_keys_for(&origin)[0];
         let keys = keys_json(&origin, log, cose, &witness.verifier());
         let last = cosigned_receipt(&orders, 599, &witness)?;
         let mut auditor_files: Vec<(&str, Vec<u8>)> =

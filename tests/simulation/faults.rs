@@ -167,7 +167,9 @@ fn check_error_code(error: &blockdb::Error) -> Result<(), String> {
     match error.code() {
         Code::StorageFailed | Code::StorageFull => Ok(()),
         // `place` is the file and the offset at which the damage was found.
-        Code::Corrupt if error.place().is_some_and(|(path, _)| is_optional(path)) => Ok(()),
+        Code::Corrupt if error.file_and_offset().is_some_and(|(path, _)| is_optional(path)) => {
+            Ok(())
+        }
         _ => Err(format!("the disk failed and the code is not storage_failed: {error}")),
     }
 }

@@ -92,7 +92,7 @@ pub enum ScriptStep {
     RunBackground,
     /// Creates a restart point and recycles the log before it.
     MakeRestartPoint,
-    /// Calls `Db::settle`, which waits for all background work and makes all acknowledged writes durable.
+    /// Calls `Db::wait_until_idle`, which waits for all background work and makes all acknowledged writes durable.
     WaitForBackgroundWork,
     /// Advances the time.
     AdvanceClock {

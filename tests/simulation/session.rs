@@ -149,12 +149,12 @@ impl SimSession {
             ScriptStep::Reopen => return self.reopen(db),
             ScriptStep::Kill if self.should_reopen_instead_of_kill => return self.reopen(db),
             ScriptStep::Kill => return self.kill(db),
-            ScriptStep::RotateMemtable { name } => to_outcome(db.rotate(name)),
+            ScriptStep::RotateMemtable { name } => to_outcome(db.rotate_memtable(name)),
             ScriptStep::RunBackground => to_outcome(db.run_background()),
             ScriptStep::MakeRestartPoint | ScriptStep::WaitForBackgroundWork => {
                 let result = match step {
                     // `settle` waits until all background work is done, and makes a restart point.
-                    ScriptStep::WaitForBackgroundWork => db.settle(),
+                    ScriptStep::WaitForBackgroundWork => db.wait_until_idle(),
                     _ => db.make_restart_point(),
                 };
                 if result.is_ok() {

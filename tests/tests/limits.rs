@@ -180,7 +180,7 @@ fn thousands_of_collections_with_three_indexes_each_open_fast_and_stay_small() {
         }
     }
     // Waits until no background work is left.
-    db.settle().expect("all of it is built");
+    db.wait_until_idle().expect("all of it is built");
     let used_mib = resident_bytes().saturating_sub(resident_bytes_before) >> 20;
     peak_files = peak_files.max(open_file_count()).saturating_sub(files_before);
     println!(

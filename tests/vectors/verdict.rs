@@ -120,7 +120,7 @@ fn key_verdict(case: &VectorCase<'_>) -> Option<Value> {
         .map(|key| {
             let id = format!("{:08x}", key.id());
             let public = STANDARD.encode(key.as_bytes());
-            json!({ "name": key.name(), "id": id, "public": public, "until": key.until() })
+            json!({ "name": key.name(), "id": id, "public": public, "until": key.trusted_until_size() })
         })
         .collect();
     Some(json!({ "keys": keys }))

@@ -130,7 +130,7 @@ impl NativeDatabase {
         // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
         crate::warning::report_warnings(self.0.collection(collection).warnings_at(as_of)?);
         // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
-        let record = self.0.collection(collection).get_given(key, revision, as_of)?;
+        let record = self.0.collection(collection).get_revision_or_as_of(key, revision, as_of)?;
         Ok(record.map(NativeRecord::from))
     }
 
@@ -164,8 +164,11 @@ impl NativeDatabase {
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         let warnings = QueryWarningGuard::new(collection);
         // `find_as` takes a complete query. `tallying` counts the values that it cannot compare or sort.
-        let find =
-            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.sink);
+        let find = self
+            .0
+            .collection(collection)
+            .find_by_query(query.to_find_query()?)
+            .with_warnings(&warnings.sink);
         NativePage::from_records(warnings.attach_to(find.iter()?))
     }
 
@@ -177,17 +180,18 @@ impl NativeDatabase {
         limit: i64,
         cursor: Option<String>,
     ) -> Result<QueryPage> {
-        let find = self.0.collection(collection).find_as(query.to_find_query()?);
+        let find = self.0.collection(collection).find_by_query(query.to_find_query()?);
         let warnings = QueryWarningGuard::new(collection);
-        let page =
-            find.tallying(&warnings.sink).page(non_negative("limit", limit)?, cursor.as_deref())?;
+        let page = find
+            .with_warnings(&warnings.sink)
+            .page(non_negative("limit", limit)?, cursor.as_deref())?;
         let records = page.records.into_iter().map(NativeRecord::from).collect();
         Ok(QueryPage { records, next_cursor: page.next_cursor })
     }
 
     /// Runs a query and returns its plan.
     pub fn explain(&self, collection: &str, query: NativeQuery) -> Result<String> {
-        to_json(&self.0.collection(collection).find_as(query.to_find_query()?).explain()?)
+        to_json(&self.0.collection(collection).find_by_query(query.to_find_query()?).explain()?)
     }
 
     /// Returns the number of keys, or of records that match a filter.
@@ -203,7 +207,7 @@ impl NativeDatabase {
             .0
             .collection(collection)
             .find(parse_filter(matching.as_deref())?)?
-            .tallying(&warnings.sink);
+            .with_warnings(&warnings.sink);
         Ok(find.as_of(parse_log_bound(as_of.as_deref())?).all_revisions(all_revisions).count()?
             as i64)
     }
@@ -214,7 +218,7 @@ impl NativeDatabase {
         let groups = self
             .0
             .collection(collection)
-            .aggregate_tallying(&query, &QueryWarningGuard::new(collection).sink)?;
+            .aggregate_with_warnings(&query, &QueryWarningGuard::new(collection).sink)?;
         Ok(groups.iter().map(Document::to_json).collect())
     }
 

@@ -218,7 +218,7 @@ pub fn parse_filter(text: Option<&str>) -> Result<Object> {
 
 /// Parses a position in a log.
 pub fn parse_log_bound(text: Option<&str>) -> Result<LogBound> {
-    Ok(LogBound::parse_given(text)?)
+    Ok(LogBound::parse_optional(text)?)
 }
 
 /// Converts a number that must not be negative. Kotlin and Swift pass signed numbers.

@@ -56,7 +56,7 @@ impl NativeTransaction {
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         NativePage::from_records(
             // `find_as` takes a complete query, and not only a filter.
-            self.0.collection(collection).find_as(query.to_find_query()?).iter()?,
+            self.0.collection(collection).find_by_query(query.to_find_query()?).iter()?,
         )
     }
 
@@ -76,7 +76,7 @@ impl NativeTransaction {
     /// Commits all writes atomically.
     pub fn commit(&self) -> Result<String> {
         // `commit_now` is the commit for callers that only borrow the transaction.
-        to_json(&self.0.commit_now()?)
+        to_json(&self.0.commit_by_ref()?)
     }
 
     /// Commits all writes atomically. Returns the record that the transaction has written last under `key`.

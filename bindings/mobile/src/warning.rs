@@ -141,7 +141,7 @@ impl Drop for QueryWarningGuard {
                 reported.clear();
             }
             // A warning about gaps in the captured history of a PostgreSQL table is reported every time.
-            if warning.field == blockdb::proof::answer::followed::GAPS
+            if warning.field == blockdb::proof::answer::followed::GAPS_FIELD
                 || reported.insert((self.collection.clone(), warning.field.clone()))
             {
                 drop(reported);

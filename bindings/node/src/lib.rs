@@ -163,7 +163,9 @@ impl Inside {
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
             // `inside` returns the enclosing transactions of this thread together with `tx`.
-            NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().run_within(|| tx.inside()))),
+            NativeObject::Transaction(tx) => {
+                Ok(Inside(self.0.clone().run_within(|| tx.enclosing_transactions())))
+            }
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }
     }

@@ -132,7 +132,7 @@ impl<'a> RequestDecoder<'a> {
     /// Reads a position in a log, given as text.
     pub fn read_log_bound(&mut self) -> Result<LogBound> {
         // `parse_given` returns the open bound if the position was omitted.
-        LogBound::parse_given(self.read_optional(Self::read_text)?)
+        LogBound::parse_optional(self.read_optional(Self::read_text)?)
     }
 
     /// Reads the prefix, start, end and direction of a scan.

@@ -144,7 +144,7 @@ impl BulkInsertCall {
             let options = InsertMany { batch: batch_size, on_error };
             let items = std::iter::from_fn(|| consumer.next()).flatten();
             // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
-            let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
+            let insert = || collection.insert_bulk_input(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
             let _ = result_sender.send(open_transactions_of_caller.run_within(insert));
         })
@@ -181,7 +181,10 @@ impl BulkInsertCall {
             (Err(StopReason::InvalidItem(error)), Ok(result)) => {
                 let stop = BulkStop { item: Some(producer.next_index), inserted: result.inserted };
                 let end = producer.rejected.end_of(&result);
-                Err(to_py_err(py, &error.ending_bulk(stop).with_unknown_items(end..end)))
+                Err(to_py_err(
+                    py,
+                    &error.with_bulk_stop_and_remark(stop).with_unknown_items(end..end),
+                ))
             }
             (Ok(()), Ok(result)) => to_json(&producer.rejected.merge(result)).or_raise(py),
         }

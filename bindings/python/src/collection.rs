@@ -196,7 +196,7 @@ impl Collection {
                 // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
                 let warnings = collection.warnings_at(as_of)?;
                 // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
-                let found = collection.get_given(&key.0, revision.0, as_of)?;
+                let found = collection.get_revision_or_as_of(&key.0, revision.0, as_of)?;
                 Ok(WithWarnings(
                     found.map(|record| collection.model.wrap_record(record)),
                     warnings.into(),
@@ -206,7 +206,7 @@ impl Collection {
         let handle = self.0.get().or_raise(py)?;
         if handle.database.reads_on_calling_thread() {
             // This is the most frequent call, so it borrows the handle.
-            return match py.detach(|| handle.get_given(&key.0, revision.0, as_of)) {
+            return match py.detach(|| handle.get_revision_or_as_of(&key.0, revision.0, as_of)) {
                 Ok(Some(record)) => Ok(Py::new(py, handle.model.wrap_record(record))?.into_any()),
                 Ok(None) => Ok(py.None()),
                 Err(error) => Err(to_py_err(py, &error)),
@@ -216,7 +216,7 @@ impl Collection {
         let handle = handle.clone();
         let key = key.0;
         database.read(py, CallTimeout::new(timeout_ms.0, Effect::Nothing), move || {
-            let found = handle.collection.get_given(&key, revision.0, as_of)?;
+            let found = handle.collection.get_revision_or_as_of(&key, revision.0, as_of)?;
             Ok(found.map(|record| handle.model.wrap_record(record)))
         })
     }
@@ -296,10 +296,10 @@ impl Collection {
         let query = build_query(filter, &sort.0, &fields.0, None)
             .or_raise(py)?
             .skip(skip.0)
-            .tallying(&warning_sink);
-        let find = handle
-            .collection
-            .find_as(query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0));
+            .with_warnings(&warning_sink);
+        let find = handle.collection.find_by_query(
+            query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0),
+        );
         let mode = handle.database.call_mode;
         let model = handle.model.for_fields(&fields.0);
         let result = Answer::from_records(mode, &model, move |read_limit| {
@@ -331,8 +331,8 @@ impl Collection {
         self.call(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
             let page = collection
-                .find_as(query.clone())
-                .tallying(&warning_sink)
+                .find_by_query(query.clone())
+                .with_warnings(&warning_sink)
                 .page(limit.0, cursor.0.as_deref())?;
             let model = collection.model.for_fields(&fields.0);
             let records = page.records.into_iter().map(|record| model.wrap_record(record));
@@ -356,7 +356,7 @@ impl Collection {
         let query = build_query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?.skip(skip.0);
         let query = query.as_of(parse_log_bound("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
-            to_json(&collection.find_as(query.clone()).explain()?)
+            to_json(&collection.find_by_query(query.clone()).explain()?)
         })
     }
 
@@ -376,7 +376,7 @@ impl Collection {
         self.call(py, timeout_ms.0, move |collection| {
             let warning_sink = QueryWarnings::default();
             Ok(WithWarnings(
-                collection.find_as(query.clone()).tallying(&warning_sink).count()?,
+                collection.find_by_query(query.clone()).with_warnings(&warning_sink).count()?,
                 warning_sink,
             ))
         })
@@ -386,7 +386,7 @@ impl Collection {
         let query = parse_aggregate(query).or_raise(py)?;
         self.call(py, None, move |collection| {
             let warning_sink = QueryWarnings::default();
-            let groups = collection.aggregate_tallying(&query, &warning_sink)?.into_iter();
+            let groups = collection.aggregate_with_warnings(&query, &warning_sink)?.into_iter();
             Ok(WithWarnings(groups.map(value::DocumentDict).collect::<Vec<_>>(), warning_sink))
         })
     }

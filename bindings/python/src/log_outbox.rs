@@ -48,7 +48,9 @@ impl RunningOutbox {
 
 /// Returns a function that hands out the program's own database, or a clone of its error (`Error::again`).
 fn borrowing_opener(database: Result<Arc<DatabaseHandle>>) -> OpenDb {
-    Arc::new(move || database.as_ref().map(|database| database.db.clone()).map_err(Error::again))
+    Arc::new(move || {
+        database.as_ref().map(|database| database.db.clone()).map_err(Error::duplicate)
+    })
 }
 
 /// A folder with the options of `blockdb.open` that all its handles in a process must share.

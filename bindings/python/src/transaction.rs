@@ -89,7 +89,7 @@ pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions>
             // A transaction of a parent process holds no locks in this process.
             if let Ok(handle) = transaction.get().0.get() {
                 // `inside` returns the enclosing transactions of this thread together with this one.
-                enclosing = enclosing.run_within(|| handle.transaction.inside());
+                enclosing = enclosing.run_within(|| handle.transaction.enclosing_transactions());
             }
         }
     }
@@ -291,7 +291,7 @@ impl Transaction {
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         Ok(Answer::from_records(txn.database.call_mode, &model, move |read_limit| {
             // `find_as` takes a complete query, and not only a filter.
-            let find = txn.transaction.collection(&collection.0).find_as(query.clone());
+            let find = txn.transaction.collection(&collection.0).find_by_query(query.clone());
             min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))
     }
@@ -303,7 +303,7 @@ impl Transaction {
         filter: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let query = build_query(filter, &[], &[], None).or_raise(py)?;
-        self.call(py, move |txn| txn.collection(&collection.0).find_as(query.clone()).count())
+        self.call(py, move |txn| txn.collection(&collection.0).find_by_query(query.clone()).count())
     }
 
     fn aggregate(
@@ -328,7 +328,7 @@ impl Transaction {
 
     fn commit(&self, py: Python<'_>) -> CallResult {
         // `commit_now` is the commit for callers that only borrow the transaction.
-        self.call_commit(py, |txn| to_json(&txn.commit_now()?))
+        self.call_commit(py, |txn| to_json(&txn.commit_by_ref()?))
     }
 
     /// Commits, and returns the record that the transaction has written last under `key`.
@@ -382,6 +382,6 @@ impl Transaction {
 
     /// Starts the transaction again after it was aborted in favour of another one.
     fn again(&self, py: Python<'_>) -> CallResult {
-        self.call_begin(py, |txn| Ok(txn.following(txn.transaction.again()?)))
+        self.call_begin(py, |txn| Ok(txn.following(txn.transaction.begin_next_attempt()?)))
     }
 }

@@ -13,7 +13,7 @@ use crate::proof::{Assessment, Reader};
 pub fn check_and_encode(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     let options = VerifierOptions::parse(options)?;
     let filter = options.filter.as_deref().map(Document::from_json).transpose();
-    let filter = filter.map_err(|error| error.within("filter"))?;
+    let filter = filter.map_err(|error| error.with_context("filter"))?;
     let expected = AnswerOptions {
         log: options.check_options(),
         filter: filter.as_ref(),
@@ -31,7 +31,7 @@ pub fn check_and_encode(options: &[u8], answer: &[u8]) -> Result<Vec<u8>> {
     let complete_until_us = until.map(|it| it.micros());
     // A `Reader` is the party that checks a proof: its trusted keys, its clock and its requirements.
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(&keys) };
-    let (verdict, assessment) = reader.answer(answer, expected)?;
+    let (verdict, assessment) = reader.check_answer(answer, expected)?;
     assessment.to_result()?;
     let mut result = Vec::new();
     encode_verdict(&verdict, &assessment, &mut Encoder::new(&mut result)).expect(INFALLIBLE_WRITE);

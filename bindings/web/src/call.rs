@@ -151,7 +151,7 @@ fn check_and_encode_receipt(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
     let keys = options.trusted_keys()?;
     // A `Reader` is the party that checks a proof: its trusted keys, its clock and its requirements.
     let reader = Reader { collection: options.collection.as_deref(), ..Reader::new(&keys) };
-    let (mut verdict, assessment) = reader.receipt(receipt, options.check_options())?;
+    let (mut verdict, assessment) = reader.check_receipt(receipt, options.check_options())?;
     let document = take_document(&mut verdict)?;
     assessment.to_result()?;
     let mut result = Vec::new();

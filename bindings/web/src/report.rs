@@ -172,7 +172,7 @@ fn read_keys(bytes: &[u8]) -> Result<UserKey> {
     }
     for pinned_checkpoint in keys.checkpoints() {
         VerifiedCheckpoint::verify(&pinned_checkpoint.note, &keys)
-            .map_err(|error| error.within("one of its checkpoints"))?;
+            .map_err(|error| error.with_context("one of its checkpoints"))?;
     }
     Ok(UserKey::Keys(keys))
 }
@@ -260,7 +260,7 @@ impl Report {
         let receipt = Receipt::read(bytes).map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
         let (verdict, mut assessment) =
-            requirements.reader(keys).receipt(bytes, CheckOptions::default())?;
+            requirements.reader(keys).check_receipt(bytes, CheckOptions::default())?;
         if requirements.expected_query().is_some() {
             // `require` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor refuted.
             assessment.require(
@@ -295,7 +295,7 @@ impl Report {
         let Some(keys) = keys else { return Ok(()) };
         let reader = requirements.reader(keys);
         let (verdict, assessment) =
-            reader.answer(bytes, requirements.expected_query().unwrap_or_default())?;
+            reader.check_answer(bytes, requirements.expected_query().unwrap_or_default())?;
         let unerased_records =
             verdict.records.iter().filter_map(|it| Some((it, it.content.as_ref().ok()?)));
         let count = unerased_records.clone().count();

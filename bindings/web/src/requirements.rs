@@ -55,9 +55,9 @@ impl Requirements {
         }
         let mut filter = match &*fields.filter {
             "" => None,
-            json => {
-                Some(Document::from_json(json).map_err(|it| it.within("the filter"))?.to_object())
-            }
+            json => Some(
+                Document::from_json(json).map_err(|it| it.with_context("the filter"))?.to_object(),
+            ),
         };
         let field = if fields.time.is_empty() { "$time" } else { &fields.time };
         let is_period = filter.is_none() && !time_bounds.is_empty() && field == "$time";

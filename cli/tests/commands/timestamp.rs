@@ -40,7 +40,7 @@ fn add_timestamp(shell: &Shell) -> Result<()> {
     shell.run_ok("openssl ts -reply -config openssl.cnf -section tsa -queryfile query -signer tsa.pem -inkey tsa.key \
               -token_out -out token");
     // `put` adds the line, or replaces the one of the same key.
-    note.put(timestamp_line("tsa.example", shell.read("token"))?)?;
+    note.add_or_replace_signature(timestamp_line("tsa.example", shell.read("token"))?)?;
     store_cosignatures(&events, &note.to_string(), &[], 0)?;
     db.close()
 }

@@ -50,7 +50,7 @@ fn cosign(shell: &Shell, key: &WitnessKey) {
     let pay = db.collection("pay");
     let mut note = Note::parse(&pay.checkpoint().unwrap()).unwrap();
     let [line, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
-    note.put(line).unwrap();
+    note.add_or_replace_signature(line).unwrap();
     blockdb::api::witness::store_cosignatures(&pay, &note.to_string(), &key.verifiers()[..1], 1)
         .unwrap();
     db.close().unwrap();

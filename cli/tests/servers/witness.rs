@@ -89,7 +89,7 @@ fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
     let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
     let [cosignature, _] = key.cosign(note.text(), 1_790_000_000).unwrap();
     // `put` adds the signature line to the note.
-    note.put(cosignature).unwrap();
+    note.add_or_replace_signature(cosignature).unwrap();
     blockdb::api::witness::store_cosignatures(&events, &note.to_string(), &key.verifiers()[..1], 1)
         .unwrap();
     for (mode, seed) in CrashMode::WITH_RELIABLE_SYNC.into_iter().cycle().zip(0..40) {

@@ -63,8 +63,8 @@ pub struct AuditEvent<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<&'a str>,
     /// The address of the client.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<&'a str>,
+    #[serde(rename = "from", skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<&'a str>,
     /// Why the operation was refused or failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<&'a str>,
@@ -94,7 +94,7 @@ impl<'a> AuditEvent<'a> {
             index: None,
             hold: None,
             key: None,
-            from: None,
+            client_address: None,
             detail: None,
             repeated: 0,
         }
@@ -108,7 +108,7 @@ impl<'a> AuditEvent<'a> {
             index: self.index.map(truncate),
             hold: self.hold.map(truncate),
             key: self.key.map(truncate),
-            from: self.from.map(truncate),
+            client_address: self.client_address.map(truncate),
             detail: self.detail.map(truncate),
             ..self.clone()
         })
@@ -128,7 +128,7 @@ pub struct AuditLog {
 }
 
 fn audit_write_error(error: Error) -> Error {
-    error.within("the audit log cannot be written")
+    error.with_context("the audit log cannot be written")
 }
 
 impl AuditLog {

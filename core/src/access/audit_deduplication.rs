@@ -62,8 +62,8 @@ pub(super) struct RepeatSummary {
 
 /// Everything that distinguishes events of one user, except for their details.
 fn event_key(event: &AuditEvent<'_>) -> String {
-    let AuditEvent { operation, outcome, object, index, hold, from, .. } = event;
-    format!("{outcome:?} {operation} {object:?} {index:?} {hold:?} {from:?}")
+    let AuditEvent { operation, outcome, object, index, hold, client_address, .. } = event;
+    format!("{outcome:?} {operation} {object:?} {index:?} {hold:?} {client_address:?}")
 }
 
 impl AuditDeduplicator {

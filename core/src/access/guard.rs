@@ -49,7 +49,7 @@ impl AccessGuard {
         let client_address = self.client_address.as_deref();
         AuditEvent {
             object: object_name,
-            from: client_address,
+            client_address: client_address,
             tenant,
             ..AuditEvent::new(Some(name), operation, outcome)
         }
@@ -273,6 +273,6 @@ impl AccessGuard {
             }
             _ => return error,
         };
-        error.reduced_to(detail)
+        error.with_redacted_detail(detail)
     }
 }

@@ -269,6 +269,6 @@ pub fn check_answer_of(
     let filter = options.filter.map(|it| EventTime::resolve_filter(it.try_to_object()?, None));
     let filter = filter.transpose()?.as_ref().map(Document::from_value).transpose()?;
     let options = AnswerOptions { filter: filter.as_ref(), ..options };
-    let (verdict, assessment) = reader.answer(answer, options)?;
+    let (verdict, assessment) = reader.check_answer(answer, options)?;
     assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))
 }

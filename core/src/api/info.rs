@@ -253,7 +253,7 @@ pub struct SettingsInfo {
 impl SettingsInfo {
     /// Whether its revisions have the form and the times of a table of PostgreSQL.
     pub fn is_followed(&self) -> bool {
-        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
+        self.ended_field.as_deref() == Some(crate::proof::answer::followed::SOFT_DELETE_FIELD)
     }
 
     /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::query::Filter).

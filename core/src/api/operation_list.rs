@@ -13,7 +13,7 @@ use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
 use crate::document::Document;
-use crate::document::mistake::explain;
+use crate::document::mistake::explain_json_error;
 use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
@@ -94,11 +94,15 @@ impl OperationList {
         let text = strip_bom(text.as_bytes());
         let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> =
             serde_json::from_slice(text).map_err(|error| {
-                Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
+                Error::invalid(format!(
+                    "not a list of operations: {}",
+                    explain_json_error(text, &error)
+                ))
             })?;
         let raw = raw.into_items("the number of operations in a transaction")?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
-            ListEntry::parse(raw.get()).map_err(|error| error.within(format!("operation {index}")))
+            ListEntry::parse(raw.get())
+                .map_err(|error| error.with_context(format!("operation {index}")))
         });
         Ok(OperationList { operations: operations.collect::<Result<_>>()?, result_bytes_max: None })
     }

@@ -119,7 +119,7 @@ impl LogBound {
     }
 
     /// Parses an optional position; `None` gives [`LogBound::Open`].
-    pub fn parse_given(text: Option<&str>) -> Result<LogBound> {
+    pub fn parse_optional(text: Option<&str>) -> Result<LogBound> {
         text.map_or(Ok(LogBound::Open), LogBound::parse)
     }
 

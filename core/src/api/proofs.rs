@@ -162,7 +162,7 @@ pub fn check_with(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<Checked> {
-    let (verdict, assessment) = Reader::new(keys).receipt(receipt, options)?;
+    let (verdict, assessment) = Reader::new(keys).check_receipt(receipt, options)?;
     let checked = Checked::of(verdict, assessment)?;
     checked.assessment.to_result().map(|()| checked)
 }
@@ -200,7 +200,7 @@ impl Db {
                 Err(error) if error.code() == Code::ReadOnly => collection.last_checkpoint()?,
                 note => Some(note?),
             };
-            note.iter().try_for_each(|note| file.keep(note))?;
+            note.iter().try_for_each(|note| file.keep_checkpoint(note))?;
         }
         Ok(file)
     }

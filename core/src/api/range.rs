@@ -201,7 +201,7 @@ impl<I> ItemConverter<I> {
             BulkStop { item: Some(self.converted_count), inserted: result.inserted };
         match self.failure {
             Some(error) => Err(error
-                .ending_bulk(stop_position)
+                .with_bulk_stop_and_remark(stop_position)
                 .with_unknown_items(self.converted_count..self.converted_count)),
             None => Ok(result),
         }

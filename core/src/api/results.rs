@@ -117,7 +117,7 @@ pub struct BulkError {
     /// The error code.
     pub code: Code,
     /// The reason of the error, if it has one.
-    #[serde(default, deserialize_with = "Reason::if_known")]
+    #[serde(default, deserialize_with = "Reason::deserialize_if_known")]
     pub reason: Option<Reason>,
     /// The error message.
     pub detail: String,

@@ -337,7 +337,7 @@ impl Transaction {
     /// thread and this transaction. It is for asynchronous functions, which do not run on one thread. Run each
     /// call of the function with [`EnclosingTransactions::run_within`].
     #[cfg_attr(doc, doc(hidden))]
-    pub fn inside(&self) -> EnclosingTransactions {
+    pub fn enclosing_transactions(&self) -> EnclosingTransactions {
         EnclosingTransactions::current().run_within(|| {
             self.enter();
             EnclosingTransactions::current()
@@ -372,12 +372,12 @@ impl Transaction {
     /// `transaction_expired`, run the whole transaction again. After an error with
     /// [`outcome_unknown`](Error::outcome_unknown), this is safe only for a transaction of [`Db::begin_once`].
     pub fn commit(self) -> Result<CommitInfo> {
-        self.commit_now()
+        self.commit_by_ref()
     }
 
     /// [`Transaction::commit`] for callers that only borrow the transaction, such as bindings.
     #[cfg_attr(doc, doc(hidden))]
-    pub fn commit_now(&self) -> Result<CommitInfo> {
+    pub fn commit_by_ref(&self) -> Result<CommitInfo> {
         self.commit_with_id(None)
     }
 
@@ -408,7 +408,7 @@ impl Transaction {
     /// Begins a new attempt after a `conflict` or `deadlock`. It keeps the age of this transaction, so that
     /// it wins against younger ones.
     #[cfg_attr(doc, doc(hidden))]
-    pub fn again(&self) -> Result<Transaction> {
+    pub fn begin_next_attempt(&self) -> Result<Transaction> {
         suspension::run_blocking(|| self.begin_again(self.retries.clone()))
     }
 
@@ -481,7 +481,7 @@ impl<'t> TransactionCollection<'t> {
     }
 
     /// [`TransactionCollection::find`] with an existing query.
-    pub fn find_as(&self, query: FindQuery) -> TransactionFind<'t> {
+    pub fn find_by_query(&self, query: FindQuery) -> TransactionFind<'t> {
         TransactionFind { session: self.session, name: self.name.clone(), query }
     }
 

@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// closed, or after an error.
 ///
 /// A watch that loses its server connects again, however long this takes, and misses no event. After 5 seconds it prints
-/// one warning to stderr. [`Watch::page_or_warning`] returns the warning instead.
+/// one warning to stderr. [`Watch::next_batch_or_warning`] returns the warning instead.
 pub struct Watch {
     feed: Option<Box<dyn ChangeFeed>>,
     /// The position after the last returned event, or the start.
@@ -110,12 +110,12 @@ impl Watch {
 
     /// Waits for the next event, at most for `timeout`. Returns it with the following events that are available,
     /// which are up to 256. The result is empty where [`Watch::next_within`] returns `None`.
-    pub fn page(&mut self, timeout: Duration) -> Result<Vec<Event>> {
+    pub fn next_batch(&mut self, timeout: Duration) -> Result<Vec<Event>> {
         let first = self.next_within(timeout)?;
         Ok(self.fill_page(first))
     }
 
-    /// Like [`Watch::page`], but returns the warning `feed_interrupted` instead of printing it. It then returns early, and
+    /// Like [`Watch::next_batch`], but returns the warning `feed_interrupted` instead of printing it. It then returns early, and
     /// without events. The watch has not ended, so call this again.
     pub fn page_or_warning(&mut self, timeout: Duration) -> Result<(Vec<Event>, Option<Warning>)> {
         let Some(feed) = &mut self.feed else { return Ok((Vec::new(), None)) };

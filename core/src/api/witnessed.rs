@@ -131,7 +131,7 @@ pub(super) fn require_leaf_witnessed(
         let cosigned = cosigned.checkpoint();
         let origin = &cosigned.origin;
         trust.require_log(origin, collection.name())?;
-        if let Some(trusted) = trust.held(origin) {
+        if let Some(trusted) = trust.remembered_checkpoint(origin) {
             cosigned_size = common_size(collection, trusted.checkpoint(), cosigned)?;
         }
     }

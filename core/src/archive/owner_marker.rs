@@ -28,7 +28,8 @@ pub(super) struct OwnerMarker {
     /// Increases when the ownership is taken or disputed.
     pub term: u64,
     /// The log generation of the owner. A recovery changes it.
-    pub incarnation: u64,
+    #[serde(rename = "incarnation")]
+    pub log_generation: u64,
     /// When it was written, in microseconds since the epoch.
     pub time_us: i64,
     /// The last token of each owning folder, by its fingerprint. Empty while the ownership is disputed.

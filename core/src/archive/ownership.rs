@@ -413,7 +413,7 @@ impl Archive {
         let marker = marker.cloned().unwrap_or_else(initial_marker);
         let generation = self.identity().generation;
         let time_us = self.clock.wall_us();
-        OwnerMarker { number: marker.number + 1, incarnation: generation, time_us, ..marker }
+        OwnerMarker { number: marker.number + 1, log_generation: generation, time_us, ..marker }
     }
 
     /// Removes the folders that belong to no node any more, if all nodes respond.

@@ -65,8 +65,8 @@ pub(super) fn decide_ownership(
         };
     };
     let token = marker.owners.get(evidence.fingerprint);
-    if marker.incarnation != evidence.log_generation {
-        let is_recovered = token.is_some() && marker.incarnation < evidence.log_generation;
+    if marker.log_generation != evidence.log_generation {
+        let is_recovered = token.is_some() && marker.log_generation < evidence.log_generation;
         return if is_recovered { OwnershipStatus::MustDispute } else { OwnershipStatus::NotOwner };
     }
     match token {
@@ -97,7 +97,7 @@ mod tests {
 
     fn marker(term: u64, fingerprint: &str, token: &str) -> OwnerMarker {
         let owners = [(fingerprint.to_owned(), token.to_owned())].into();
-        OwnerMarker { term, incarnation: 1, owners, ..OwnerMarker::default() }
+        OwnerMarker { term, log_generation: 1, owners, ..OwnerMarker::default() }
     }
 
     fn base_evidence(claims: &ArchiveClaims) -> OwnershipEvidence<'_> {

@@ -160,7 +160,7 @@ impl BackupManager<'_> {
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
         let is_in_backup =
-            |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
+            |error: &Error| error.file_and_offset().is_some_and(|(path, _)| path.starts_with(dir));
         self.repair_and_add_state(dir, retention, skipped_groups).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
                 "this backup cannot be restored completely, and may keep erased documents; run `blockdb backup --verify` on it, so that the \
@@ -264,7 +264,7 @@ fn is_collection_damage(id: CollectionId, error: &Error, backup_dir: &Path) -> b
     let is_elsewhere =
         |(path, _): (&Path, _)| !is_collection_path(path) || path.starts_with(backup_dir);
     is_unreadable_leaves_error(error)
-        && !(error.code() == Code::Corrupt && error.place().is_some_and(is_elsewhere))
+        && !(error.code() == Code::Corrupt && error.file_and_offset().is_some_and(is_elsewhere))
 }
 
 /// Whether `error` says that leaves cannot be read, for now or for good.

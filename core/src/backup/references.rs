@@ -138,7 +138,7 @@ pub(crate) fn repeat_backup_until_complete(
 pub(super) fn explain_missing_object(error: Error) -> Error {
     let is_object = |(path, _): (&Path, _)| crate::archive::is_archive_object(path);
     // The place of an error is the file and the offset of the damage.
-    match error.code() == Code::Corrupt && error.place().is_some_and(is_object) {
+    match error.code() == Code::Corrupt && error.file_and_offset().is_some_and(is_object) {
         true => error.note(
             "the backup needs this object, and keeps the copies that it has; if the database does not use it any more, back up to a new destination",
         ),

@@ -108,15 +108,15 @@ pub(super) fn register_pending_groups(
     let successors: BTreeMap<u32, u32> =
         restored_groups.zip(old_directory.last_group_number + 1..).collect();
     for (number, successor) in &successors {
-        let GroupRecord { wanted, lead_in, election_ms, .. } =
+        let GroupRecord { replication_factor, leader_region, election_ms, .. } =
             GroupRecord::clone(&old_directory.groups[number]);
         let restore = Some(PendingRestore { group: *number, ..pending_restore.clone() });
         let group = GroupRecord {
-            wanted,
-            lead_in,
+            replication_factor,
+            leader_region,
             election_ms,
             restore,
-            is_founded: true,
+            is_bootstrapped: true,
             ..GroupRecord::default()
         };
         DirectoryRecord::Group(*successor, group).commit(&admin_op)?;
@@ -125,12 +125,12 @@ pub(super) fn register_pending_groups(
     for (name, placement) in &old_directory.placements {
         let Some(&group) = successors.get(&placement.group) else { continue };
         // The retirement has used the next fencing token.
-        let stamp = placement.stamp + 2;
+        let fencing_token = placement.fencing_token + 2;
         let placement = Placement {
             group,
-            incarnation: generation,
-            stamp,
-            moving: None,
+            log_generation: generation,
+            fencing_token,
+            active_move: None,
             failure: None,
             ..placement.clone()
         };

@@ -145,7 +145,7 @@ impl LogChecker<'_> {
             let text = format!(
                 "{missing_count} documents of {name:?} are gone, but its erasures count only {erased_count}"
             );
-            report.assessment.add_notice("erasures", CheckStatus::Open, text);
+            report.assessment.add_warning("erasures", CheckStatus::Open, text);
         }
         report.collections.push(VerifiedCollection {
             name: name.to_owned(),
@@ -320,7 +320,7 @@ impl LogChecker<'_> {
                 map_run_folder: None,
                 is_erased: &|seq| erased.contains(seq),
                 may_be_erased_after: &|end| {
-                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
+                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.overlaps(0, end))
                 },
                 leaf_count: size,
                 document_bytes: summary.document_bytes,

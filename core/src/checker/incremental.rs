@@ -125,7 +125,7 @@ impl LogChecker<'_> {
             if let Some(fault) = report.faults.pop() {
                 let error =
                     Error::new(Code::IntegrityViolation, fault.what).with_reason(fault.reason);
-                return Err(error.within("compared with the checkpoint in your file"));
+                return Err(error.with_context("compared with the checkpoint in your file"));
             }
         }
         if audit_state.should_track(log)? {

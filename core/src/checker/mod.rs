@@ -219,7 +219,7 @@ impl<'a> LogChecker<'a> {
         self.pinned_checkpoints = keys::verify_claims(claims, &keys, report)?;
         if let Some(fault) = report.faults.get(faults_before) {
             return Err(Error::new(Code::IntegrityViolation, &*fault.what)
-                .within("a checkpoint in your file"));
+                .with_context("a checkpoint in your file"));
         }
         self.pinned_checkpoints.retain(|it| audit_state.expects_log(&it.checkpoint.origin));
 

@@ -51,7 +51,7 @@ impl LogChecker<'_> {
             return Ok(());
         }
         if self.keys.caller_lacks_key_for(name) {
-            report.assessment.add_notice(
+            report.assessment.add_warning(
                 "signature",
                 CheckStatus::Open,
                 format!("{name:?} was not read: no verifier key covers it"),
@@ -105,7 +105,7 @@ impl LogChecker<'_> {
                     "{name:?} was not read, so hidden and dropped collections can go unnoticed: {}",
                     error.detail()
                 );
-                report.assessment.add_notice("records", CheckStatus::Open, text);
+                report.assessment.add_warning("records", CheckStatus::Open, text);
             }
             Code::CollectionNotFound
                 if claims_on_collection().next().is_some()
@@ -140,7 +140,7 @@ impl LogChecker<'_> {
                 if claims_on_collection().next().is_none()
                     && self.run_db.collections(name)?.iter().all(|it| it.name != name) =>
             {
-                report.assessment.add_notice(
+                report.assessment.add_warning(
                     "records",
                     CheckStatus::Open,
                     format!("{name:?} was not read: {}", error.detail()),
@@ -243,7 +243,7 @@ impl RunFindings {
         } else if matches!(descriptor.status, CollectionStatus::Dropped | CollectionStatus::Purged)
         {
             let event = RetentionEvent::of_drop_leaf(&descriptor, admin_leaf);
-            report.assessment.add_notice("drops", CheckStatus::Open, event.text.as_str());
+            report.assessment.add_warning("drops", CheckStatus::Open, event.text.as_str());
             self.drop_descriptions.insert(descriptor.name.clone(), event.text.clone());
             report.events.push((descriptor.name, event));
         }

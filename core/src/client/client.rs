@@ -54,9 +54,11 @@ impl RemoteEngine {
             .and_then(|()| transport.check_same_database());
         let addresses =
             split_database_id(urls)?.0.split(',').map(|url| url.trim().trim_end_matches('/'));
-        connect_result.map_err(|error| match addresses.clone().any(|url| error.shows(url)) {
-            true => error,
-            false => error.note(format!("address: {urls}")),
+        connect_result.map_err(|error| {
+            match addresses.clone().any(|url| error.detail_contains(url)) {
+                true => error,
+                false => error.note(format!("address: {urls}")),
+            }
         })?;
         Ok(RemoteEngine::from_transport(transport, random))
     }

@@ -84,9 +84,8 @@ impl ImportProgress {
             _ => self.reported_count..self.sent_count,
         };
         let error = match error.bulk_stop() {
-            None if self.reported_count > 0 || !unknown_items.is_empty() => {
-                error.ending_bulk(BulkStop { item: None, inserted: reported_inserted })
-            }
+            None if self.reported_count > 0 || !unknown_items.is_empty() => error
+                .with_bulk_stop_and_remark(BulkStop { item: None, inserted: reported_inserted }),
             _ => error,
         };
         error.with_definite_outcome().with_unknown_items(unknown_items)

@@ -70,7 +70,11 @@ struct AbortState {
 
 impl AbortState {
     fn abort_error(&self) -> Option<Error> {
-        self.abort_error.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
+        self.abort_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .as_ref()
+            .map(Error::duplicate)
     }
 
     /// Notes whether the error of a call has aborted the transaction, and returns the error for the caller.
@@ -97,7 +101,7 @@ impl AbortState {
         };
         if is_aborted {
             let mut abort = self.abort_error.lock().unwrap_or_else(PoisonError::into_inner);
-            abort.get_or_insert_with(|| error.again());
+            abort.get_or_insert_with(|| error.duplicate());
         }
         error
     }

@@ -53,7 +53,8 @@ pub fn status_from_error(error: &Error) -> Status {
     let mut details = ErrorDetails::new();
     // The "place" of an error is the file and the byte offset of a storage fault.
     // The client counts the unknown items itself, because it has sent more than the server has read.
-    let mut detail = truncate_message(&error.again().without_unknown_items().detail_with_place());
+    let mut detail =
+        truncate_message(&error.duplicate().without_unknown_items().detail_with_place());
     let violations = error.errors();
     if !violations.is_empty() {
         let length =
@@ -423,7 +424,10 @@ mod tests {
     fn a_reason_survives_rewording_and_the_wire_but_not_a_reduction() {
         let stop = BulkStop { item: Some(3), inserted: 2 };
         for reason in Reason::ALL.iter().copied().filter(|it| it.code().http_status() > 0) {
-            let sent = Error::because(reason, "why").ending_bulk(stop).within("line 1").again();
+            let sent = Error::because(reason, "why")
+                .with_bulk_stop_and_remark(stop)
+                .with_context("line 1")
+                .duplicate();
             let sent = sent.with_code(reason.code());
             for received in [
                 error_from_grpc_status(&status_from_error(&sent)),
@@ -432,7 +436,7 @@ mod tests {
                 assert_eq!((received.reason(), received.bulk_stop()), (Some(reason), Some(stop)));
                 assert_eq!(received.without_bulk_stop().detail(), "line 1: why");
             }
-            let reduced = sent.reduced_to("no");
+            let reduced = sent.with_redacted_detail("no");
             assert_eq!((reduced.reason(), reduced.bulk_stop()), (None, Some(stop)));
             assert_eq!(sent.with_code(Code::Internal).reason(), None);
         }

@@ -86,7 +86,7 @@ pub(super) fn verify_checkpoint(
             received_size.max(trusted_size),
         )
     };
-    Ok(trust.observe(&origin, note, fetch_consistency_proof)?.checkpoint)
+    Ok(trust.verify_and_remember(&origin, note, fetch_consistency_proof)?.checkpoint)
 }
 
 /// The record of a leaf with this body, which was checked.

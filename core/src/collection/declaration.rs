@@ -123,7 +123,7 @@ impl CollectionOptions {
             if self.indexes[..position].iter().any(|earlier| earlier.name == index.name) {
                 return Err(Error::invalid(format!("{used_by} is declared twice")));
             }
-            for path in index.validate().map_err(|error| error.within(&used_by))? {
+            for path in index.validate().map_err(|error| error.with_context(&used_by))? {
                 known_fields.check_field(&used_by, &path, FieldRequirement::Declared)?;
             }
         }

@@ -8,7 +8,7 @@ use crate::collection::declaration::IndexDeclaration;
 use crate::disk::compression::Compression;
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 use crate::query::{EventTime, FieldPath};
 
 /// A block is sealed at this number of encoded bytes even if it has few records. This limits the
@@ -90,7 +90,7 @@ impl CollectionSettings {
 
     /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
     pub fn is_postgres_capture(&self) -> bool {
-        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
+        self.ended_field.as_deref() == Some(crate::proof::answer::followed::SOFT_DELETE_FIELD)
     }
 
     /// Whether records would expire earlier with `retain_max_days` set to `days`.
@@ -358,7 +358,7 @@ impl CollectionSettings {
 /// The value of a setting that names a field. Refuses values that are computed from a field.
 fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
     let is_computed = |field: &str| {
-        ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
+        ["$number", "$time", "$each"].iter().any(|name| function_argument(name, field).is_some())
     };
     match parse_text(key, value)? {
         Some(field) if is_computed(&field) => Err(Error::invalid(format!(

@@ -129,7 +129,8 @@ impl Database {
             return Ok(None);
         }
         let undated_seqs = view.seqs_not_known_later_than(time)?;
-        let Some(seq) = erasures.positions.within(undated_seqs.start, undated_seqs.end).first()
+        let Some(seq) =
+            erasures.positions.restricted_to(undated_seqs.start, undated_seqs.end).first()
         else {
             return Ok(None);
         };

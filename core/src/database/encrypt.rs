@@ -108,7 +108,7 @@ pub(super) fn unused_key_warning(
     options: &super::Options,
     dir: &std::path::Path,
 ) -> Result<Option<String>> {
-    let is_program = options.process_kind == super::local_clients::ProcessKind::Program;
+    let is_program = options.process_kind == super::local_clients::ProcessKind::LibraryUser;
     let stores_plaintext = !(options.read_only || options.should_encrypt || options.is_in_memory);
     let should_warn = is_program && stores_plaintext && options.parent_group.is_none();
     let Some(encryption) = options.host.vfs.encryption().filter(|_| should_warn) else {

@@ -62,11 +62,11 @@ fn acquire_lock_with_suffix(
             let is_this_process = format!("{holder} ").starts_with(&format!("{this_process} "));
             let advice = match (holder.ends_with(SHARED_SUFFIX), process_kind) {
                 _ if is_this_process => "which is this process: use the handle that is open, or close it first",
-                (true, ProcessKind::Program) => {
+                (true, ProcessKind::LibraryUser) => {
                     "and one process can write at a time: open it with the option `shared` in this process too, or \
                      read-only"
                 }
-                (false, ProcessKind::Program) => {
+                (false, ProcessKind::LibraryUser) => {
                     "and one process can write at a time: open it with the option `shared` in all processes, or \
                      read-only"
                 }
@@ -122,7 +122,7 @@ pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
 fn lock_text_suffix(options: &Options) -> String {
     let is_shared = options.local_client_server.is_some();
     let mut text = String::new();
-    if is_shared && options.process_kind != ProcessKind::Program {
+    if is_shared && options.process_kind != ProcessKind::LibraryUser {
         text += CLI_PROCESS_MARKER;
     }
     if options.durability != Durability::Sync {

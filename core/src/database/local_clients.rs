@@ -50,7 +50,7 @@ pub type ChallengeResponse = [u8; 4 + NONCE_BYTES + TAG_BYTES];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcessKind {
     /// A program that uses the library. It serves local clients as soon as it is the owner.
-    Program,
+    LibraryUser,
     /// A command. It accepts the durability of any owner. Most commands are short, so it serves local clients only
     /// after `Options::serve_guests`.
     Command,

@@ -101,7 +101,7 @@ impl Default for Options {
             archive: None,
             store_factory: None,
             local_client_server: None,
-            process_kind: ProcessKind::Program,
+            process_kind: ProcessKind::LibraryUser,
             is_mobile_app: false,
             is_disk_full: false,
             disk_reserve: None,
@@ -276,7 +276,7 @@ impl Options {
     /// The number of the Raft group that the folder belongs to (default 0).
     #[doc(hidden)]
     #[cfg(feature = "cluster")]
-    pub fn of_group(mut self, group: u32) -> Self {
+    pub fn group_number(mut self, group: u32) -> Self {
         self.group_id = group;
         self
     }

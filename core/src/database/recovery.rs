@@ -139,7 +139,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     env.feature_levels = match &options.parent_group {
         Some(parent) => parent.feature_levels().clone(),
         None => Arc::new(FeatureLevels::new(
-            restart_point.member_state.as_ref().map(|member| member.identity.group_id),
+            restart_point.member_state.as_ref().map(|member| member.identity.cluster_id),
         )),
     };
     report.warnings.extend(encrypt::unused_key_warning(options, dir)?);
@@ -466,7 +466,7 @@ fn missing_file_as_corrupt(error: Error) -> Error {
     let is_not_found = source
         .and_then(|source| source.downcast_ref::<std::io::Error>())
         .is_some_and(|source| source.kind() == std::io::ErrorKind::NotFound);
-    match error.place() {
+    match error.file_and_offset() {
         Some((path, _)) if is_not_found => Error::corrupt(path, 0, "the file is missing"),
         _ => error,
     }

@@ -270,8 +270,8 @@ mod tests {
             for key in ["a", "z"] {
                 events.insert((format!("{key}{round}"), doc! { "round": round })).unwrap();
             }
-            db.rotate("events").unwrap();
-            db.settle().unwrap();
+            db.rotate_memtable("events").unwrap();
+            db.wait_until_idle().unwrap();
         }
         let stats = db.stats().unwrap();
         assert!(stats.log_syncs.count >= before.log_syncs.count + 10);

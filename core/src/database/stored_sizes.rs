@@ -89,7 +89,7 @@ impl ErasedSize {
         let ledger = &view.collection.ledger;
         // A damaged ledger must not stop the writes of a tenant. `verify` reports it.
         let first_local_seq = ledger.archived_end_seq().unwrap_or(view.end_seq);
-        let mut unvisited = erasures.positions.within(first_local_seq, u64::MAX);
+        let mut unvisited = erasures.positions.restricted_to(first_local_seq, u64::MAX);
         unvisited.remove(&self.visited);
         let mut reader = ledger.reader();
         let mut visited = Positions::default();

@@ -26,7 +26,7 @@ pub struct Fault {
     /// A readable description.
     pub what: String,
     /// The cause, as one of the reasons that errors have. Most faults have none.
-    #[serde(default, deserialize_with = "Reason::if_known")]
+    #[serde(default, deserialize_with = "Reason::deserialize_if_known")]
     #[schemars(with = "Option<String>")]
     pub reason: Option<Reason>,
 }

@@ -67,7 +67,9 @@ impl DamageRegistry {
 
     /// Notes the file of an error with the code `corrupt`. Ignores other errors.
     pub fn report(&self, error: &Error) {
-        let Some((file, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
+        let Some((file, offset)) =
+            error.file_and_offset().filter(|_| error.code() == Code::Corrupt)
+        else {
             return;
         };
         {

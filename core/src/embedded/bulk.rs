@@ -154,7 +154,7 @@ impl<'a> BulkInsert<'a> {
             let (batch, meta) = first;
             if meta.item_count > 0 {
                 supervision::check_caller_rights()
-                    .map_err(|error| error.ending_bulk(self.progress_so_far()))?;
+                    .map_err(|error| error.with_bulk_stop_and_remark(self.progress_so_far()))?;
                 let outcome = self.commit(batch);
                 self.record_outcome(meta, outcome)?;
                 on_commit(self.items_done, &self.result);
@@ -230,7 +230,7 @@ impl<'a> BulkInsert<'a> {
     /// Adds the result of a batch to the total. Returns an error if it ends the call.
     fn record_outcome(&mut self, meta: BatchMeta, outcome: BatchOutcome) -> Result<()> {
         let BatchResult { first_seq, count, rejected } =
-            outcome.map_err(|error| error.ending_bulk(self.progress_so_far()))?;
+            outcome.map_err(|error| error.with_bulk_stop_and_remark(self.progress_so_far()))?;
         if count > 0 {
             self.result.inserted += count;
             self.result.first_seq.get_or_insert(first_seq);
@@ -294,7 +294,7 @@ impl<'a> BulkInsert<'a> {
                 // The caller may have lost its rights since the beginning, for example because its token was revoked.
                 if let Err(error) = supervision::check_caller_rights() {
                     self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
-                    return Err(error.ending_bulk(self.progress_so_far()));
+                    return Err(error.with_bulk_stop_and_remark(self.progress_so_far()));
                 }
                 let must_finish_first = meta.must_finish_first();
                 if batch_sender.send(batch).is_err() {
@@ -347,7 +347,10 @@ impl<'a> BulkInsert<'a> {
 
     fn record_rejection(&mut self, index: u64, error: Error) -> Result<()> {
         if self.options.skip_policy.should_stop_at(&error) {
-            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.progress_so_far() }));
+            return Err(error.with_bulk_stop_and_remark(BulkStop {
+                item: Some(index),
+                ..self.progress_so_far()
+            }));
         }
         let is_identical = error.reason() == Some(Reason::IdenticalDocument);
         let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };

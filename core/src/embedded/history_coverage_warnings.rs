@@ -25,7 +25,7 @@ pub fn check_coverage(
     if as_of_time.is_some() {
         warnings.add(target.database.coverage_warnings(target.name, as_of_time, as_of_time)?);
     }
-    if !filter.constrains_time_field(followed::TIME) {
+    if !filter.constrains_time_field(followed::COMMIT_TIME_FIELD) {
         return Ok(());
     }
     let Some(period) = filter.time_bounds(&source_event_time(target)?) else { return Ok(()) };
@@ -38,7 +38,7 @@ pub fn check_coverage(
 /// How the collection reads operands for the time of PostgreSQL's commit. Its time zone applies if this is its event time.
 fn source_event_time(target: CollectionRef<'_>) -> Result<Arc<EventTime>> {
     match target.view()?.descriptor.settings.event_time()? {
-        Some(time) if time.field().as_str() == followed::TIME => Ok(time),
-        _ => EventTime::new(followed::TIME, None, None).map(Arc::new),
+        Some(time) if time.field().as_str() == followed::COMMIT_TIME_FIELD => Ok(time),
+        _ => EventTime::new(followed::COMMIT_TIME_FIELD, None, None).map(Arc::new),
     }
 }

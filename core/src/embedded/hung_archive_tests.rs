@@ -99,7 +99,7 @@ impl Fixture {
         let collection = self.db.create_collection("another", Default::default()).unwrap();
         for round in 0..40 {
             insert_numbers(&self.db, "another", round * 10..round * 10 + 10);
-            self.db.rotate("another").unwrap();
+            self.db.rotate_memtable("another").unwrap();
         }
         collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
         collection.prove("k399").unwrap();
@@ -166,7 +166,7 @@ fn a_write_that_has_waited_for_the_archive_meets_the_rules_that_were_set_meanwhi
         old.create_index("by_new", &["new"], options).unwrap();
     };
     assert_eq!(fixture.while_hanging(revise, create_index).unwrap().revision, 2);
-    fixture.db.settle().unwrap();
+    fixture.db.wait_until_idle().unwrap();
     let index = old.indexes().unwrap().pop().unwrap();
     assert_eq!((&*index.name, &*index.state, index.entries), ("by_new", "ready", 201));
 }
@@ -194,7 +194,7 @@ fn index_builds_over_archived_records_leave_the_table_workers_free() {
         fixture.exercise_background_jobs();
     };
     fixture.while_hanging(|| start_index_build("old"), other_calls);
-    fixture.db.settle().unwrap();
+    fixture.db.wait_until_idle().unwrap();
 }
 
 #[test]

@@ -100,13 +100,13 @@ impl SharedFolder {
         let lock_wait = Duration::from_millis(options.lock_wait_ms);
         // The messages of a command have the path that the user has typed.
         let (path, timeout) = match options.process_kind {
-            ProcessKind::Program if lock_wait.is_zero() => (&*folder.dir, OPEN_TIMEOUT),
-            ProcessKind::Program => (&*folder.dir, lock_wait),
+            ProcessKind::LibraryUser if lock_wait.is_zero() => (&*folder.dir, OPEN_TIMEOUT),
+            ProcessKind::LibraryUser => (&*folder.dir, lock_wait),
             _ => (path, lock_wait.max(COMMAND_OPEN_TIMEOUT)),
         };
         match folder.connect_or_open(path, timeout)? {
             FolderRole::Owner(database) => {
-                if options.process_kind == ProcessKind::Program {
+                if options.process_kind == ProcessKind::LibraryUser {
                     folder.serve_local_clients(&database)?;
                 }
                 Ok(Db { engine: Arc::new(EmbeddedEngine::new(database)), trust })
@@ -168,7 +168,7 @@ impl SharedFolder {
         let lock_wait = Duration::from_millis(self.options.lock_wait_ms);
         let timeout = match self.options.process_kind {
             _ if self.options.local_client_server.is_none() => CALL_TIMEOUT_MIN,
-            ProcessKind::Program if !lock_wait.is_zero() => lock_wait.max(CALL_TIMEOUT_MIN),
+            ProcessKind::LibraryUser if !lock_wait.is_zero() => lock_wait.max(CALL_TIMEOUT_MIN),
             _ => lock_wait.max(CALL_TIMEOUT),
         };
         // The database exists. If somebody deletes it, calls must fail, and not continue in a new one.

@@ -10,7 +10,7 @@ use crate::api::engine::Records;
 use crate::api::record::Record;
 use crate::document::DocumentRef;
 use crate::error::Result;
-use crate::proof::answer::followed::{ENDED, GAPS};
+use crate::proof::answer::followed::{GAPS_FIELD, SOFT_DELETE_FIELD};
 use crate::query::{FieldPath, Filter, PathValues};
 use crate::shard::read::find::ShardQuery;
 use crate::shard::state::CollectionView;
@@ -73,11 +73,11 @@ impl SoftDeleteFilter {
         query: &'q ShardQuery,
     ) -> Result<Cow<'q, ShardQuery>> {
         // A collection that follows a PostgreSQL table can have a record that lists the gaps of its history.
-        // Only that record has the field `GAPS`, so it can be hidden like a soft-deleted one.
+        // Only that record has the field `GAPS_FIELD`, so it can be hidden like a soft-deleted one.
         let should_hide_gap_list = view.descriptor.settings.is_postgres_capture()
             && matches_gap_list(view, &query.filter)?;
         let soft_deletes = if should_hide_gap_list {
-            SoftDeleteFilter(Some(FieldPath::parse(GAPS)?))
+            SoftDeleteFilter(Some(FieldPath::parse(GAPS_FIELD)?))
         } else {
             SoftDeleteFilter::for_query(view, view.shows_all_revisions)?
         };
@@ -114,7 +114,7 @@ impl SoftDeleteFilter {
 /// only on keys, positions or commit times reads the raw log, as evidence does.
 fn matches_gap_list(view: &CollectionView, filter: &Filter) -> Result<bool> {
     let includes_deleted =
-        view.shows_all_revisions || filter.references_field(&FieldPath::parse(ENDED)?);
+        view.shows_all_revisions || filter.references_field(&FieldPath::parse(SOFT_DELETE_FIELD)?);
     Ok(includes_deleted
         && (filter.matches_everything() || filter.needs_document())
         && view.latest_gaps_record()?.is_some())

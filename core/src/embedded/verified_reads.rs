@@ -49,7 +49,7 @@ fn verify_checkpoint(
     let prove_consistency = |trusted_size, received_size: u64| {
         consistency_proof(view, received_size.min(trusted_size), received_size.max(trusted_size))
     };
-    Ok(trust.observe(&origin, &note.text, prove_consistency)?.checkpoint)
+    Ok(trust.verify_and_remember(&origin, &note.text, prove_consistency)?.checkpoint)
 }
 
 /// Verifies a leaf and returns its record. The hashed bytes consist of the same fields, salt and body that
@@ -197,7 +197,7 @@ impl VerifiedScan {
         let collection = self.view.collection.clone();
         let descriptor = self.view.descriptor.clone();
         for leaf in &collection.erasures_including_pending().leaves {
-            if missing.meets(leaf.first, leaf.last + 1) && self.proven_seqs.insert(leaf.seq) {
+            if missing.overlaps(leaf.first, leaf.last + 1) && self.proven_seqs.insert(leaf.seq) {
                 let erased_positions = collection.erasure_at(leaf.seq)?.positions;
                 match self.prove_erasure(leaf.seq) {
                     // A read-only handle cannot sign the newest erasures.

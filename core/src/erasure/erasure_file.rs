@@ -25,7 +25,7 @@ use crate::erasure::Eraser;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
 use crate::ledger::{Ledger, LedgerBodySlot};
-use crate::proof::assessment::removals::expiry_days;
+use crate::proof::assessment::removals::days_in_expiry_reason;
 use crate::proof::{Hash, LeafKind, Positions};
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::erasure::postponed::{erase_due_records, postpone_erasure, postponed_positions};
@@ -180,7 +180,7 @@ fn list_erasures(view: &CollectionView) -> Result<CollectionErasures> {
         for leaf in &collection.erasures.load_full().leaves {
             let erasure = collection.erasure_at(leaf.seq)?;
             // Skips expiries: erasures whose reason states an age, and which no user has requested.
-            if expiry_days(&erasure.reason).is_none()
+            if days_in_expiry_reason(&erasure.reason).is_none()
                 || collection.read_leaf_without_body(leaf.seq)?.actor.is_some()
             {
                 runs.extend_from_slice(erasure.positions.runs());
@@ -197,7 +197,7 @@ fn list_erasures(view: &CollectionView) -> Result<CollectionErasures> {
                 && (error.code() == Code::Corrupt
                     || error.reason() == Some(Reason::ArchiveUnavailable)) =>
         {
-            group_by_block(ledger, &erased.within(ledger.archived_end_seq()?, view.end_seq))?
+            group_by_block(ledger, &erased.restricted_to(ledger.archived_end_seq()?, view.end_seq))?
         }
         blocks => blocks?,
     };
@@ -220,7 +220,7 @@ fn group_by_block(ledger: &Ledger, erased: &Positions) -> Result<Vec<BlockErasur
     {
         supervision::check_caller_rights()?;
         let header_seq = header.first_seq + header.count;
-        let positions = erased.within(header.first_seq, header_seq);
+        let positions = erased.restricted_to(header.first_seq, header_seq);
         if !positions.is_empty() {
             blocks.push(BlockErasures { block_number: header.id, hash, positions });
         }
@@ -387,7 +387,7 @@ fn records_with_documents(
             return Ok(true);
         }
         let header_seq = header.first_seq + header.count;
-        for seq in block.positions.within(header.first_seq, header_seq).iter() {
+        for seq in block.positions.restricted_to(header.first_seq, header_seq).iter() {
             let leaf = reader.read(seq)?.filter(|leaf| leaf.kind == LeafKind::Record);
             let Some(leaf) =
                 leaf.filter(|leaf| matches!(leaf.body_slot, LedgerBodySlot::Live { .. }))
@@ -413,7 +413,7 @@ fn records_with_documents(
         match add_block(block) {
             // The restore of a damaged backup may still find some of these documents.
             Err(error) if is_ignorable(&error) => {
-                unreadable.add(&block.positions.within(0, end_seq))
+                unreadable.add(&block.positions.restricted_to(0, end_seq))
             }
             Ok(false) => break,
             result => result.map(drop)?,

@@ -7,7 +7,7 @@ use crate::erasure::subjects::{SubjectId, normalize_subject};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::proof::Positions;
-use crate::proof::assessment::removals::requested_reason;
+use crate::proof::assessment::removals::requested_erasure_reason;
 use crate::shard::erasure::removal::finish_erasures;
 use crate::shard::state::CollectionView;
 use crate::transaction::{self, ErasedRevisions, ErasureSelection, WriteCaller};
@@ -55,7 +55,7 @@ impl Eraser<'_> {
             })?;
         }
         let selection = ErasureSelection::Revisions(options.revisions);
-        let reason = &requested_reason(&options.reason);
+        let reason = &requested_erasure_reason(&options.reason);
         let logged_erasure =
             transaction::erase(self.shard, self.locks, &view, keys, selection, reason, caller);
         let logged_erasure = match logged_erasure {
@@ -150,7 +150,7 @@ fn check_not_resurrected(view: &CollectionView, keys: &[&str]) -> Result<()> {
         seqs.extend(revisions.filter(|it| collection.is_erased(it.seq)).map(|it| (it.seq, it.seq)));
     }
     let erased = Positions::from_runs(seqs);
-    for seq in erased.within(collection.ledger.archived_end_seq()?, view.end_seq).iter() {
+    for seq in erased.restricted_to(collection.ledger.archived_end_seq()?, view.end_seq).iter() {
         if !collection.read(seq)?.is_erased() {
             let detail = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
             return Err(Error::corrupt(&collection.dir, 0, detail));

@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
 use crate::proof::Removals;
-use crate::proof::assessment::removals::expiry_days;
+use crate::proof::assessment::removals::days_in_expiry_reason;
 
 /// Sums up the erasures in the collection `name`, or only those of the revisions of `key`. Reasons are left out, because they
 /// can name a person.
@@ -41,7 +41,8 @@ pub fn summarize_erasures(database: &Database, name: &str, key: Option<&str>) ->
             erasure.records = seqs.filter(|it| erasure.positions.contains(*it)).count() as u64;
         }
         let mut newest_erased_time_us = None;
-        match erasure.positions.last().filter(|_| expiry_days(&erasure.reason).is_some()) {
+        match erasure.positions.last().filter(|_| days_in_expiry_reason(&erasure.reason).is_some())
+        {
             Some(seq) => {
                 newest_erased_time_us = Some(view.collection.read_leaf_without_body(seq)?.time_us)
             }

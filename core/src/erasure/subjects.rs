@@ -19,7 +19,7 @@ use crate::erasure::Eraser;
 use crate::erasure::records::check_reason;
 use crate::error::Result;
 use crate::proof::Positions;
-use crate::proof::assessment::removals::requested_reason;
+use crate::proof::assessment::removals::requested_erasure_reason;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
 use crate::shard::erasure::postponed::postpone_erasure;
@@ -67,7 +67,7 @@ impl Eraser<'_> {
         check_reason(reason)?;
         let searched_ids = RefCell::new(Vec::new());
         let has_concurrent_revision = Cell::new(false);
-        let reason = &requested_reason(reason);
+        let reason = &requested_erasure_reason(reason);
         let erase = |view: &CollectionView, matches: &SubjectMatches| {
             self.erase_matches(view, matches, reason, actor)?;
             has_concurrent_revision
@@ -112,7 +112,7 @@ impl Eraser<'_> {
         reason: &str,
     ) -> Result<SubjectReport> {
         self.group_handle.check_open()?;
-        self.search_and_report(query, &requested_reason(reason), true, |view, matches| {
+        self.search_and_report(query, &requested_erasure_reason(reason), true, |view, matches| {
             let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
             let selection = ErasureSelection::Matching(&matches.positions);
             let planned = transaction::plan_erasure(self.shard, view, &keys, selection)?;

@@ -80,7 +80,7 @@ impl BlockInspection {
     }
 
     fn add_fault(&mut self, offset: u64, seq: Option<u64>, error: &Error) {
-        let offset = error.place().and_then(|(_, offset)| offset).unwrap_or(offset);
+        let offset = error.file_and_offset().and_then(|(_, offset)| offset).unwrap_or(offset);
         let detail = match error.code() {
             Code::Corrupt => error.detail().to_owned(),
             _ => error.to_string(),

@@ -383,7 +383,7 @@ impl Ledger {
     /// Corrects the damaged file that `error` names: single wrong bytes in a segment, or in all segments if the error
     /// names the ledger's folder, and anything in tiles. Returns whether anything was corrected. Only for a writer.
     pub fn try_repair_damage(&self, error: &Error) -> Result<bool> {
-        let Some((path, _)) = error.place() else { return Ok(false) };
+        let Some((path, _)) = error.file_and_offset() else { return Ok(false) };
         if path.starts_with(self.files.tiles_dir()) {
             return Ok(none_if_corrupt(self.rebuild_tiles())?.is_some());
         }

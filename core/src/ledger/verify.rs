@@ -43,7 +43,7 @@ pub enum LedgerFaultKind {
     /// A file, a block or leaves are missing.
     Missing,
     /// A file that does not belong to a ledger.
-    Unknown,
+    ForeignFile,
     /// Bytes after the ledger's end. They were left by a crash, or written by a running writer that
     /// this reader does not follow yet. The writer's next open removes them.
     BeyondEnd,

@@ -1,4 +1,4 @@
-//! The names that methods had in version 0.1. Programs for that version still call them; new code must not.
+//! The names that methods had in earlier versions. Programs for these versions still call them; new code must not.
 
 #[cfg(feature = "client")]
 mod client;
@@ -17,16 +17,21 @@ use crate::api::operation::{Operation, OperationRegistration, OperationSpec};
 use crate::api::retries::{RetryState, RetryTimer};
 use crate::api::witness::{CosignExchange, WitnessReply};
 use crate::api::witnessed::{WitnessWait, WitnessWaitOutcome};
+use crate::api::{
+    BulkInput, BulkResult, CommitInfo, Event, Find, FindQuery, InsertMany, LogBound, Observed,
+    Record, Transaction, TransactionCollection, TransactionFind, Trust, Watch,
+};
 use crate::backup::restore::RestoreReport;
 use crate::backup::retention::BackupRetention;
 use crate::database::local_clients::ProcessKind;
 use crate::database::{Database, Options};
-use crate::document::Timestamp;
+use crate::document::{Document, Timestamp};
 use crate::embedded::pagination::Snapshot;
 use crate::error::{Code, Result};
 use crate::host::Host;
 use crate::proof::answer::ProvenQuery;
-use crate::proof::{Checkpoint, NoteSignature, VerifierKeys};
+use crate::proof::{Checkpoint, Hash, NoteSignature, VerifiedCheckpoint, VerifierKeys};
+use crate::query::{Aggregate, QueryWarnings};
 use crate::transaction::locks::EnclosingTransactions;
 
 #[doc(hidden)]
@@ -184,6 +189,11 @@ impl BackupRetention {
 
 #[doc(hidden)]
 impl Options {
+    #[cfg(feature = "cluster")]
+    pub fn of_group(self, group: u32) -> Self {
+        self.group_number(group)
+    }
+
     pub fn restore_given(
         &self,
         backup: impl AsRef<Path>,
@@ -201,6 +211,14 @@ impl Options {
 
 #[doc(hidden)]
 impl Db {
+    pub fn rotate(&self, name: &str) -> Result<()> {
+        self.rotate_memtable(name)
+    }
+
+    pub fn settle(&self) -> Result<()> {
+        self.wait_until_idle()
+    }
+
     pub fn guarded(&self, guard: &Arc<AccessGuard>) -> Db {
         self.with_access_guard(guard)
     }
@@ -241,5 +259,108 @@ impl Snapshot {
 impl AccessRequest {
     pub fn words(&self) -> (&'static str, Option<&str>) {
         self.audit_operation_and_object()
+    }
+}
+
+#[doc(hidden)]
+impl Transaction {
+    pub fn again(&self) -> Result<Transaction> {
+        self.begin_next_attempt()
+    }
+
+    pub fn inside(&self) -> EnclosingTransactions {
+        self.enclosing_transactions()
+    }
+
+    pub fn commit_now(&self) -> Result<CommitInfo> {
+        self.commit_by_ref()
+    }
+}
+
+#[doc(hidden)]
+impl<'t> TransactionCollection<'t> {
+    pub fn find_as(&self, query: FindQuery) -> TransactionFind<'t> {
+        self.find_by_query(query)
+    }
+}
+
+#[doc(hidden)]
+impl Collection {
+    pub fn find_as(&self, query: FindQuery) -> Find {
+        self.find_by_query(query)
+    }
+
+    pub fn get_given(
+        &self,
+        key: &str,
+        revision: Option<u64>,
+        as_of: LogBound,
+    ) -> Result<Option<Record>> {
+        self.get_revision_or_as_of(key, revision, as_of)
+    }
+
+    pub fn insert_incoming(
+        &self,
+        items: impl Iterator<Item = BulkInput>,
+        options: InsertMany,
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
+    ) -> Result<BulkResult> {
+        self.insert_bulk_input(items, options, on_commit)
+    }
+
+    pub fn aggregate_tallying(
+        &self,
+        query: &Aggregate,
+        tally: &QueryWarnings,
+    ) -> Result<Vec<Document>> {
+        self.aggregate_with_warnings(query, tally)
+    }
+
+    pub fn position_at(&self, bound: LogBound) -> Result<LogBound> {
+        self.resolve_source_time(bound)
+    }
+}
+
+#[doc(hidden)]
+impl Find {
+    pub fn tallying(self, tally: &QueryWarnings) -> Self {
+        self.with_warnings(tally)
+    }
+}
+
+#[doc(hidden)]
+impl FindQuery {
+    pub fn tallying(self, tally: &QueryWarnings) -> Self {
+        self.with_warnings(tally)
+    }
+}
+
+#[doc(hidden)]
+impl Watch {
+    pub fn page(&mut self, timeout: Duration) -> Result<Vec<Event>> {
+        self.next_batch(timeout)
+    }
+}
+
+#[doc(hidden)]
+impl LogBound {
+    pub fn parse_given(text: Option<&str>) -> Result<LogBound> {
+        Self::parse_optional(text)
+    }
+}
+
+#[doc(hidden)]
+impl Trust {
+    pub fn observe(
+        &self,
+        origin: &str,
+        note: &str,
+        fetch_proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
+    ) -> Result<Observed> {
+        self.verify_and_remember(origin, note, fetch_proof)
+    }
+
+    pub fn held(&self, origin: &str) -> Option<Arc<VerifiedCheckpoint>> {
+        self.remembered_checkpoint(origin)
     }
 }

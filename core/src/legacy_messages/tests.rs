@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::error::Error;
-use crate::proof::history::replaced_log;
+use crate::proof::history::replaced_log_error;
 use crate::verify::Fault;
 use crate::{Db, IndexOptions, InsertMany, doc};
 
@@ -35,9 +35,12 @@ fn the_text_of_a_duplicate_gives_its_reason_whatever_the_key_is() {
         assert_eq!(bulk_error.bulk_stop(), Some(BulkStop { item: Some(1), inserted: 1 }));
         assert_reason_inferred(&bulk_error, Reason::KeyExists);
     }
-    assert_reason_inferred(&replaced_log("a/b", "a/b~2"), Reason::OtherHistory);
+    assert_reason_inferred(&replaced_log_error("a/b", "a/b~2"), Reason::OtherHistory);
     let stop = BulkStop { item: None, inserted: 5 };
-    assert_eq!(infer_bulk_stop(Error::invalid("no").ending_bulk(stop).detail()), Some(stop));
+    assert_eq!(
+        infer_bulk_stop(Error::invalid("no").with_bulk_stop_and_remark(stop).detail()),
+        Some(stop)
+    );
 }
 
 /// These messages need a cluster, an archive or a damaged folder, so the test reads the sources that word them.

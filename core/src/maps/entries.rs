@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use crate::proof::Hash;
-use crate::proof::answer::hashes::{self, Masks, Secret, hash_all, secret_of};
+use crate::proof::answer::hashes::{self, Masks, Secret, hash_all, truncate_to_secret};
 use crate::proof::answer::{Amount, Entry, Totals};
 
 /// Entries whose chains are hashed together. Their messages fit into the processor's first cache.
@@ -107,14 +107,12 @@ impl MapEntryBatch {
     pub fn compute_hash_chains(&mut self, map_key: &Secret) {
         for items in self.items.chunks_mut(HASH_BATCH_ENTRIES) {
             let salt = |meta: &MapEntryMeta| meta.blinding.unwrap_or_default();
-            let blindings = hash_all(
-                items
-                    .iter()
-                    .map(|(_, it)| hashes::blind(map_key, &salt(it), it.seq, it.replaced_by)),
-            );
+            let blindings = hash_all(items.iter().map(|(_, it)| {
+                hashes::blinding_message(map_key, &salt(it), it.seq, it.replaced_by)
+            }));
             let chain_ends = items.iter_mut().zip(&blindings).map(|((_, meta), blinding)| {
-                meta.blinding = meta.blinding.map(|_| secret_of(blinding));
-                hashes::chain_end(&secret_of(blinding), meta.seq, meta.replaced_by)
+                meta.blinding = meta.blinding.map(|_| truncate_to_secret(blinding));
+                hashes::chain_end_message(&truncate_to_secret(blinding), meta.seq, meta.replaced_by)
             });
             let mut chains = hash_all(chain_ends);
             let mut unfinished = Vec::from_iter(0..items.len());
@@ -128,7 +126,7 @@ impl MapEntryBatch {
                 let link_hashes = hash_all(
                     unfinished
                         .iter()
-                        .map(|index| hashes::chain_link(byte(*index), &chains[*index])),
+                        .map(|index| hashes::chain_link_message(byte(*index), &chains[*index])),
                 );
                 unfinished.iter().zip(link_hashes).for_each(|(index, hash)| chains[*index] = hash);
             }
@@ -164,11 +162,15 @@ impl MapEntryBatch {
                 .map(|index| masks.mask_message(index)),
         );
         let masked_hashes = hash_all(
-            masks.iter().zip(&totals).map(|(mask, it)| hashes::totals(&secret_of(mask), it)),
+            masks
+                .iter()
+                .zip(&totals)
+                .map(|(mask, it)| hashes::masked_totals_message(&truncate_to_secret(mask), it)),
         );
         // The hash of an entry joins its hash chain and its hidden totals.
-        let hashes =
-            hash_all(chains.zip(&masked_hashes).map(|(chain, it)| hashes::counted(chain, it)));
+        let hashes = hash_all(
+            chains.zip(&masked_hashes).map(|(chain, it)| hashes::index_entry_message(chain, it)),
+        );
         (hashes, RunningTotals { totals, masked_hashes })
     }
 }

@@ -13,10 +13,10 @@ use super::reader::{DecodedPage, MapRunReader};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
-use crate::proof::answer::hashes::{self, hash, secret_of};
+use crate::proof::answer::hashes::{self, hash, truncate_to_secret};
 use crate::proof::answer::{
     Bound, CommittedMap, DisclosedEntry, DisclosedLeaf, DisclosedRun, Entry, EntryContent, Page,
-    ProvenQuery, ResultForm, RunningTotals, after, results,
+    ProvenQuery, ResultForm, RunningTotals, bound_after_prefix, select_result_entries,
 };
 use crate::proof::multi::multi_path;
 use crate::proof::{Erasure, Erasures, Hash, NoteSignature, Opening, Positions};
@@ -108,7 +108,7 @@ pub fn mismatched_types_line(
 ) -> Result<Option<NoteSignature>> {
     let readers: Vec<MapRunReader<'_>> = runs.iter().map(|run| MapRunReader::new(run)).collect();
     query.types_line(map, &|prefix| {
-        let end = after(&prefix);
+        let end = bound_after_prefix(&prefix);
         let merged = MergeIterator::new(&readers, &(Bound::before(prefix)..end))?;
         Ok(merged.remaining.iter().any(|remaining| !remaining.is_empty()))
     })
@@ -169,7 +169,7 @@ impl MapProver<'_> {
                 next = merged.next()?;
             }
             let entries: Vec<Entry<'_>> = group.iter().map(PageEntryRef::entry).collect();
-            results(self.query, definition, &entries)?
+            select_result_entries(self.query, definition, &entries)?
                 .iter()
                 .try_for_each(|it| self.add_record(it.seq, leaves))?;
         }
@@ -184,7 +184,8 @@ impl MapProver<'_> {
         leaves: &mut PageLeaves,
     ) -> Result<Range<Bound>> {
         let bound_after_seq = |seq: u64| Bound { bytes: key.to_vec(), seq: seq.saturating_add(1) };
-        let upper_bound = self.query.as_of_seq.map_or_else(|| after(key), bound_after_seq);
+        let upper_bound =
+            self.query.as_of_seq.map_or_else(|| bound_after_prefix(key), bound_after_seq);
         for reader in readers.iter().rev() {
             let (page, index_in_page) =
                 reader.entry(reader.count_entries_below(&upper_bound)?.saturating_sub(1))?;
@@ -201,7 +202,7 @@ impl MapProver<'_> {
     fn add_record(&self, seq: u64, leaves: &mut PageLeaves) -> Result<()> {
         let record = self.read_leaf(seq)?;
         let mut erasure_seqs =
-            self.erasures.leaves_about(seq).filter(|leaf| *leaf < self.tree_size);
+            self.erasures.candidate_leaves_for(seq).filter(|leaf| *leaf < self.tree_size);
         while record.is_erased() && !leaves.proven_erased.contains(seq) {
             let can_show_erased_record =
                 self.runs[0].footer.definition.is_key_map() && record.key.is_some();
@@ -245,7 +246,12 @@ impl MapProver<'_> {
             let (Entry { value, seq, by: replaced_by }, meta) = page.entries.get(index_in_page);
             // A secret in the hash of an entry ensures that hidden values cannot be guessed.
             let blinding = meta.blinding.unwrap_or_else(|| {
-                secret_of(&hash(&hashes::blind(&footer.map_key, &[0; 16], seq, replaced_by)))
+                truncate_to_secret(&hash(&hashes::blinding_message(
+                    &footer.map_key,
+                    &[0; 16],
+                    seq,
+                    replaced_by,
+                )))
             });
             let prefix_len = match position {
                 _ if position < first => prefix_len_proving_below(value, &window.start),
@@ -258,8 +264,10 @@ impl MapProver<'_> {
             // Disclose a prefix of the value, and the hash chain of the rest.
             let content = match prefix_len.map(|length| value.split_at(length)) {
                 Some((prefix, rest)) => {
-                    let rest =
-                        hashes::chain(rest, hash(&hashes::chain_end(&blinding, seq, replaced_by)));
+                    let rest = hashes::chain(
+                        rest,
+                        hash(&hashes::chain_end_message(&blinding, seq, replaced_by)),
+                    );
                     EntryContent::Cut { bytes: prefix.to_vec(), rest }
                 }
                 None => EntryContent::Whole {
@@ -277,7 +285,7 @@ impl MapProver<'_> {
                         && [predecessor_position, end - 1].contains(&position) =>
                 {
                     RunningTotals::Open(
-                        secret_of(&hash(&masks.mask_message(position))),
+                        truncate_to_secret(&hash(&masks.mask_message(position))),
                         page.running_totals.totals[index_in_page],
                     )
                 }

@@ -64,7 +64,7 @@ pub(super) struct RootPage {
 impl RunFooter {
     /// The number of positions of `erased` that can concern the run.
     pub fn count_erased(&self, erased: &Positions) -> u64 {
-        erased.within(self.first_erasable_seq, self.seqs.end).count()
+        erased.restricted_to(self.first_erasable_seq, self.seqs.end).count()
     }
 
     /// The secrets that hide its running totals. The map of the keys has none.

@@ -8,8 +8,8 @@ use jiff::civil::DateTime;
 use jiff::fmt::strtime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use super::path::argument;
-use super::reading::nanos;
+use super::path::function_argument;
+use super::reading::to_unix_nanos;
 use super::{Coercion, FieldPath, Target};
 use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
@@ -93,7 +93,7 @@ impl EventTime {
     /// Whether `target` is the field, or `$time(…)` of it.
     pub(super) fn is_same_field_as(&self, target: &Target) -> bool {
         let name = target.as_str();
-        argument("$time", name).unwrap_or(name) == self.field.as_str()
+        function_argument("$time", name).unwrap_or(name) == self.field.as_str()
     }
 
     /// Whether sorts, minima and maxima of `target` compare times. The field itself keeps the order of its index,
@@ -180,13 +180,13 @@ impl EventTime {
     fn parse_value(&self, value: &Value) -> Option<ParsedTime> {
         let formatted = match (self.format.as_deref(), value) {
             (Some(UNIX_TIME_FORMAT), _) => {
-                nanos(&Coercion::Time.coerce(value)).map(ParsedTime::Instant)
+                to_unix_nanos(&Coercion::Time.coerce(value)).map(ParsedTime::Instant)
             }
             (Some(format), Value::String(text)) => parse_with_format(format, text.trim()),
             (Some(format), Value::Int(digits)) => parse_with_format(format, &digits.to_string()),
             _ => None,
         };
-        formatted.or_else(|| nanos(value).map(ParsedTime::Instant)).or_else(|| {
+        formatted.or_else(|| to_unix_nanos(value).map(ParsedTime::Instant)).or_else(|| {
             let text = value.as_str()?;
             let time = parse_local_time(text)?;
             Some(if text.len() == DATE_BYTES {
@@ -228,7 +228,7 @@ fn parse_with_format(format: &str, text: &str) -> Option<ParsedTime> {
         // An offset after the number does not change the moment.
         let inner = text.strip_prefix("/Date(")?.strip_suffix(")/")?;
         let millis: i64 = inner.split(['+', '-']).next()?.parse().ok()?;
-        return nanos(&Value::Int(millis)).map(ParsedTime::Instant);
+        return to_unix_nanos(&Value::Int(millis)).map(ParsedTime::Instant);
     }
     let parts = strtime::parse(format, text).ok()?;
     let time = parts.to_datetime().ok().filter(|time| time.year() >= YEAR_MIN);

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use self::elem_match::ElemMatch;
 use self::matcher::TextMatcher;
 use self::type_mismatch::TypeMismatch;
-use super::decimal::TEXTS;
+use super::decimal::NUMBER_AND_TIME_TEXT_BOUNDS;
 use super::order::compare;
 use super::source::{RecordSource, time_value, u64_to_int_value};
 use super::words::Phrase;
@@ -146,8 +146,8 @@ impl Filter {
             FilterNode::Condition(Target::Field(field.clone()), ValueTest::Compare(op, text.into()))
         };
         Filter(FilterNode::and([
-            comparison(CompareOp::AtLeast, TEXTS.0),
-            comparison(CompareOp::LessThan, TEXTS.1),
+            comparison(CompareOp::AtLeast, NUMBER_AND_TIME_TEXT_BOUNDS.0),
+            comparison(CompareOp::LessThan, NUMBER_AND_TIME_TEXT_BOUNDS.1),
         ]))
     }
 

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::document::Timestamp;
-use crate::proof::answer::followed::{CoverageWarning, GAPS};
+use crate::proof::answer::followed::{CoverageWarning, GAPS_FIELD};
 
 /// Why a result can differ from what the caller expects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,7 +66,7 @@ impl Warning {
         Warning {
             since: cause.period().since.map(|it| it.to_string()),
             until: cause.period().until.map(|it| it.to_string()),
-            ..Warning::new(cause.code(), GAPS, cause.message_for(name))
+            ..Warning::new(cause.code(), GAPS_FIELD, cause.message_for(name))
         }
     }
 
@@ -75,7 +75,10 @@ impl Warning {
         let message = format!(
             "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
         );
-        Warning { since: Some(end.to_string()), ..Warning::new("after_history", GAPS, message) }
+        Warning {
+            since: Some(end.to_string()),
+            ..Warning::new("after_history", GAPS_FIELD, message)
+        }
     }
 }
 
@@ -87,7 +90,7 @@ impl Warning {
 /// use blockdb::{QueryWarnings, doc};
 /// payments.insert_many([doc! { "amount": "30.00" }, doc! { "amount": "1,200.00" }])?;
 /// let tally = QueryWarnings::default();
-/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.tallying(&tally).count()?, 1);
+/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.with_warnings(&tally).count()?, 1);
 /// assert_eq!(tally.take()[0].count, 1);
 /// # Ok::<(), blockdb::Error>(())
 /// ```

@@ -74,9 +74,9 @@ fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_an
             }));
         }
         threads.push(thread_body(|harness| {
-            harness.db.rotate("a").expect("nothing fails");
+            harness.db.rotate_memtable("a").expect("nothing fails");
             harness.db.make_restart_point().expect("nothing fails");
-            harness.db.rotate("a").expect("nothing fails");
+            harness.db.rotate_memtable("a").expect("nothing fails");
         }));
         threads.push(thread_body(|harness| {
             for _ in 0..3 {
@@ -84,7 +84,7 @@ fn acknowledged_records_stay_readable_while_they_move_to_ledger_and_tables_in_an
             }
         }));
         harness.run_threads(threads);
-        harness.db.settle().expect("nothing fails");
+        harness.db.wait_until_idle().expect("nothing fails");
         harness.close_and_verify();
     });
 }

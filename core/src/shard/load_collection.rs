@@ -84,7 +84,7 @@ impl ShardRecovery {
             };
             shard.env.file_pool.damage_registry().report(&error);
             let is_first_attempt =
-                repaired_files.insert(error.place().map(|(file, _)| file.to_owned()));
+                repaired_files.insert(error.file_and_offset().map(|(file, _)| file.to_owned()));
             if shard.env.read_only
                 || !is_first_attempt
                 || !self.repair_file(shard, collection, descriptor, &error)?
@@ -119,7 +119,7 @@ impl ShardRecovery {
         descriptor: &CollectionDescriptor,
         error: &Error,
     ) -> Result<bool> {
-        let Some((file, _)) = error.place() else { return Ok(false) };
+        let Some((file, _)) = error.file_and_offset() else { return Ok(false) };
         match DerivedTables.owns_file(collection, file) {
             true if is_ledger_behind_tables(&shard.env, collection) => Ok(false),
             true => {

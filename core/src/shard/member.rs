@@ -37,9 +37,9 @@ pub struct EncodedMembership {
 /// Identifies a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaIdentity {
-    /// Id of the group. Each new group gets a new random id. The nodes of a group recognise each other by it, so it is
+    /// Id of the cluster. Each new cluster gets a new random id. Its nodes recognise each other by it, so it is
     /// never shown: see [`ReplicaIdentity::display_id`].
-    pub group_id: [u8; 16],
+    pub cluster_id: [u8; 16],
     /// Number of the node within the group.
     pub node_id: u64,
 }
@@ -52,9 +52,9 @@ impl ReplicaIdentity {
         let hash = |part: &[u8]| -> [u8; 32] {
             Sha256::new().chain_update("blockdb cluster\n").chain_update(part).finalize().into()
         };
-        let lineage_hash = hash(&self.group_id[..4]);
-        let full_hash = hash(&self.group_id[..]);
-        let mut display_id = self.group_id;
+        let lineage_hash = hash(&self.cluster_id[..4]);
+        let full_hash = hash(&self.cluster_id[..]);
+        let mut display_id = self.cluster_id;
         display_id[..4].copy_from_slice(&lineage_hash[..4]);
         display_id[6..].copy_from_slice(&full_hash[..10]);
         display_id
@@ -80,7 +80,7 @@ pub struct MemberState {
 impl_binary_field!(
     RaftPosition { term, index }
     EncodedMembership { position, bytes }
-    ReplicaIdentity { group_id, node_id }
+    ReplicaIdentity { cluster_id, node_id }
     MemberState { identity, term, epoch, min_readable_index, membership }
 );
 
@@ -193,7 +193,7 @@ mod tests {
 
     fn sample_member_state() -> MemberState {
         MemberState {
-            identity: ReplicaIdentity { group_id: [7; 16], node_id: 3 },
+            identity: ReplicaIdentity { cluster_id: [7; 16], node_id: 3 },
             term: 2,
             epoch: WriteEpoch { id: 40, next_batch: 5 },
             membership: EncodedMembership {

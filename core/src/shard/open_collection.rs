@@ -304,7 +304,7 @@ impl OpenCollection {
 
     /// Fails with `corrupt` if some keys are unknown.
     pub fn check_no_lost_keys(&self) -> Result<()> {
-        self.lost_keys_error.get().map_or(Ok(()), |error| Err(error.again()))
+        self.lost_keys_error.get().map_or(Ok(()), |error| Err(error.duplicate()))
     }
 
     /// Creates the folder of the collection if it is missing. The next restart point makes it durable. Until then, no

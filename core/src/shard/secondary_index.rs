@@ -371,7 +371,7 @@ pub fn index_recovered_record(
 }
 
 fn with_index_name(name: &str, error: Error) -> Error {
-    error.within(format!("index {name:?}"))
+    error.with_context(format!("index {name:?}"))
 }
 
 /// Returns the key lock that protects the value `key` of a unique index.

@@ -168,5 +168,5 @@ pub(super) fn prepare_record(
 }
 
 fn with_key_context(key: &str, error: Error) -> Error {
-    error.within(format!("key {key:?}"))
+    error.with_context(format!("key {key:?}"))
 }

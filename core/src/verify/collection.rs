@@ -305,7 +305,7 @@ impl Verification<'_> {
             let dropped_at = Timestamp::from_micros(tombstone.dropped_us);
             let purge_suffix = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {dropped_at}{purge_suffix}");
-            report.assessment.add_notice("drops", CheckStatus::Open, text.as_str());
+            report.assessment.add_warning("drops", CheckStatus::Open, text.as_str());
             report.events.push((name.clone(), RetentionEvent::of_drop(&view.descriptor, text)));
         }
         if leaf_count > tombstone.size {

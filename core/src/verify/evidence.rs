@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::error::{Code, Error, Result};
 use crate::maps::ProvenResult;
 use crate::proof::answer::{Answer, is_answer};
-use crate::proof::history::{replaced_log, second_history};
+use crate::proof::history::{forked_history_error, replaced_log_error};
 use crate::proof::keys::KeptCheckpoint;
 use crate::proof::{
     CheckOptions, CheckStatus, Checkpoint, LogName, Note, Receipt, TlogProof, check_receipt,
@@ -152,7 +152,7 @@ pub(crate) fn retain_claims_of_this_database(
         let text = format!(
             "this is {database}; your file also has checkpoints of other databases, which were not compared"
         );
-        report.assessment.add_notice(TOPIC_OTHER_DATABASE_CHECKPOINTS, CheckStatus::Open, text);
+        report.assessment.add_warning(TOPIC_OTHER_DATABASE_CHECKPOINTS, CheckStatus::Open, text);
     }
 }
 
@@ -251,7 +251,10 @@ impl VerifiedClaim {
         let claimed_log = LogName::of(&self.checkpoint.origin);
         let current_log = LogName::of(origin);
         let is_accepted = is_other_generation(origin, &self.checkpoint.origin)
-            && keys.trusted.as_ref().is_some_and(|keys| keys.separates(claimed_log, current_log));
+            && keys
+                .trusted
+                .as_ref()
+                .is_some_and(|keys| keys.accepts_as_separate_histories(claimed_log, current_log));
         let description = self.description;
         is_accepted
             .then(|| format!("{description}, because the verifier keys accept {current_log} instead of {claimed_log}"))
@@ -264,16 +267,16 @@ impl VerifiedClaim {
         let text = format!(
             "your checkpoint of {name:?} was not compared, because you accept another log; keep a new one"
         );
-        report.assessment.add_notice(TOPIC_SET_ASIDE_CHECKPOINT, CheckStatus::Open, text);
+        report.assessment.add_warning(TOPIC_SET_ASIDE_CHECKPOINT, CheckStatus::Open, text);
     }
 
     /// The text of the fault if `origin` is another log of its name, and lacks this checkpoint.
     pub fn fork_description(&self, origin: &str) -> Option<String> {
         let claimed_origin = &self.checkpoint.origin;
         let error = if LogName::of(claimed_origin).number < LogName::of(origin).number {
-            second_history(&self.checkpoint, origin)
+            forked_history_error(&self.checkpoint, origin)
         } else {
-            replaced_log(origin, claimed_origin)
+            replaced_log_error(origin, claimed_origin)
         };
         is_other_generation(origin, claimed_origin).then(|| error.detail().to_owned())
     }

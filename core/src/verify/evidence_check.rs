@@ -6,7 +6,7 @@ use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::ledger::LedgerBodySlot;
 use crate::proof::LogName;
-use crate::proof::history::second_history;
+use crate::proof::history::forked_history_error;
 use crate::shard::state::{CollectionView, ShardState};
 use crate::verify::evidence::{VerifiedClaim, is_other_generation};
 use crate::verify::signatures::{ExpectedRoot, KnownKeys};
@@ -67,7 +67,7 @@ impl VerifiedClaim {
 /// The erasure of the record at `seq`. `None` if it was not erased.
 fn find_erasure(view: &CollectionView, seq: u64) -> Result<Option<ErasedBy>> {
     let collection = &view.collection;
-    for erasure_seq in collection.erasures.load_full().leaves_about(seq) {
+    for erasure_seq in collection.erasures.load_full().candidate_leaves_for(seq) {
         let erasure = collection.erasure_at(erasure_seq)?;
         if erasure.positions.contains(seq) {
             let time =
@@ -180,9 +180,12 @@ impl Verification<'_> {
             (Some(id), Some((live_id, live_origin))) if id != live_id => {
                 let earlier_log = LogName::of(origin);
                 let later_log = LogName::of(&live_origin);
-                if !keys.trusted.as_ref().is_some_and(|keys| keys.separates(earlier_log, later_log))
+                if !keys
+                    .trusted
+                    .as_ref()
+                    .is_some_and(|keys| keys.accepts_as_separate_histories(earlier_log, later_log))
                 {
-                    let error = second_history(&claim.checkpoint, &live_origin);
+                    let error = forked_history_error(&claim.checkpoint, &live_origin);
                     report
                         .faults
                         .push(Fault { reason: error.reason(), ..claim.fault(error.detail()) });

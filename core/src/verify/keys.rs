@@ -116,7 +116,8 @@ fn successor_keys(
         trusted_key.kind() == key.kind() && trusted_key.public_bytes() == key.public_bytes()
     };
     let needs_no_successor = |trusted_key: &VerifierKey| {
-        is_same(trusted_key, new) || (is_same(trusted_key, old) && trusted_key.until().is_some())
+        is_same(trusted_key, new)
+            || (is_same(trusted_key, old) && trusted_key.trusted_until_size().is_some())
     };
     if trusted.iter().any(needs_no_successor) {
         return Ok(Vec::new());
@@ -148,7 +149,7 @@ impl Verification<'_> {
                 .and_then(|()| check_revocation(pair, later_pairs))
                 .and_then(|()| check_revisions(system, pair));
             let Err(error) = result else { continue };
-            if error.place().is_some() {
+            if error.file_and_offset().is_some() {
                 // The ledger or a table is damaged. The verification of that file reports it.
                 continue;
             }

@@ -156,7 +156,7 @@ impl MapCheck {
                 "the completeness proof is only about the first {} leaves; {later_change_count} later records match its query or revise one that does",
                 expected_result.end_seq()
             );
-            report.assessment.add_notice("completeness", CheckStatus::Open, text);
+            report.assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         report.not_checked.extend(not_checked.into_iter().map(|note| format!("{name}: {note}")));
         Ok(())
@@ -187,7 +187,7 @@ impl MapCheck {
         let mut unchecked_commitments = Vec::new();
         let mut unaudited_reason = None;
         let covers_expected_result = |finding: &MapAuditResult| match (finding, expected_result) {
-            (MapAuditResult::Valid(audited), Some(it)) => audited.vouches_for(&it.claim),
+            (MapAuditResult::Valid(audited), Some(it)) => audited.covers_map_of(&it.claim),
             _ => false,
         };
         let is_audited = findings.iter().any(covers_expected_result);

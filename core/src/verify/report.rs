@@ -173,7 +173,8 @@ pub(crate) fn error_to_fault(collection: &str, path: &Path, error: Error) -> Res
     if !is_damage_error(&error) && error.code() != Code::StorageFailed {
         return Err(error);
     }
-    let (file, offset) = error.place().map_or((path, None), |(file, offset)| (file, offset));
+    let (file, offset) =
+        error.file_and_offset().map_or((path, None), |(file, offset)| (file, offset));
     let collection = Some(collection.to_owned());
     Ok(Fault { offset, collection, reason: error.reason(), ..Fault::new(file, error.detail()) })
 }

@@ -117,7 +117,7 @@ impl Verification<'_> {
                 let system = &state.collections[&state.system_collection_id];
                 let name = &system.descriptor.name;
                 // Errors without a file come from parsing the records.
-                let is_parse_error = error.place().is_none();
+                let is_parse_error = error.file_and_offset().is_none();
                 let error =
                     if is_parse_error { Error::new(Code::Corrupt, error.detail()) } else { error };
                 report.faults.push(error_to_fault(name, &system.collection.dir, error)?);
@@ -386,7 +386,7 @@ impl SignatureCheck {
                 )
             };
             let mut report_skipped = |description: String| {
-                if is_from_caller {
+                if *is_from_caller {
                     report.add_not_compared(name, description, false)
                 } else {
                     report.not_checked.push(format!("{name}: {description}"))
@@ -483,7 +483,7 @@ impl SignatureCheck {
             let text = format!(
                 "no signature covers the last {unsigned_count} entries of {name:?}, so anyone with access to the folder can have added them"
             );
-            report.assessment.add_notice("signature", proof::CheckStatus::Open, text);
+            report.assessment.add_warning("signature", proof::CheckStatus::Open, text);
             // A process that was killed a moment ago signs them at its next start.
             let is_signature_required =
                 has_no_writer && (was_closed || age_us.unsigned_abs() > UNSIGNED_AGE_US_MAX);

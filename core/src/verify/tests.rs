@@ -23,7 +23,7 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
         shard.snapshot().by_name(name).unwrap().clone()
     });
-    let token = MoveToken { id: moved_view.collection.id, stamp: 1 };
+    let token = MoveToken { id: moved_view.collection.id, fencing_token: 1 };
     MoveSource(shard).stop_writes(token, &moved_view.descriptor).unwrap();
     MoveSource(shard).mark_moved(token).unwrap();
 

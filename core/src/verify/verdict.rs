@@ -38,18 +38,18 @@ impl VerifyReport {
             let topic = fault_topic(fault, options);
             if !failed_topics.contains(&topic) {
                 failed_topics.push(topic);
-                verdict.add_required(topic, Failed, fault.what.as_str());
+                verdict.add_requirement(topic, Failed, fault.what.as_str());
             }
         }
         if let Some(interruption) = &self.interrupted {
-            verdict.add_required(
+            verdict.add_requirement(
                 "records",
                 Open,
                 format!("the run was interrupted in {:?}", interruption.collection),
             );
         }
         if let Some(it) = &self.not_compared {
-            verdict.add_required(
+            verdict.add_requirement(
                 "history",
                 Open,
                 format!("not compared: {}: {}", it.collection, it.what),
@@ -71,7 +71,7 @@ impl VerifyReport {
             let text = format!(
                 "records without a document: {erased} erased, {expired} expired, {purged} purged"
             );
-            verdict.add_caveat("erasures", status, text);
+            verdict.add_note("erasures", status, text);
         }
         // A server must not add sentences to the verdict of its client.
         let earlier_requirements = std::mem::take(&mut self.assessment.requirements);
@@ -98,16 +98,16 @@ impl VerifyReport {
     ) -> Result<()> {
         match source {
             ReportSource::LocalFiles => {
-                verdict.add_required("files", Proven, "the files have the stored hashes")
+                verdict.add_requirement("files", Proven, "the files have the stored hashes")
             }
-            ReportSource::ServerLogs => verdict.add_required(
+            ReportSource::ServerLogs => verdict.add_requirement(
                 "records",
                 Proven,
                 "the records that the server has sent are genuine and unchanged",
             ),
             ReportSource::Server => {
                 let text = "the server says that its files have no fault; give a verifier key to check its logs in this process";
-                verdict.add_notice("files", Claimed, text);
+                verdict.add_warning("files", Claimed, text);
                 verdict.requirements.iter_mut().for_each(|it| it.is_required = true);
             }
         }
@@ -115,7 +115,7 @@ impl VerifyReport {
             return Ok(());
         }
         if options.verifier_keys.is_none() {
-            verdict.add_caveat(
+            verdict.add_note(
                 "signature",
                 Open,
                 "no verifier key was given, so the keys of the database were trusted",
@@ -123,11 +123,11 @@ impl VerifyReport {
         } else if self.collections.iter().any(|it| it.signed_size.is_some())
             && self.assessment.warnings().all(|it| it.topic != "signature" || !it.is_required)
         {
-            verdict.add_required("signature", Proven, "the verifier keys have signed the data");
+            verdict.add_requirement("signature", Proven, "the verifier keys have signed the data");
         }
         let evidence_claims = options.claims()?;
         match evidence_claims.iter().filter(|it| it.argument != EXPECT_OPTION_NAME).count() {
-            0 if evidence_claims.is_empty() => verdict.add_notice(
+            0 if evidence_claims.is_empty() => verdict.add_warning(
                 "history",
                 Open,
                 "nothing is remembered of earlier runs, so an older copy of the database would pass too; `blockdb auditor init` makes a folder that remembers",
@@ -135,25 +135,25 @@ impl VerifyReport {
             0 => {}
             _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_SET_ASIDE_CHECKPOINT) => {}
             _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_OTHER_DATABASE_CHECKPOINTS) => verdict
-                .add_required(
+                .add_requirement(
                     "history",
                     Proven,
                     "the logs agree with the kept checkpoints of this database",
                 ),
-            1 => verdict.add_required("history", Proven, "the log agrees with the kept checkpoint"),
-            count => verdict.add_required(
+            1 => verdict.add_requirement("history", Proven, "the log agrees with the kept checkpoint"),
+            count => verdict.add_requirement(
                 "history",
                 Proven,
                 format!("the logs agree with the {count} kept checkpoints"),
             ),
         }
         match options.expect.as_deref().map(is_answer) {
-            Some(true) => verdict.add_required(
+            Some(true) => verdict.add_requirement(
                 "completeness",
                 Proven,
                 "the log gives the same result, and its statement was audited",
             ),
-            Some(false) => verdict.add_required("receipt", Proven, "its record is in the log"),
+            Some(false) => verdict.add_requirement("receipt", Proven, "its record is in the log"),
             None => {}
         }
         Ok(())
@@ -182,7 +182,7 @@ impl VerifyReport {
             let text = format!(
                 "no signature of the verifier keys covers the logs of {names}{more_suffix}"
             );
-            self.assessment.add_notice("signature", Open, text);
+            self.assessment.add_warning("signature", Open, text);
         }
     }
 

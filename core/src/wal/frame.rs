@@ -70,8 +70,8 @@ impl WalFrameKind {
 /// The fields of a new frame, without its payload.
 #[derive(Clone, Copy, Debug)]
 pub struct FrameMeta<'a> {
-    /// The shard the frame belongs to.
-    pub shard: u32,
+    /// The number of its shard in a write-ahead log, or of its group in a Raft log.
+    pub shard_or_group: u32,
     /// `Entry`, `Truncate` or `State`.
     pub kind: WalFrameKind,
     /// Raft term; 0 when embedded.
@@ -89,8 +89,8 @@ pub struct FrameMeta<'a> {
 /// A frame read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalFrame {
-    /// The shard the frame belongs to.
-    pub shard: u32,
+    /// The number of its shard in a write-ahead log, or of its group in a Raft log.
+    pub shard_or_group: u32,
     /// `Entry`, `Truncate` or `State`.
     pub kind: WalFrameKind,
     /// Raft term.
@@ -133,7 +133,7 @@ pub(super) struct WalFrameHeader {
     pub checksum: u32,
     pub payload_bytes: u32,
     pub generation: u64,
-    pub shard: u32,
+    pub shard_or_group: u32,
     pub kind: u8,
     pub apply_version: u8,
     pub request_id_bytes: u8,
@@ -164,7 +164,7 @@ impl WalFrameHeader {
             checksum: u32_at(bytes, 0),
             payload_bytes: u32_at(bytes, 4),
             generation: WalFrameHeader::generation(bytes),
-            shard: u32_at(bytes, 16),
+            shard_or_group: u32_at(bytes, 16),
             kind: bytes[20],
             apply_version: bytes[21],
             request_id_bytes: bytes[22],
@@ -206,7 +206,7 @@ impl WalFrameHeader {
 
     /// Whether the whole frame matches its checksum.
     pub fn matches_checksum(&self, frame: &[u8]) -> bool {
-        checksum(self.generation, self.shard, frame) == self.checksum
+        checksum(self.generation, self.shard_or_group, frame) == self.checksum
     }
 
     /// Decodes a frame that [`WalFrameHeader::matches_checksum`] has accepted. The error contains a code and a text:
@@ -251,7 +251,7 @@ impl WalFrameHeader {
             }
         };
         Ok(WalFrame {
-            shard: self.shard,
+            shard_or_group: self.shard_or_group,
             kind,
             term: self.term,
             index: self.index,
@@ -304,7 +304,7 @@ fn push_header(
     group.resize(start + FRAME_HEADER_BYTES, 0);
     let header = &mut group[start..];
     header[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
-    header[16..20].copy_from_slice(&meta.shard.to_le_bytes());
+    header[16..20].copy_from_slice(&meta.shard_or_group.to_le_bytes());
     header[20] = meta.kind as u8;
     header[21] = meta.apply_version;
     header[22] = request_id.len() as u8;
@@ -348,7 +348,7 @@ pub(super) fn finalize_group(
         if let Some(cipher) = cipher.filter(|_| header.is_encrypted()) {
             cipher.encrypt(nonces.next().expect("one for each frame"), offset, frame);
         }
-        let crc = checksum(start.generation, header.shard, frame);
+        let crc = checksum(start.generation, header.shard_or_group, frame);
         frame[..4].copy_from_slice(&crc.to_le_bytes());
         rest = remaining;
         offset += size as u64;
@@ -367,8 +367,15 @@ pub(super) fn encode_end_frame(
     let request_id = &[][..];
     let txn = [0; 16];
     let apply_version = 1;
-    let meta =
-        FrameMeta { shard: 0, kind, term: 0, index: 0, request_id, txn_id: txn, apply_version };
+    let meta = FrameMeta {
+        shard_or_group: 0,
+        kind,
+        term: 0,
+        index: 0,
+        request_id,
+        txn_id: txn,
+        apply_version,
+    };
     let mut bytes = Vec::new();
     let payload = &[0; ALIGN_BYTES][..payload_bytes];
     push_frame(&mut bytes, &meta, payload, false).expect("eight bytes are not too large");

@@ -42,7 +42,7 @@ fn a_write_that_is_cancelled_before_it_has_its_lock_cannot_replace_a_later_one()
             }
             let tx = worker_db.begin(Default::default())?;
             tx.collection("notes").put("n", doc! { "text": "old" }, None)?;
-            tx.commit_now().map(drop)
+            tx.commit_by_ref().map(drop)
         };
         let call_handle =
             CallExecutor::shared().start(write, move |result| result_tx.send(result).unwrap());

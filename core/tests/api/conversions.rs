@@ -33,7 +33,8 @@ fn the_public_fields_of_a_query_count() -> Result<()> {
     query.filter.insert("tenant", "acme");
     query.sort = vec!["-cents".to_owned()];
     query.fields = vec!["cents".to_owned()];
-    let found: Vec<Document> = orders.find_as(query).all()?.into_iter().map(Into::into).collect();
+    let found: Vec<Document> =
+        orders.find_by_query(query).all()?.into_iter().map(Into::into).collect();
     assert_eq!(found, [doc! { "cents": 2 }, doc! { "cents": 1 }]);
     Ok(())
 }

@@ -68,7 +68,7 @@ fn a_query_on_a_property_of_the_record_gets_the_right_name() {
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(doc! { "n": 1 }).unwrap();
     let warnings = QueryWarnings::default();
-    let find = |filter| events.find(filter).unwrap().tallying(&warnings);
+    let find = |filter| events.find(filter).unwrap().with_warnings(&warnings);
     find(doc! {}).sort("-timestamp").unwrap().all().unwrap();
     assert!(warnings.take()[0].message.ends_with("did you mean \"$time\"?"));
     find(doc! { "revision": 1 }).count().unwrap();
@@ -86,7 +86,7 @@ fn several_fields_in_one_name_get_a_warning_unless_a_record_has_that_name() {
     events.insert(doc! { "user": "u1", "at": 1, "user, full name": "Ada" }).unwrap();
     let warnings = QueryWarnings::default();
     let warnings_of_sort = |name: &str| {
-        let find = events.find(doc! {}).unwrap().tallying(&warnings);
+        let find = events.find(doc! {}).unwrap().with_warnings(&warnings);
         find.sort_by(&[name.to_owned()]).unwrap().all().unwrap();
         warnings.take()
     };

@@ -95,7 +95,7 @@ fn an_unclosed_database_recovers_what_was_acknowledged() {
     let db = Db::open(&copy).unwrap();
     assert!(!db.recovery().unwrap().clean);
     assert_eq!(db.collection("events").count().unwrap(), 5000);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_verifies_clean(&db);
 }
 
@@ -175,8 +175,8 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         // A record is cached by key when its block is in the ledger. The second read finds it.
         for is_flushed in [false, true] {
             if is_flushed {
-                db.rotate("notes").unwrap();
-                db.settle().unwrap();
+                db.rotate_memtable("notes").unwrap();
+                db.wait_until_idle().unwrap();
             }
             for _ in 0..2 {
                 assert_eq!(notes.get("a").unwrap().unwrap().revision, revision);
@@ -189,8 +189,8 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         }
         // A flush of other records must not hide the cached one.
         notes.put("b", doc! {}, None).unwrap();
-        db.rotate("notes").unwrap();
-        db.settle().unwrap();
+        db.rotate_memtable("notes").unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(notes.get("a").unwrap().unwrap().revision, revision);
     }
     drop(snapshots);
@@ -230,7 +230,7 @@ fn intervals_longer_than_the_clock_can_count_never_end() {
     let events =
         db.create_collection("events", with_max_intervals(CollectionOptions::new())).unwrap();
     events.insert(("a", doc! {})).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events.insert(("b", doc! {})).unwrap();
     assert_eq!(events.count().unwrap(), 2);
     assert_verifies_clean(&db);
@@ -245,7 +245,7 @@ fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
     let events = db.create_collection("events", options).unwrap();
     events.insert(("a", doc! {})).unwrap();
     events.seal().unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events.insert(("b", doc! {})).unwrap();
     let error = Options::new().open_database(&path).unwrap_err();
     assert_eq!(error.code(), Code::Locked);
@@ -307,9 +307,9 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         if entry.file_type().unwrap().is_dir() {
-            copy_dir(&entry.path(), &to.join(entry.file_name()))
+            copy_dir(&entry.path(), &to.join(entry.file_name()));
         } else {
-            drop(std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap())
+            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
     }
 }

@@ -29,7 +29,7 @@ fn a_watch_skips_no_event_after_a_failed_read() {
         let mut watch = db.collection("events").watch(0u64).unwrap();
         let failing_read = disk.op_count() + reads_before_failure;
         disk.fail_at_op(failing_read, DiskFault::Once(std::io::ErrorKind::Other));
-        let pages = (0..3).flat_map(|_| watch.page(Duration::ZERO).unwrap_or_default());
+        let pages = (0..3).flat_map(|_| watch.next_batch(Duration::ZERO).unwrap_or_default());
         let received: Vec<String> = pages.map(|event| event.record.key.to_string()).collect();
         assert_eq!(received, keys, "after {reads_before_failure} reads");
 

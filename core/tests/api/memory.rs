@@ -38,7 +38,7 @@ fn a_database_in_memory_can_do_what_one_on_a_disk_can() {
     let erase_options = EraseOptions { reason: "request 1".to_owned(), ..Default::default() };
     events.erase(&["e-0001"], &erase_options).unwrap();
     assert_eq!(events.get("e-0001").unwrap_err().code(), Code::Erased);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_verifies_clean(&db);
 
     // The disk of a backup is a real one.
@@ -84,7 +84,7 @@ fn its_memory_is_free_when_the_last_handle_is_dropped() {
     let db = Db::open(MEMORY_PATH).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert_many((0..5000).map(|n| doc! { "n": n })).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let shard = Arc::downgrade(&db.database().shard);
     drop(db);
     assert_eq!(events.count().unwrap(), 5000);

@@ -43,7 +43,7 @@ fn a_small_durable_insert_writes_8_kib_at_most() {
     for _ in 0..60 {
         events.insert_many((0..1000).map(|_| doc! { "note": "x".repeat(400) })).unwrap();
     }
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let after_bulk_load_bytes = bytes_per_insert(&events);
     println!("{after_bulk_load_bytes} bytes for each insert after a bulk load");
     assert!(

@@ -113,7 +113,7 @@ async fn feed(
     // A browser that connects again sends the id of its last event.
     let last_id = headers.get("last-event-id").map(|id| String::from_utf8_lossy(id.as_bytes()));
     // Without a position, `parse_given` returns an open bound.
-    let after = LogBound::parse_given(last_id.as_deref().or(query.after.as_deref()))?;
+    let after = LogBound::parse_optional(last_id.as_deref().or(query.after.as_deref()))?;
 
     let watch = db.collection("transfers").watch(after).await?;
     let events = watch.map(|event| -> Result<Event, BoxError> {

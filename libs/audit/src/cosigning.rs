@@ -67,7 +67,7 @@ async fn cosign_all(
         Cosigned { note: String::new(), witnesses: Vec::new(), failures: Vec::new() };
     for (witness, response) in witnesses.iter().zip(responses) {
         let name = witness.key.name().to_owned();
-        match response.and_then(|signature| note.put(signature)) {
+        match response.and_then(|signature| note.add_or_replace_signature(signature)) {
             Ok(()) => cosigned.witnesses.push(name),
             Err(error) => cosigned.failures.push((name, error)),
         }

@@ -268,7 +268,7 @@ impl Monitor {
         self.command = command;
         self.last_verdict = Assessment::default();
         // A required finding must be proven for success. `CheckStatus::Open` means neither proven nor refuted.
-        self.last_verdict.add_required(
+        self.last_verdict.add_requirement(
             "history",
             CheckStatus::Open,
             "the round was stopped before its end",

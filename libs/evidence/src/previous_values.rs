@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use blockdb::proof::answer::followed::{
-    CHANGE_METADATA_FIELD, MIGRATED_COLUMNS_FIELD, TIME, changed_columns, unknown_columns,
+    CHANGE_METADATA_FIELD, COMMIT_TIME_FIELD, MIGRATED_COLUMNS_FIELD, changed_columns,
+    unknown_columns,
 };
 use blockdb::{Collection, Document, Object, Record, Result, Value};
 
@@ -15,7 +16,7 @@ use crate::reader::completeness::Completeness;
 pub fn to_source_time_filter(collection: &Collection, period: Document) -> Result<Document> {
     match period.try_to_object()?.remove("$time") {
         Some(range) if collection.describe()?.settings.is_followed() => {
-            Document::from_value(&Object::from_iter([(TIME, range)]))
+            Document::from_value(&Object::from_iter([(COMMIT_TIME_FIELD, range)]))
         }
         _ => Ok(period),
     }

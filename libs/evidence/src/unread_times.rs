@@ -17,7 +17,7 @@ pub fn require_readable_times(collection: &Collection, selection: &Selection) ->
     }
     let warnings = QueryWarnings::default();
     let all_matches = Selection { sort: Vec::new(), limit: None, ..selection.clone() };
-    all_matches.find(collection)?.tallying(&warnings).count()?;
+    all_matches.find(collection)?.with_warnings(&warnings).count()?;
     // Without a count, the warning only says that older records were not examined, as for a field that many lack.
     let is_of_period = |it: &Warning| {
         it.code == Warning::UNFIT_VALUES

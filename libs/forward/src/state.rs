@@ -187,6 +187,6 @@ mod bound_as_text {
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogBound, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
-        LogBound::parse_given(text.as_deref()).map_err(D::Error::custom)
+        LogBound::parse_optional(text.as_deref()).map_err(D::Error::custom)
     }
 }

@@ -13,7 +13,7 @@ use blockdb::api::operation::text::unhex;
 use blockdb::api::trust::save_evidence;
 use blockdb::hosting::system::Host;
 use blockdb::proof::history::{
-    compare_in_history, given_up_log, needs_proof, replaced_log, second_history,
+    compare_in_history, forked_history_error, given_up_log_error, needs_proof, replaced_log_error,
 };
 use blockdb::proof::{
     Checkpoint, ConsistencyProof, LogName, Note, VerifiedCheckpoint, VerifierKeys,
@@ -340,13 +340,14 @@ impl PublishedCheckpoints {
         // The keys record decisions of their owner: a log is given up if an earlier log was accepted instead of it,
         // and two logs are separated if they were accepted as different histories.
         if keys.has_given_up(live_log) {
-            return Err(given_up_log(&live_origin));
+            return Err(given_up_log_error(&live_origin));
         }
         if published_log.number > live_log.number && !keys.has_given_up(published_log) {
-            return Err(replaced_log(&live_origin, &published_origin)
+            return Err(replaced_log_error(&live_origin, &published_origin)
                 .note(format!("it is in {}", self.source)));
         }
-        let is_accepted = published_log != live_log && keys.separates(published_log, live_log);
+        let is_accepted = published_log != live_log
+            && keys.accepts_as_separate_histories(published_log, live_log);
         Ok(is_accepted
             .then(|| format!("{published_origin}: you have accepted a later log instead")))
     }
@@ -493,7 +494,7 @@ fn find_contradiction(
                 if is_missing_proof_code(error.code())
                     && published_checkpoint.origin != current.origin =>
             {
-                return Ok(Some(second_history(published_checkpoint, &current.origin)));
+                return Ok(Some(forked_history_error(published_checkpoint, &current.origin)));
             }
             Err(error) if is_missing_proof_code(error.code()) => {
                 let size = published_checkpoint.size;

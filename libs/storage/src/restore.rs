@@ -130,7 +130,7 @@ pub(crate) fn replace_temp_path_in_error(
     let folder = download_path.display().to_string();
     let address = address.trim_end_matches('/');
     // `place` is the file and the byte offset of a storage fault.
-    let location = error.place().filter(|(path, _)| path.starts_with(download_path));
+    let location = error.file_and_offset().filter(|(path, _)| path.starts_with(download_path));
     match (error.code(), location) {
         (Code::Corrupt, Some((path, offset))) => {
             let path = path.display().to_string().replace(&folder, address);

@@ -398,7 +398,7 @@ impl S3Storage {
     ) -> Result<Option<BTreeMap<String, ObjectVersions>>> {
         let prefix = folder_prefix(self.folder_key(folder)?.as_ref());
         let listing = self.signed_client.list_versions(&prefix, suffix).await;
-        listing.map_err(|error| error.within(format!("{self}: listing versions failed")))
+        listing.map_err(|error| error.with_context(format!("{self}: listing versions failed")))
     }
 
     /// Lets the service copy an object of `source`. Returns false if it cannot.
@@ -409,7 +409,9 @@ impl S3Storage {
             .signed_client
             .copy(&source.signed_client, from_key.as_ref(), to_key.as_ref())
             .await;
-        match copied.map_err(|it| it.within(format!("{self}: copying {source}/{from} failed")))? {
+        match copied
+            .map_err(|it| it.with_context(format!("{self}: copying {source}/{from} failed")))?
+        {
             CopyOutcome::Copied => Ok(true),
             CopyOutcome::Refused => Ok(false),
             CopyOutcome::StoredEmptyObject => self.delete(to).await.map(|()| false),
@@ -418,8 +420,9 @@ impl S3Storage {
 
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         let key = self.key(name)?;
-        let add_context =
-            |error: Error| error.within(format!("{self}: deleting the versions of {name} failed"));
+        let add_context = |error: Error| {
+            error.with_context(format!("{self}: deleting the versions of {name} failed"))
+        };
         let ids = self.version_ids(&key).await.map_err(add_context)?;
         let delete_by_id = async {
             for id in ids.iter().filter(|id| !id.is_empty()) {

@@ -1,7 +1,7 @@
 //! The public error type: a stable code and reason for programs, a sentence for people, and, for storage faults, the
 //! file and the byte offset. This file has the only tables of codes and reasons. HTTP, gRPC and all languages use them.
 //!
-//! No code decides by the sentence. To pass an error on in other words, use [`Error::with_detail`], [`Error::within`] or
+//! No code decides by the sentence. To pass an error on in other words, use [`Error::with_detail`], [`Error::with_context`] or
 //! [`Error::with_code`], which keep everything else.
 
 mod outcome;
@@ -179,7 +179,7 @@ impl Reason {
 
     /// Deserializes the reason in a report. An unknown word, which a newer server can send, becomes `None`.
     #[doc(hidden)]
-    pub fn if_known<'de, D: Deserializer<'de>>(
+    pub fn deserialize_if_known<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<Reason>, D::Error> {
         Ok(Option::<String>::deserialize(deserializer)?.as_deref().and_then(Reason::parse))
@@ -287,7 +287,7 @@ impl Error {
     pub fn storage(operation: &str, path: &Path, source: std::io::Error) -> Self {
         let wrapped = source.get_ref().and_then(|source| source.downcast_ref::<Error>());
         if let Some(wrapped) = wrapped {
-            return wrapped.again();
+            return wrapped.duplicate();
         }
         let is_full = matches!(
             source.kind(),
@@ -306,7 +306,7 @@ impl Error {
     }
 
     /// Clones the error for another caller. Only the original keeps the cause in the operating system.
-    pub fn again(&self) -> Self {
+    pub fn duplicate(&self) -> Self {
         self.with_detail(self.detail())
     }
 
@@ -339,7 +339,7 @@ impl Error {
     }
 
     /// The same error, whose sentence begins with `context` and a colon.
-    pub fn within(&self, context: impl fmt::Display) -> Self {
+    pub fn with_context(&self, context: impl fmt::Display) -> Self {
         self.with_detail(format!("{context}: {}", self.detail()))
     }
 
@@ -357,18 +357,18 @@ impl Error {
     }
 
     /// Adds how far the bulk insert has come that this error ends, also as a remark.
-    pub fn ending_bulk(self, stop: BulkStop) -> Self {
+    pub fn with_bulk_stop_and_remark(self, stop: BulkStop) -> Self {
         self.note(stop).with_bulk_stop(Some(stop))
     }
 
-    /// [`Error::ending_bulk`] for an error of a server, whose detail already has the remark.
+    /// [`Error::with_bulk_stop_and_remark`] for an error of a server, whose detail already has the remark.
     #[doc(hidden)]
     pub fn with_bulk_stop(mut self, stop: Option<BulkStop>) -> Self {
         self.0.bulk_stop = stop;
         self
     }
 
-    /// Undoes [`Error::ending_bulk`] and removes [`Error::unknown_items`], for a caller that counts the items of several
+    /// Undoes [`Error::with_bulk_stop_and_remark`] and removes [`Error::unknown_items`], for a caller that counts the items of several
     /// inserts. An unknown outcome stays.
     pub fn without_bulk_stop(mut self) -> Self {
         if let Some(stop) = self.0.bulk_stop.take() {
@@ -407,13 +407,13 @@ impl Error {
 
     /// Whether the detail already shows `value`, so that a caller need not print it twice. Not for other decisions.
     #[doc(hidden)]
-    pub fn shows(&self, value: &str) -> bool {
+    pub fn detail_contains(&self, value: &str) -> bool {
         self.0.detail.contains(value)
     }
 
     /// Keeps only the code, the remarks, the outcome and the progress of a bulk insert. The reason would reveal what the detail did.
     #[doc(hidden)]
-    pub fn reduced_to(&self, detail: &str) -> Self {
+    pub fn with_redacted_detail(&self, detail: &str) -> Self {
         let mut reduced = Error::new(self.code(), detail).with_bulk_stop(self.bulk_stop());
         reduced.0.outcome = self.0.outcome;
         reduced.0.unknown_items = self.unknown_items();
@@ -438,7 +438,7 @@ impl Error {
     /// The sentence for people, with the file and the offset of a storage fault.
     pub fn detail_with_place(&self) -> String {
         let detail = self.detail();
-        match self.place() {
+        match self.file_and_offset() {
             Some((path, Some(offset))) => format!("{detail} ({} at byte {offset})", path.display()),
             Some((path, None)) => format!("{detail} ({})", path.display()),
             None => detail.to_owned(),
@@ -463,7 +463,7 @@ impl Error {
     }
 
     /// File and byte offset of a storage fault.
-    pub fn place(&self) -> Option<(&Path, Option<u64>)> {
+    pub fn file_and_offset(&self) -> Option<(&Path, Option<u64>)> {
         self.0.location.as_ref().map(|(path, offset)| (path.as_path(), *offset))
     }
 }

@@ -1,22 +1,30 @@
-//! The names that methods had in version 0.1. Programs for that version still call them; new code must not.
+//! The names that methods had in earlier versions. Programs for these versions still call them; new code must not.
 
+use std::fmt;
 use std::ops::Range;
+use std::path::Path;
 
 use bytes::Bytes;
+use serde::Deserializer;
 
 use crate::document::fields::decimal::{Decimal, NumberBuffer};
 use crate::document::fields::{Coercion, FieldPath, Target};
 use crate::document::{Document, DocumentRef, Object, Route, Timestamp, Unescaped, Value};
-use crate::error::{Error, Result};
+use crate::error::{BulkStop, Error, Reason, Result};
 use crate::proof::answer::followed::Gap;
 use crate::proof::answer::hashes::Masks;
 use crate::proof::answer::{
-    Amount, AnswerDecoder, AnswerHeader, Bound, Checker, FoundRecord, LogFacts, MapCommitment,
-    MapDefinition, Page, ProvenQuery, Totals,
+    Amount, AnswerDecoder, AnswerHeader, AnswerOptions, AnswerVerdict, AuditedCommitment, Bound,
+    Checker, CompletenessClaim, FoundRecord, LogFacts, MapCommitment, MapDefinition, Page,
+    ProvenQuery, Totals,
 };
+use crate::proof::period::Period;
 use crate::proof::timestamp::EarlierStamp;
 use crate::proof::tlog_tiles::TilePath;
-use crate::proof::{Assessment, CheckStatus, LeafKind, NoteSignature, Verdict, VerifierKeys};
+use crate::proof::{
+    Assessment, CheckOptions, CheckStatus, Checkpoint, Erasures, KeptCheckpoint, LeafKind, LogName,
+    Note, NoteSignature, Positions, Reader, Verdict, VerifierKey, VerifierKeys,
+};
 
 #[doc(hidden)]
 impl<'a> Decimal<'a> {
@@ -129,6 +137,22 @@ impl Gap {
 
 #[doc(hidden)]
 impl Assessment {
+    pub fn add_notice(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+        self.add_warning(topic, standing, text)
+    }
+
+    pub fn add_caveat(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+        self.add_note(topic, standing, text)
+    }
+
+    pub fn add_required(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+        self.add_requirement(topic, standing, text)
+    }
+
+    pub fn demand(&mut self, topic: &str, text: String) {
+        self.add_unmet_requirement(topic, text)
+    }
+
     pub fn predecessor(&mut self, keys: &VerifierKeys, note: &str) {
         self.warn_if_log_may_replace_earlier(keys, note)
     }
@@ -138,15 +162,15 @@ impl Assessment {
     }
 
     pub fn limit(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
-        self.add_caveat(topic, standing, text)
+        self.add_note(topic, standing, text)
     }
 
     pub fn require(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
-        self.add_required(topic, standing, text)
+        self.add_requirement(topic, standing, text)
     }
 
     pub fn mention(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
-        self.add_notice(topic, standing, text)
+        self.add_warning(topic, standing, text)
     }
 
     pub fn stamped(&mut self, time: Timestamp, authority: &str) {
@@ -179,6 +203,30 @@ impl EarlierStamp {
 
 #[doc(hidden)]
 impl Error {
+    pub fn again(&self) -> Self {
+        self.duplicate()
+    }
+
+    pub fn place(&self) -> Option<(&Path, Option<u64>)> {
+        self.file_and_offset()
+    }
+
+    pub fn within(&self, context: impl fmt::Display) -> Self {
+        self.with_context(context)
+    }
+
+    pub fn ending_bulk(self, stop: BulkStop) -> Self {
+        self.with_bulk_stop_and_remark(stop)
+    }
+
+    pub fn reduced_to(&self, detail: &str) -> Self {
+        self.with_redacted_detail(detail)
+    }
+
+    pub fn shows(&self, value: &str) -> bool {
+        self.detail_contains(value)
+    }
+
     pub fn reworded(&self, detail: impl Into<String>) -> Self {
         self.with_detail(detail)
     }
@@ -272,5 +320,106 @@ impl Checker {
 impl Coercion {
     pub fn read(self, value: &Value) -> Value {
         self.coerce(value)
+    }
+}
+
+#[doc(hidden)]
+impl Reason {
+    pub fn if_known<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Reason>, D::Error> {
+        Self::deserialize_if_known(deserializer)
+    }
+}
+
+#[doc(hidden)]
+impl Positions {
+    pub fn meets(&self, first: u64, end: u64) -> bool {
+        self.overlaps(first, end)
+    }
+
+    pub fn within(&self, first: u64, end: u64) -> Positions {
+        self.restricted_to(first, end)
+    }
+}
+
+#[doc(hidden)]
+impl VerifierKeys {
+    pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
+        self.accepts_as_separate_histories(one, other)
+    }
+
+    pub fn logs(&self, origin: &str) -> Vec<VerifierKey> {
+        self.log_keys_for(origin)
+    }
+
+    pub fn cose(&self, origin: &str) -> Vec<VerifierKey> {
+        self.cose_keys_for(origin)
+    }
+
+    pub fn checkpoint_for(&self, origin: &str) -> Option<&KeptCheckpoint> {
+        self.kept_checkpoint_for(origin)
+    }
+
+    pub fn keep(&mut self, note: &str) -> Result<()> {
+        self.keep_checkpoint(note)
+    }
+
+    pub fn skipped(&self) -> &[String] {
+        self.unsupported_keys()
+    }
+}
+
+#[doc(hidden)]
+impl VerifierKey {
+    pub fn until(&self) -> Option<u64> {
+        self.trusted_until_size()
+    }
+}
+
+#[doc(hidden)]
+impl Erasures {
+    pub fn leaves_about(&self, seq: u64) -> impl Iterator<Item = u64> + '_ {
+        self.candidate_leaves_for(seq)
+    }
+}
+
+#[doc(hidden)]
+impl Note {
+    pub fn put(&mut self, signature: NoteSignature) -> Result<()> {
+        self.add_or_replace_signature(signature)
+    }
+}
+
+#[doc(hidden)]
+impl Period {
+    pub fn of(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
+        Self::verify(header, checkpoint)
+    }
+}
+
+#[doc(hidden)]
+impl Reader<'_> {
+    pub fn answer(
+        &self,
+        bytes: &[u8],
+        options: AnswerOptions<'_>,
+    ) -> Result<(AnswerVerdict, Assessment)> {
+        self.check_answer(bytes, options)
+    }
+
+    pub fn receipt(
+        &self,
+        bytes: &[u8],
+        options: CheckOptions<'_>,
+    ) -> Result<(Verdict, Assessment)> {
+        self.check_receipt(bytes, options)
+    }
+}
+
+#[doc(hidden)]
+impl AuditedCommitment {
+    pub fn vouches_for(&self, claim: &CompletenessClaim) -> bool {
+        self.covers_map_of(claim)
     }
 }

@@ -40,7 +40,7 @@ pub async fn stream_feed(
     let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
     // `LogBound::Open` means that no position was given. `parse_given` returns it for `None`.
     let mut start = match after {
-        LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
+        LogBound::Open => LogBound::parse_optional(request.cursor.as_deref()).map_err(to_status)?,
         after => after,
     };
     if !request.follow {

@@ -30,7 +30,7 @@ fn decode_query(request: v1::FindRequest, warnings: &QueryWarnings) -> Result<(S
     let name = request.collection.clone();
     let should_count_mismatches = request.count_left_out;
     let query = wire::decode_query(request)?;
-    Ok((name, if should_count_mismatches { query.tallying(warnings) } else { query }))
+    Ok((name, if should_count_mismatches { query.with_warnings(warnings) } else { query }))
 }
 
 pub async fn insert(grpc_request: GrpcRequest<v1::InsertRequest>) -> GrpcResult<v1::Record> {
@@ -125,7 +125,7 @@ pub fn read_record(
     let encoded_warnings =
         if warnings.is_empty() { Vec::new() } else { wire::encode_warnings(&warnings.into()) };
     // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
-    let found = collection.get_given(&request.key, request.revision, as_of)?;
+    let found = collection.get_revision_or_as_of(&request.key, request.revision, as_of)?;
     if let Some(record) = found.as_ref().filter(|_| encoding == DocumentEncoding::Json) {
         // The conversion to JSON cannot be interrupted, so the supervisor of the call learns its size first.
         supervision::begin_json_conversion(record.document.len_bytes())?;
@@ -220,7 +220,7 @@ fn find_non_blocking(
     let found = app.try_read_inline(&request.collection, |app| {
         let (name, query) = decode_query(request.clone(), &warnings)?;
         // `find_as` takes a complete query instead of a filter.
-        app.db.collection(&name).find_as(query).all()
+        app.db.collection(&name).find_by_query(query).all()
     });
     let records = found?.ok()?.into_iter().map(|record| encoding.encode_record(record)).collect();
     let left_out = wire::encode_warnings(&warnings);
@@ -247,7 +247,7 @@ pub async fn find(
             Some(id) => {
                 let open_transaction = app.transactions.acquire(id)?;
                 RecordListing::from_transaction(
-                    open_transaction.collection(&name).find_as(query).iter()?,
+                    open_transaction.collection(&name).find_by_query(query).iter()?,
                     &open_transaction,
                 )
             }
@@ -270,7 +270,7 @@ pub async fn find_page(grpc_request: GrpcRequest<v1::FindPageRequest>) -> GrpcRe
         let warnings = QueryWarnings::default();
         let (name, query) = decode_query(wire::required_field(request.query, "query")?, &warnings)?;
         let has_offset = query.skip > 0;
-        let find = app.db.collection(&name).find_as(query.page_bytes(PAGE_BYTES_MAX));
+        let find = app.db.collection(&name).find_by_query(query.page_bytes(PAGE_BYTES_MAX));
         let mut limit = request.limit;
         loop {
             let page = find.page(limit, request.cursor.as_deref())?;
@@ -297,7 +297,7 @@ pub async fn explain(grpc_request: GrpcRequest<v1::FindRequest>) -> GrpcResult<v
     let GrpcRequest { app, request, .. } = grpc_request.with_memory_for_decoding().await?;
     run_call(&app, move |app| {
         let (name, query) = decode_query(request, &QueryWarnings::default())?;
-        app.db.collection(&name).find_as(query).explain().map(|plan| wire::encode_json(&plan))
+        app.db.collection(&name).find_by_query(query).explain().map(|plan| wire::encode_json(&plan))
     })
     .await
 }
@@ -313,11 +313,11 @@ pub async fn count(grpc_request: GrpcRequest<v1::CountRequest>) -> GrpcResult<v1
         let query = FindQuery::new(wire::decode_filter(request.filter)?)?.as_of(as_of);
         let query = query.all_revisions(request.all_revisions);
         let warnings = QueryWarnings::default();
-        let query = if request.count_left_out { query.tallying(&warnings) } else { query };
+        let query = if request.count_left_out { query.with_warnings(&warnings) } else { query };
         let count = match &request.transaction {
-            Some(id) => app.transactions.acquire(id)?.collection(name).find_as(query).count(),
+            Some(id) => app.transactions.acquire(id)?.collection(name).find_by_query(query).count(),
             None if is_unfiltered => app.db.collection(name).count(),
-            None => app.db.collection(name).find_as(query).count(),
+            None => app.db.collection(name).find_by_query(query).count(),
         }?;
         Ok(v1::CountResponse { count, left_out: wire::encode_warnings(&warnings) })
     })

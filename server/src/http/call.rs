@@ -10,7 +10,7 @@ use axum::http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE}
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::remote::status::error_from_grpc_status;
-use blockdb::document::mistake::explain;
+use blockdb::document::mistake::explain_json_error;
 use blockdb::hosting::collections::Filter;
 use blockdb::hosting::limits::{PAGE_RECORDS_MAX, REQUEST_NAME_BYTES_MAX};
 use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
@@ -191,7 +191,7 @@ impl HttpCall {
     /// A query parameter that is a position in a log.
     pub fn position_param(&self, name: &str) -> Result<LogBound> {
         // `parse_given` returns no bound if the parameter is missing.
-        LogBound::parse_given(self.query_param(name).as_deref())
+        LogBound::parse_optional(self.query_param(name).as_deref())
     }
 
     /// The position whose state the client wants to read. Without the parameters `as_of` and `as_of_seq` it is
@@ -205,7 +205,7 @@ impl HttpCall {
     pub fn filter_param(&self, name: &str) -> Result<Option<Object>> {
         let read = |text: String| Document::from_json(&text)?.try_to_object();
         // `within` puts the name in front of the message of the error.
-        self.query_param(name).map(read).transpose().map_err(|error| error.within(name))
+        self.query_param(name).map(read).transpose().map_err(|error| error.with_context(name))
     }
 
     /// The page size that the client asks for, or the default.
@@ -441,7 +441,10 @@ pub fn page_limit(requested: Option<u64>) -> Result<u64> {
 /// Parses a JSON text of a client.
 pub fn parse_json_body<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
     serde_json::from_str(text).map_err(|error| {
-        Error::invalid(format!("invalid JSON body: {}", explain(text.as_bytes(), &error)))
+        Error::invalid(format!(
+            "invalid JSON body: {}",
+            explain_json_error(text.as_bytes(), &error)
+        ))
     })
 }
 

@@ -89,7 +89,7 @@ impl LocalClientServer for LocalServerFactory {
         spawn_on(runtime.handle(), monitor::roll_back_abandoned_transactions(server.clone()));
         let shutdown_timeout = match owner_kind {
             ProcessKind::Command => COMMAND_SHUTDOWN_TIMEOUT,
-            ProcessKind::Program | ProcessKind::Server { .. } => SHUTDOWN_TIMEOUT,
+            ProcessKind::LibraryUser | ProcessKind::Server { .. } => SHUTDOWN_TIMEOUT,
         };
         let runtime = Some(runtime);
         let connections = Some(connections);

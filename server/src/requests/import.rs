@@ -111,7 +111,7 @@ impl<D: ImportDecoder> ImportItems<D> {
             Code::TooLarge => self.too_large_count += 1,
             // The item may be valid, so the import must not skip it. For example, the server is stopping.
             // `Error::again` clones an error.
-            _ => self.fatal_error = Some(error.again()),
+            _ => self.fatal_error = Some(error.duplicate()),
         }
         if self.decode_errors.len() < DECODE_ERRORS_MAX {
             self.decode_errors.push(DecodeError { index: self.item_count, error });
@@ -129,7 +129,8 @@ impl<D: ImportDecoder> ImportItems<D> {
     fn substitute_errors_in_result(self, mut result: BulkResult) -> Result<BulkResult> {
         if let Some(failure) = self.fatal_error {
             // `ending_bulk` adds to the error how far the import has come.
-            return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
+            return Err(failure
+                .with_bulk_stop_and_remark(BulkStop { item: None, inserted: result.inserted }));
         }
         for rejected in &mut result.errors {
             if let Some(error) = self.decode_error_at(rejected.index) {
@@ -146,8 +147,9 @@ impl<D: ImportDecoder> ImportItems<D> {
     }
 
     fn substitute_decode_error(self, error: Error) -> Error {
-        let original_error_at =
-            |stop: BulkStop| Some(self.decode_error_at(stop.item?)?.again().ending_bulk(stop));
+        let original_error_at = |stop: BulkStop| {
+            Some(self.decode_error_at(stop.item?)?.duplicate().with_bulk_stop_and_remark(stop))
+        };
         error.bulk_stop().and_then(original_error_at).unwrap_or(error)
     }
 }

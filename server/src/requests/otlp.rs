@@ -133,7 +133,7 @@ fn adapt_exporter_error(error: Error) -> Error {
         }
         // The response of another node has the advice already.
         // `shows` tells whether the detail of the error contains this text.
-        Code::Unauthenticated if !error.shows(TOKEN_ADVICE) => error.note(TOKEN_ADVICE),
+        Code::Unauthenticated if !error.detail_contains(TOKEN_ADVICE) => error.note(TOKEN_ADVICE),
         _ => error,
     }
 }

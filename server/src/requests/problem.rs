@@ -63,7 +63,10 @@ impl HttpProblem {
     pub fn with_bulk_stop(self, stop: Option<BulkStop>) -> Self {
         let Some(stop) = stop else { return self };
         // `ending_bulk` adds the progress to the error, and to its text.
-        HttpProblem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
+        HttpProblem {
+            error: self.error.with_bulk_stop_and_remark(BulkStop { item: None, ..stop }),
+            ..self
+        }
     }
 
     /// The problem document.
@@ -140,7 +143,7 @@ impl IntoResponse for HttpProblem {
         let mut response = (self.status, [(CONTENT_TYPE, content_type)], body).into_response();
         if self.error.code() == Code::NotLeader {
             // `Error::again` clones an error.
-            response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
+            response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.duplicate())));
         }
         mark_full_tenant(&self.error, response.headers_mut());
         if self.error.retryable() {

@@ -12,7 +12,9 @@ use crate::config::read_file;
 pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
     let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
     // `within` puts the purpose before the text of the error.
-    Ok(blockdb::hosting::text::decode_text(&bytes).map_err(|error| error.within(purpose))?.into())
+    Ok(blockdb::hosting::text::decode_text(&bytes)
+        .map_err(|error| error.with_context(purpose))?
+        .into())
 }
 
 /// Who may read the file `path`. Only certificates and verifier keys are public.

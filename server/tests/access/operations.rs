@@ -119,7 +119,7 @@ fn cosigned_checkpoint(server: &TestServer) -> (String, VerifierKey) {
     let key = WitnessKey::from_seed("w1.example", &[1; 32]).unwrap();
     let mut note = Note::parse(&server.db.collection("events").checkpoint().unwrap()).unwrap();
     let [cosignature, _] = key.cosign(note.text(), 1_767_225_600).unwrap();
-    note.put(cosignature).unwrap();
+    note.add_or_replace_signature(cosignature).unwrap();
     let [verifier, _] = key.verifiers();
     (note.to_string(), verifier)
 }

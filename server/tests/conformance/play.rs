@@ -94,7 +94,7 @@ impl<'a> ScenarioRunner<'a> {
                 }
                 (Some(Variable::Transaction(transaction)), _) => match operation {
                     // `commit_now` commits without consuming the handle.
-                    "commit" => CommandOutput::from_serializable(&transaction.commit_now()?),
+                    "commit" => CommandOutput::from_serializable(&transaction.commit_by_ref()?),
                     "rollback" => {
                         transaction.rollback();
                         Ok(CommandOutput::Nothing)
@@ -311,7 +311,12 @@ impl<'a> ScenarioRunner<'a> {
                 let key = args.take_required_string("key");
                 let revision = args.take_u64("revision");
                 // `get_given` reads the revision or the moment that is given, or else the newest revision.
-                record_or_null(collection.get_given(&key, revision, args.take_as_of())?).into()
+                record_or_null(collection.get_revision_or_as_of(
+                    &key,
+                    revision,
+                    args.take_as_of(),
+                )?)
+                .into()
             }
             "get_many" => {
                 let keys = args.take_strings("keys");

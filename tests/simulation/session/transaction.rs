@@ -42,7 +42,7 @@ impl SimSession {
                         (Ok(()), 0)
                     }
                     // `commit_now` is `commit` for a borrowed transaction.
-                    false => match tx.commit_now() {
+                    false => match tx.commit_by_ref() {
                         Ok(info) => (Ok(()), self.acknowledge_commit(&plan, writes, &info)?),
                         Err(error) => (Err(error), 0),
                     },

@@ -119,7 +119,7 @@ impl SimCluster {
             let shard = &db.database().shard;
             // `rotate` starts a new memtable, so that the old one is flushed.
             let result = db
-                .rotate("letters")
+                .rotate_memtable("letters")
                 .and_then(|()| shard.run_background())
                 .and_then(|()| shard.make_restart_point());
             match result {

@@ -152,7 +152,7 @@ fn bootstrap_disks() -> Result<BTreeMap<NodeId, SimDisk>> {
 /// The options of a node with this disk and clock.
 fn options(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), seed);
-    Options::new().tuning(small_segment_tuning()).host(host).of_group(GROUP)
+    Options::new().tuning(small_segment_tuning()).host(host).group_number(GROUP)
 }
 
 /// Log segments of one page, so that segments are dropped often.

@@ -154,7 +154,7 @@ impl Fixture {
             return Ok(());
         }
         // `commit_now` is `commit` for a borrowed transaction.
-        match tx.commit_now() {
+        match tx.commit_by_ref() {
             Ok(commit) => {
                 let revisions = commit.records.iter().map(|record| record.revision);
                 let revisions: Vec<u64> = revisions.take(client.register_write_count).collect();

@@ -93,7 +93,7 @@ impl ScriptedTxn {
 
     fn commit(&mut self) -> CallOutcome {
         // `commit_now` is `commit` for a borrowed transaction.
-        self.call(|tx| tx.commit_now().map(|_| vec![]))
+        self.call(|tx| tx.commit_by_ref().map(|_| vec![]))
     }
 
     fn rollback(&mut self) {

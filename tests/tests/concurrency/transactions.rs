@@ -55,7 +55,7 @@ impl Fixture {
         let lock_stats = self.db.database().locks.stats();
         assert_eq!(lock_stats, Default::default(), "everything was freed");
         // `settle` waits until all writes are sealed and no background work is left.
-        self.db.settle().expect("it settles");
+        self.db.wait_until_idle().expect("it settles");
         let report = self.db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
         assert!(report.is_clean(), "{:?}", report.faults);
         self.db.close().expect("it closes");
@@ -442,7 +442,7 @@ fn threads_that_serve_transactions_of_others_wait_for_them() {
         scope.spawn(|| {
             fixture.wait_for_a_waiter();
             // `commit_now` is `commit` for a borrowed transaction.
-            tx.commit_now().expect("committed");
+            tx.commit_by_ref().expect("committed");
         });
         assert_eq!(fixture.notes.put("n", doc! { "n": 2 }, None).expect("in its turn").revision, 3);
     });

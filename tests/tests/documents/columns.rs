@@ -25,7 +25,7 @@ fn create_filled_database(disk: &SimDisk) -> (Db, Collection) {
     };
     events.insert_many((0..600).map(event)).expect("inserted");
     // `settle` waits for all background work.
-    db.settle().expect("the columns are made");
+    db.wait_until_idle().expect("the columns are made");
     (db, events)
 }
 

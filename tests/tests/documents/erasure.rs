@@ -61,9 +61,9 @@ fn create_filled_database(machine: &SimMachine, seed: u64) -> blockdb::Result<Db
         letters.put(&format!("l{}", number % LETTER_KEY_COUNT), document, None)?;
         if number == RECORDS_PER_COLLECTION / 2 {
             // Starts new memtables, and waits until the background work has flushed the old ones.
-            db.rotate("orders")?;
-            db.rotate("letters")?;
-            db.settle()?;
+            db.rotate_memtable("orders")?;
+            db.rotate_memtable("letters")?;
+            db.wait_until_idle()?;
         }
     }
     db.backup(BACKUP_DIR)?;

@@ -153,7 +153,7 @@ fn indexes_created_while_an_import_runs_hold_all_of_it() {
         assert_eq!(result.inserted, documents.len() as u64);
     });
     // Waits until no background work is left, which includes the index builds.
-    db.settle().expect("all of it is built");
+    db.wait_until_idle().expect("all of it is built");
     assert!(collection.indexes().expect("indexes").iter().all(|index| index.state == "ready"));
 
     let mut rare_value_count = 0;

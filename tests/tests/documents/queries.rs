@@ -465,7 +465,7 @@ fn queries_answer_as_sqlite_does_with_columns() {
     packages.configure(&[("columns".into(), FILTERED_FIELDS.join(",").into())]).expect("a setting");
     put_random_revisions(&packages, seed);
     // Waits until no background work is left, which includes writing the column files.
-    db.settle().expect("the columns are made");
+    db.wait_until_idle().expect("the columns are made");
     let plan =
         packages.find(doc! { "section": "none" }).and_then(|it| it.explain()).expect("a plan");
     assert_eq!(plan.plan["columns"], serde_json::json!(["section"]));

@@ -80,8 +80,8 @@ fn open_with_person(machine: &Machine, has_personal_keys: bool) -> blockdb::Resu
     users.put("bob", doc! { "name": "bob" }, None)?;
     users.put("ada", doc! { "name": ERASED_MARKER, "age": 36 }, None)?;
     // Freezes the memtable, and waits until it is flushed and no background work is left.
-    db.rotate("users")?;
-    db.settle()?;
+    db.rotate_memtable("users")?;
+    db.wait_until_idle()?;
     Ok(db)
 }
 
@@ -142,7 +142,7 @@ fn erasing_one_record_rewrites_a_small_part_of_ledger_and_tables() {
             .insert_many(keys.iter().map(|key| (key.clone(), doc! { "name": random_text() })))
             .unwrap();
     }
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     for key in keys.iter().step_by(5_000) {
         let before = machine.files("/db/collections");
         assert!(users.erase(&[key.as_str()], &erase_options(false)).unwrap().is_removed);

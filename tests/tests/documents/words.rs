@@ -69,8 +69,8 @@ fn the_index_is_small_and_a_search_reads_only_its_results() {
     };
     events.insert_many((0..count).map(&mut make_record).collect::<Vec<_>>()).unwrap();
     // Freezes the memtable, and waits until it is flushed and no background work is left.
-    db.rotate("events").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("events").unwrap();
+    db.wait_until_idle().unwrap();
     let index = events.indexes().unwrap().remove(0);
     println!("{count} records, {} entries, {} bytes", index.entries, index.bytes);
     assert!((10 * count..=40 * count).contains(&index.bytes), "{} bytes", index.bytes);
@@ -111,9 +111,9 @@ fn an_erased_word_is_in_no_file() {
     let secret = event(&format!("paid by {}", WORD.to_uppercase()));
     for (key, document) in [("ada", &secret), ("bob", &event("paid")), ("ada", &secret)] {
         events.put(key, document.clone(), None).unwrap();
-        db.rotate("events").unwrap();
+        db.rotate_memtable("events").unwrap();
     }
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events.put("ada", secret, None).unwrap();
     assert!(files_with_word().iter().any(|file| file.extension().is_some_and(|it| it == "idx")));
 
@@ -124,8 +124,8 @@ fn an_erased_word_is_in_no_file() {
     assert_eq!(files_with_word(), [""; 0].map(Path::new));
     assert_eq!(matching_keys(&events, "paid"), ["bob"]);
     assert_eq!(events.find(words_filter(WORD)).unwrap().all_revisions(true).count().unwrap(), 0);
-    db.rotate("events").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("events").unwrap();
+    db.wait_until_idle().unwrap();
     assert_verified(&db);
     db.close().unwrap();
     assert_eq!(files_with_word(), [""; 0].map(Path::new));
@@ -140,8 +140,8 @@ fn an_encrypted_index_survives_a_kill_a_repair_and_a_restore() {
     let others = (0..100).map(|i| (format!("o{i}"), event("nothing special")));
     events.insert_many(others.collect::<Vec<_>>()).unwrap();
     events.insert(("a", event("Überweisung abgelehnt"))).unwrap();
-    db.rotate("events").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("events").unwrap();
+    db.wait_until_idle().unwrap();
     events.insert(("b", event("zweite UBERWEISUNG"))).unwrap();
     db.backup("/backup").unwrap();
     let has_word = |bytes: Vec<u8>| bytes.windows(10).any(|part| part == b"berweisung");
@@ -150,7 +150,7 @@ fn an_encrypted_index_survives_a_kill_a_repair_and_a_restore() {
     let disk = disk.process_crash_image();
     let check = |folder: &str, run| {
         let db = encrypted_options(&disk, run).open(folder).unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(matching_keys(&db.collection("events"), "überweis*"), ["a", "b"], "run {run}");
         assert_verified(&db);
         db.close().unwrap();

@@ -213,7 +213,7 @@ fn run_history(seed: u64, variant: u64) -> u64 {
                 );
             }
             // `settle` waits for all background work.
-            2 => db.settle().unwrap(),
+            2 => db.wait_until_idle().unwrap(),
             3 => {
                 db.close().unwrap();
                 machine = machine.with_disk(machine.disk.process_crash_image(), step);
@@ -241,14 +241,14 @@ fn a_crash_at_every_step_leaves_right_answers_and_no_erased_value() {
     let snapshots = snapshot_each_disk_op(&machine, || {
         assert_proofs_match_queries(&db, &mut SeededRng::new(1));
         put_payments(&payments, 70..90);
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         erase(&payments, "k7", ErasedRevisions::All).unwrap();
     });
     for (crash_point, crashed) in crashed_machines(&machine, snapshots)
         .step_by(if blockdb_tests::is_debug_build() { 4 } else { 1 })
     {
         let db = crashed.open().unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         if db.collection("payments").get("k7").unwrap().is_none() {
             db.close().unwrap();
             assert_eq!(
@@ -346,7 +346,7 @@ fn a_damaged_run_is_reported_and_built_again() {
             let db = damaged_machine.open().unwrap();
             assert_proofs_match_queries(&db, &mut SeededRng::new(2));
             verify(&db, None);
-            db.settle().unwrap();
+            db.wait_until_idle().unwrap();
             assert_map_commitments_verify(&db);
             assert!(
                 db.database()
@@ -392,7 +392,7 @@ fn an_idle_collection_needs_one_map_commitment_and_few_files() {
     assert_eq!((last.records, last.covered), (first_proof.records, size));
     let info = db.collection("payments").configure(&[("provable".into(), false.into())]).unwrap();
     assert!(info.maps.is_empty() && info.indexes.iter().all(|index| !index.provable));
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert!(map_run_files(&machine).is_empty());
 }
 

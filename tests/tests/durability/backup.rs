@@ -232,7 +232,11 @@ fn a_flipped_byte_in_the_backup_is_named_and_the_rest_is_restored() {
                 Err(error) => {
                     assert_eq!(error.code(), Code::Corrupt, "{error}");
                     // `place` is the file and the byte offset of the damage.
-                    assert_eq!(error.place().map(|(path, _)| path), Some(&*path), "{error}");
+                    assert_eq!(
+                        error.file_and_offset().map(|(path, _)| path),
+                        Some(&*path),
+                        "{error}"
+                    );
                     match damaged_machine.options().create(false).open(RESTORED_DIR) {
                         Ok(db) => {
                             assert!(error.detail().contains("was restored"), "{error}");

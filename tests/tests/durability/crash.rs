@@ -166,7 +166,8 @@ fn crash_in_recovery(
     let db = machine.open().map_err(|error| format!("the first recovery: {error}"))?;
     if crash.seed.is_multiple_of(4) {
         // Waits for all background work, so that its disk operations become crash points too.
-        db.settle().map_err(|error| format!("settling after the first recovery: {error}"))?;
+        db.wait_until_idle()
+            .map_err(|error| format!("settling after the first recovery: {error}"))?;
         db.close().map_err(|error| format!("closing after the first recovery: {error}"))?;
     }
     recorder.record_crash_point(&machine.disk, None);

@@ -165,7 +165,7 @@ fn live_through_full_disk(seed: u64, false_free_bytes: Option<u64>) {
     people.create_index("by_name", &["name"], IndexOptions::default()).unwrap();
     people.insert(("ada", doc! { "name": SECRET_TEXT })).unwrap();
     people.insert(("bob", doc! { "name": "Bob" })).unwrap();
-    server.db.rotate("people").unwrap();
+    server.db.rotate_memtable("people").unwrap();
     let expiring = CollectionOptions::new().set("retain_max_days", 1);
     server.db.create_collection("visits", expiring).unwrap().insert(doc! { "n": 1 }).unwrap();
 
@@ -275,7 +275,7 @@ fn a_volume_that_is_smaller_than_the_reserve_and_hides_its_size_stays_writable()
 #[test]
 fn only_a_server_creates_a_reserve_and_a_command_purges_with_it() {
     let machine = SimMachine::new(small_volume_tuning(), Durability::Sync, 1);
-    for process_kind in [ProcessKind::Program, ProcessKind::Command] {
+    for process_kind in [ProcessKind::LibraryUser, ProcessKind::Command] {
         machine.options().process_kind(process_kind).open(DB_DIR).unwrap().close().unwrap();
         assert!(!machine.disk.files().contains(&RESERVE_PATH.into()));
     }

@@ -54,8 +54,8 @@ fn write_golden_db(folder: &Path, is_closed: bool) {
     // Leaf frames contain the commitments to long documents.
     events.insert(("long", doc! { "long": "long text ".repeat(300) })).expect("it is inserted");
     // Freezes the memtable, and waits until it is flushed and no background work is left.
-    db.rotate("events").expect("it rotates");
-    db.settle().expect("it settles");
+    db.rotate_memtable("events").expect("it rotates");
+    db.wait_until_idle().expect("it settles");
     events
         .configure(&[("description".to_owned(), Value::String("golden".to_owned()))])
         .expect("it is configured");
@@ -69,8 +69,8 @@ fn write_golden_db(folder: &Path, is_closed: bool) {
         events.create_index(name, &fields, options).expect("it is built");
     }
     events.insert(("e-90", doc! { "n": 90, "a": ["y"] })).expect("it is inserted");
-    db.rotate("events").expect("it rotates");
-    db.settle().expect("it settles");
+    db.rotate_memtable("events").expect("it rotates");
+    db.wait_until_idle().expect("it settles");
     for (name, purge) in [("dropped", false), ("purged", true)] {
         let doomed = db.create_collection(name, CollectionOptions::new()).expect("it is made");
         doomed.insert(("d", doc! { "n": 1 })).expect("it is inserted");

@@ -69,7 +69,7 @@ impl Workload {
 
     fn flush(&self) -> Result<()> {
         // Freezes the memtable, which the background work then flushes.
-        self.db.rotate("things")?;
+        self.db.rotate_memtable("things")?;
         self.db.run_background()
     }
 }
@@ -402,7 +402,7 @@ fn indexes_asked_for_at_once_are_each_built_once() {
         things.create_index(name, &fields, unique.clone()).expect("asked for");
     }
     // Waits until no background work is left, which includes the index builds.
-    db.settle().expect("all is built");
+    db.wait_until_idle().expect("all is built");
     for index in things.indexes().expect("indexes") {
         assert_eq!((&index.state[..], index.entries), ("ready", total as u64), "{index:?}");
     }

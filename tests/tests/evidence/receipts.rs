@@ -67,8 +67,8 @@ fn a_receipt_holds_after_compaction_reopening_rotation_and_without_the_database(
     for round in 0..3 {
         records.put("k3", doc! { "n": 100 + round }, None).expect("revisions are on");
         // Switches to a new memtable, and waits until the old one is flushed and no background work is left.
-        db.rotate("c").expect("rotates");
-        db.settle().expect("settles");
+        db.rotate_memtable("c").expect("rotates");
+        db.wait_until_idle().expect("settles");
     }
     db.rotate_key().expect("rotates");
     db.close().expect("closes");
@@ -369,8 +369,10 @@ fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_s
         db.database().keys().origin(&db.database().shard.snapshot().by_name("c").unwrap().clone());
     let origin = origin.expect("it has keys");
     // `logs` returns the keys that may sign for the origin, `until` the last size for which one is trusted.
-    let revoked_after_size =
-        keys_after_revocation.logs(&origin).into_iter().find_map(|key| key.until());
+    let revoked_after_size = keys_after_revocation
+        .log_keys_for(&origin)
+        .into_iter()
+        .find_map(|key| key.trusted_until_size());
     assert_eq!(revoked_after_size, Some(size));
     assert_eq!(db.revoke_key("00000000").unwrap_err().code(), Code::NotFound);
     db.close().expect("closes");

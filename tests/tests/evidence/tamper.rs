@@ -60,7 +60,7 @@ fn fixture() -> (SimDisk, Records) {
             .unwrap();
         if number % 8 == 7 {
             // Switches to a new memtable, so that the old one is flushed to a table.
-            db.rotate("events").unwrap();
+            db.rotate_memtable("events").unwrap();
             db.run_background().unwrap();
         }
     }

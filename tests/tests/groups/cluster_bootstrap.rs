@@ -82,7 +82,12 @@ fn register_groups(world: &SimCluster) -> Result<()> {
     for &number in &GROUPS[1..] {
         let replicas = replica_nodes_of_group(number).to_vec();
         // `wanted` is the replication factor, and `is_founded` says that the group has had its first leader.
-        let group = GroupRecord { wanted: 2, replicas, is_founded: true, ..GroupRecord::default() };
+        let group = GroupRecord {
+            replication_factor: 2,
+            replicas,
+            is_bootstrapped: true,
+            ..GroupRecord::default()
+        };
         DirectoryRecord::Group(number, group)
             .commit(&AdminOp::begin(group_zero_leader.shard())?)?;
     }

@@ -141,7 +141,7 @@ fn check_partial_backups(
     let source = world.leader(2).unwrap().shard().snapshot();
     let arriving = &source.by_name("c").unwrap().descriptor;
     // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
-    let token = MoveToken { id: arriving.id, stamp: 100 };
+    let token = MoveToken { id: arriving.id, fencing_token: 100 };
     MoveTarget(world.leader(0).unwrap().shard()).prepare(token, arriving).unwrap();
     let leader = world.group_log(2).leader.take().unwrap();
     world.replica(leader, 2).unwrap().shard().end_leader_epoch();

@@ -14,7 +14,7 @@ use crate::world::SimCluster;
 fn move_directly(source: &Shard, target: &Shard) -> Result<()> {
     let id = source.snapshot().by_name(MOVING_COLLECTION)?.descriptor.id;
     // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
-    let token = MoveToken { id, stamp: 10 };
+    let token = MoveToken { id, fencing_token: 10 };
     // `MoveSource` and `MoveTarget` run the steps of a move in the group that gives or receives the collection.
     let descriptor = MoveSource(source).descriptor(id)?;
     MoveTarget(target).prepare(token, &descriptor)?;

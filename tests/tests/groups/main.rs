@@ -363,7 +363,7 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
         let source = MoveSource(source.shard());
         let target = MoveTarget(target.shard());
         // `stamp` is a fencing token: a group refuses the steps of a move with a lower one than it knows.
-        let token = |stamp| MoveToken { id, stamp };
+        let token = |stamp| MoveToken { id, fencing_token: stamp };
         let descriptor = source.descriptor(id).unwrap();
         target.prepare(token(10), &descriptor).unwrap();
         let handoff = source.stop_writes(token(11), &descriptor).unwrap();
@@ -390,9 +390,11 @@ fn a_group_sends_a_repeated_request_on_while_its_collection_leaves() {
         let id =
             source.shard().snapshot().by_name(MOVING_COLLECTION).map_err(error_text)?.descriptor.id;
         let source = MoveSource(source.shard());
-        source.stop_writes(MoveToken { id, stamp: 11 }, &source.descriptor(id).unwrap()).unwrap();
+        source
+            .stop_writes(MoveToken { id, fencing_token: 11 }, &source.descriptor(id).unwrap())
+            .unwrap();
         assert_eq!(insert().unwrap_err().code(), Code::NotLeader);
-        source.resume(MoveToken { id, stamp: 12 }).unwrap();
+        source.resume(MoveToken { id, fencing_token: 12 }).unwrap();
         assert_eq!(insert().unwrap(), first);
         Ok(())
     });
@@ -406,7 +408,7 @@ fn a_node_that_gets_a_replica_again_uses_another_id() {
     let first = group.replica_on(1).unwrap();
     group.remove_replica(1);
     // `leaving` has the replicas whose removal is not complete yet.
-    group.leaving.clear();
+    group.leaving_replicas.clear();
     group.add_replica(1);
     assert!(group.has_removed(first) && group.replica_on(1) != Some(first));
 }

@@ -35,13 +35,14 @@ impl SimCluster {
             .clone();
         let descriptor = MoveSource(source.shard()).descriptor(placement.id).map_err(error_text)?;
         // `stamp` is the fencing token of the directory's record.
-        let token = MoveToken { id: placement.id, stamp: placement.stamp };
+        let token = MoveToken { id: placement.id, fencing_token: placement.fencing_token };
         MoveTarget(target.shard()).prepare(token, &descriptor).map_err(error_text)?;
         self.lose_majority(2);
         self.start_mover_tasks();
         self.run_admin_command(|router| router.cancel_move(MOVING_COLLECTION))?;
         assert_eq!(
-            self.await_placement(MOVING_COLLECTION, |placement| placement.moving.is_none()).group,
+            self.await_placement(MOVING_COLLECTION, |placement| placement.active_move.is_none())
+                .group,
             1
         );
         assert!(MoveTarget(target.shard()).view_if_moving_in(placement.id).is_some());

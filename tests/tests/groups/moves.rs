@@ -88,7 +88,7 @@ impl SimCluster {
     pub fn await_move_cleanup(&self) -> CheckResult {
         let directory = self.run_admin_command(|router| router.newest_directory())?;
         let await_move_end =
-            |name: &String| self.await_placement(name, |placement| placement.moving.is_none());
+            |name: &String| self.await_placement(name, |placement| placement.active_move.is_none());
         let placements: Vec<Placement> = directory.placements.keys().map(await_move_end).collect();
         let find_misplaced_files = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {

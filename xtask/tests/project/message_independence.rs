@@ -27,6 +27,7 @@ const STRING_INSPECTION_CALLS: &[&str] = &[
 ];
 /// Other signs of a decision by text, and of copies that lose the reason.
 const OTHER_PATTERNS: &[&str] = &[
+    ".detail_contains(\"",
     ".shows(\"",
     "error.to_string().contains(",
     "not_checked.iter().find(",

@@ -52,7 +52,7 @@ impl BulkInsertStream {
             };
             let items = chunk_receiver.take().into_iter().flatten().flatten();
             // `insert_incoming` commits the items so far at each `BulkInput::Pause`, even if their batch is not full.
-            collection.insert_incoming(items, options, &mut on_commit)
+            collection.insert_bulk_input(items, options, &mut on_commit)
         };
         // The caller may have dropped the import.
         CallExecutor::shared().start(insert, move |result| drop(result_sender.send(result)));

@@ -59,7 +59,8 @@ pub fn execute(
             // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
             let warnings = collection.warnings_at(as_of)?;
             // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
-            let response = NativeResponse::from(collection.get_given(key, revision, as_of)?);
+            let response =
+                NativeResponse::from(collection.get_revision_or_as_of(key, revision, as_of)?);
             if warnings.is_empty() { response } else { response.with_warnings(&warnings.into()) }
         }
         "get_many" => {
@@ -110,22 +111,23 @@ pub fn execute(
         "find" => {
             let warnings_sink = QueryWarnings::default();
             // `find_as` takes a complete query. `tallying` counts the values that it cannot compare or sort.
-            let matches = collection.find_as(request.query()?).tallying(&warnings_sink).iter()?;
+            let matches =
+                collection.find_by_query(request.query()?).with_warnings(&warnings_sink).iter()?;
             page_or_cursor(matches, warnings_sink)
         }
         "page" => {
             let warnings_sink = QueryWarnings::default();
-            let query = request.query()?.tallying(&warnings_sink);
+            let query = request.query()?.with_warnings(&warnings_sink);
             let limit = request.read_number()?;
             let cursor = request.read_optional(RequestDecoder::read_text)?;
-            let page = collection.find_as(query).page(limit, cursor)?;
+            let page = collection.find_by_query(query).page(limit, cursor)?;
             let mut writer = ResponseWriter::new().optional(page.next_cursor.as_deref());
             page.records.iter().for_each(|record| writer.write_record(Some(record)));
             NativeResponse::from(writer).with_warnings(&warnings_sink)
         }
-        "explain" => {
-            ResponseWriter::new().json(&collection.find_as(request.query()?).explain()?).into()
-        }
+        "explain" => ResponseWriter::new()
+            .json(&collection.find_by_query(request.query()?).explain()?)
+            .into(),
         "count" => {
             let filter = request.read_optional(RequestDecoder::object)?.unwrap_or_default();
             let find = collection
@@ -134,13 +136,14 @@ pub fn execute(
                 .all_revisions(request.read_flag()?);
             let warnings_sink = QueryWarnings::default();
             NativeResponse::from(
-                ResponseWriter::new().number(find.tallying(&warnings_sink).count()?),
+                ResponseWriter::new().number(find.with_warnings(&warnings_sink).count()?),
             )
             .with_warnings(&warnings_sink)
         }
         "aggregate" => {
             let warnings_sink = QueryWarnings::default();
-            let groups = collection.aggregate_tallying(&request.aggregate()?, &warnings_sink)?;
+            let groups =
+                collection.aggregate_with_warnings(&request.aggregate()?, &warnings_sink)?;
             NativeResponse::from(ResponseWriter::new().documents(&groups))
                 .with_warnings(&warnings_sink)
         }

@@ -15,7 +15,7 @@ pub fn execute(
 ) -> Result<NativeResponse> {
     Ok(match operation {
         // `commit_now` is the commit for callers that only borrow the transaction.
-        "commit" => ResponseWriter::new().json(&tx.commit_now()?).into(),
+        "commit" => ResponseWriter::new().json(&tx.commit_by_ref()?).into(),
         "id" => ResponseWriter::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
@@ -39,7 +39,7 @@ pub fn execute(
             }
         }
         // `again` begins a new attempt after a conflict or a deadlock, with the age of this transaction.
-        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.again()?)),
+        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.begin_next_attempt()?)),
         _ => return Err(unknown_operation_error(operation)),
     })
 }
@@ -88,7 +88,7 @@ pub fn execute_on_collection(
         }
         "find" => {
             // `find_as` runs a query that is already parsed.
-            let records = collection.find_as(request.query()?).iter()?;
+            let records = collection.find_by_query(request.query()?).iter()?;
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "count" => match request.read_optional(RequestDecoder::object)? {

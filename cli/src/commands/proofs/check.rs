@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::hosting::system::Host;
-use blockdb::proof::assessment::{count_with_noun, relation};
+use blockdb::proof::assessment::{count_with_noun, describe_relation};
 use blockdb::proof::{
     Assessment, CheckOptions, CheckStatus, Checkpoint, CheckpointRelation, ConsistencyProof,
     LogName, Reader, Receipt, Replacement, TlogProof, VerifierKeys,
@@ -221,7 +221,7 @@ impl CheckCommand {
         output: &mut Output,
     ) -> CommandResult {
         let keys = reader.keys;
-        for skipped_key in keys.skipped() {
+        for skipped_key in keys.unsupported_keys() {
             print_note(
                 output.format(),
                 &format!("the verifier key {skipped_key} has an unknown type and was skipped"),
@@ -299,8 +299,8 @@ impl CheckCommand {
             .zip(signed_note.as_ref().ok())
             .is_some_and(|(it, note)| it.has_checkpoint_for(note));
         // `receipt` verifies the receipt against the keys and the requirements of the party that checks.
-        let assessment_result =
-            Reader { has_state, ..request.checking_party }.receipt(request.bytes, request.options);
+        let assessment_result = Reader { has_state, ..request.checking_party }
+            .check_receipt(request.bytes, request.options);
         let checked =
             assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
         // `Reason::OtherQuestion` means that the file is for another query, collection or key than required.
@@ -451,7 +451,7 @@ impl StoredCheckpoints {
     /// Whether it has a checkpoint of the log of `note`.
     fn has_checkpoint_for(&self, note: &str) -> bool {
         checkpoint::parse_note(note).is_ok_and(|presented_checkpoint| {
-            self.trust.held(&presented_checkpoint.origin).is_some()
+            self.trust.remembered_checkpoint(&presented_checkpoint.origin).is_some()
         })
     }
 
@@ -468,9 +468,11 @@ impl StoredCheckpoints {
         let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
         let mut unproven_size = None;
         // `held` returns the stored checkpoint of a log. `observe` compares a new one with it, and stores the larger.
-        let is_new_origin = self.trust.held(&origin).is_none();
-        let observed =
-            self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
+        let is_new_origin = self.trust.remembered_checkpoint(&origin).is_none();
+        let observed = self.trust.verify_and_remember(
+            &origin,
+            note,
+            |stored_size, presented_size| match proof {
                 Some(proof) if proof.held_size == stored_size => Ok(proof.path.clone()),
                 // The smaller checkpoint is one of an earlier log.
                 _ if is_new_origin
@@ -483,15 +485,16 @@ impl StoredCheckpoints {
                     unproven_size = Some(stored_size);
                     Err(Error::new(Code::Unavailable, "the file has no consistency proof"))
                 }
-            });
+            },
+        );
         match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
                     // `add_required` adds a finding that counts for the verdict. `relation` puts the comparison into words.
-                    assessment.add_required(
+                    assessment.add_requirement(
                         "history",
                         CheckStatus::Proven,
-                        relation(progress, "the stored"),
+                        describe_relation(progress, "the stored"),
                     );
                 }
                 Ok(observed.progress)
@@ -502,7 +505,7 @@ impl StoredCheckpoints {
                     "it is not compared with the stored checkpoint: it has no consistency proof between its {size} entries and the \
                      stored {stored_size}; request a new one made with `blockdb prove --since {file}`"
                 );
-                assessment.add_required("history", CheckStatus::Open, text);
+                assessment.add_requirement("history", CheckStatus::Open, text);
                 Ok(None)
             }
             (Err(error), None) if self.trust.successor(&origin).is_some() => {

@@ -91,7 +91,11 @@ impl EvidenceCommand {
                 .print_time_source(&cli.open_for_reading()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
-            filter: match self.period.time_field().or(uses_source_time.then_some(followed::TIME)) {
+            filter: match self
+                .period
+                .time_field()
+                .or(uses_source_time.then_some(followed::COMMIT_TIME_FIELD))
+            {
                 Some(field) => {
                     let collection = cli.open_for_reading()?.collection(&self.name);
                     let period = self.period.for_collection(&collection, Some(field))?;

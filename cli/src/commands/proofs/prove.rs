@@ -115,7 +115,7 @@ impl ProveCommand {
             return Ok(trusted_note_in_state_file(&text, path, &origin()?)?);
         }
         match VerifierKeys::parse(&text) {
-            Ok(keys) => Ok(keys.checkpoint_for(&origin()?).map(|stored| stored.note.clone())),
+            Ok(keys) => Ok(keys.kept_checkpoint_for(&origin()?).map(|stored| stored.note.clone())),
             Err(_) => Ok(Some(validate_checkpoint(text, path)?)),
         }
     }

@@ -139,7 +139,7 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
     let mut log_keys_by_origin = Vec::new();
     for name in names {
         // `logs` returns the keys that may sign checkpoints of this origin, with the origin as their name.
-        log_keys_by_origin.extend(keys.logs(&db.collection(&name).origin()?));
+        log_keys_by_origin.extend(keys.log_keys_for(&db.collection(&name).origin()?));
     }
     Ok(log_keys_by_origin)
 }
@@ -148,7 +148,7 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
 pub fn print_keys(output: &mut Output, keys: &[Line]) -> CommandResult {
     for key in keys {
         // `until` is the largest checkpoint size for which a revoked key is still trusted.
-        match (output.is_json(), key.until()) {
+        match (output.is_json(), key.trusted_until_size()) {
             (true, _) => output.write_object(&key_json(key))?,
             (false, None) => output.write_line(&key.to_string())?,
             (false, Some(until)) => output.write_line(&format!("{key} until {until}"))?,
@@ -167,7 +167,7 @@ fn key_json(key: &Line) -> KeyJson<'_> {
         name: key.name(),
         id: format!("{:08x}", key.id()),
         key: key.to_string(),
-        until: key.until(),
+        until: key.trusted_until_size(),
         pem: None,
     }
 }

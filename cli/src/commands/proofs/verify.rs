@@ -131,7 +131,7 @@ impl VerifyCommand {
             let is_failed = error.code() == Code::IntegrityViolation;
             // `add_required` adds a finding that counts for the verdict, and `add_notice` one that does not.
             // `CheckStatus::Open` means neither proven nor refuted.
-            report.assessment.add_required(
+            report.assessment.add_requirement(
                 "history",
                 if is_failed { CheckStatus::Failed } else { CheckStatus::Open },
                 error.detail(),
@@ -146,14 +146,14 @@ impl VerifyCommand {
             for skipped_item in
                 published_report.not_checked.iter().filter(|_| options.verifier_keys.is_some())
             {
-                report.assessment.add_notice(
+                report.assessment.add_warning(
                     "history",
                     CheckStatus::Open,
                     format!("not compared: {skipped_item}"),
                 );
             }
 
-            report.assessment.add_required(
+            report.assessment.add_requirement(
                 "history",
                 CheckStatus::Proven,
                 "the logs contain the published checkpoints that were compared",
@@ -277,7 +277,7 @@ impl VerifyCommand {
                 let mut audit = folder.audit(monitor_options, options, progress)?;
                 let report = std::mem::take(&mut audit.report);
                 // `again` clones an error.
-                let db = audit.database.as_ref().cloned().map_err(Error::again);
+                let db = audit.database.as_ref().cloned().map_err(Error::duplicate);
                 return Ok(Verification {
                     report,
                     db,

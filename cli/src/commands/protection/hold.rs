@@ -96,7 +96,7 @@ impl HoldCommand {
                         let find = db.collection(name).find(filter.clone())?;
                         let warning_sink = QueryWarnings::default();
                         // The count is only run for its warnings: `tallying` collects the values that the filter cannot compare.
-                        find.all_revisions(true).tallying(&warning_sink).count()?;
+                        find.all_revisions(true).with_warnings(&warning_sink).count()?;
                         let mut skip_warnings = warning_sink.take();
                         for warning in
                             skip_warnings.iter_mut().filter(|it| it.count > 0 || !it.is_exact)

@@ -136,7 +136,7 @@ impl AggregateCommand {
         // Run the query, and print notes about records that it may have missed.
         let warning_sink = QueryWarnings::default();
         // `aggregate_tallying` also counts the records whose values it cannot compare or add.
-        let groups = collection.aggregate_tallying(&query, &warning_sink)?;
+        let groups = collection.aggregate_with_warnings(&query, &warning_sink)?;
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);

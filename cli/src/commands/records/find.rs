@@ -78,7 +78,7 @@ impl FindCommand {
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         // `tallying` counts the values that the query cannot compare or sort.
-        let find = collection.find(filter.clone())?.tallying(&warning_sink);
+        let find = collection.find(filter.clone())?.with_warnings(&warning_sink);
         let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
@@ -147,7 +147,7 @@ impl CountCommand {
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let warning_sink = QueryWarnings::default();
         let as_of = self.moment.to_bound()?;
-        let count = find.as_of(as_of).tallying(&warning_sink).count()?;
+        let count = find.as_of(as_of).with_warnings(&warning_sink).count()?;
         match output.is_json() {
             true => output.write_object(&json!({ "count": count }))?,
             false => output.write_line(&count.to_string())?,

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
 
-use blockdb::proof::answer::followed::{GAPS_KEY, committed, is_journal_name, revision_author};
+use blockdb::proof::answer::followed::{
+    GAPS_KEY, is_journal_name, revision_author, source_commit_time,
+};
 use blockdb::{Code, Db, Error, KeyRange, LogBound, Record, Result, Timestamp};
 use clap::Args;
 
@@ -40,7 +42,7 @@ impl GetCommand {
         // `warnings_at` reports whether the captured history of a PostgreSQL table covers this moment.
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         // `get_given` reads the given revision, or the one at `as_of`, or else the newest one.
-        let found = collection.get_given(&self.key, self.revision, as_of)?;
+        let found = collection.get_revision_or_as_of(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
             (Some(record), _) => output.write_record(&record),
             // `LogBound::Open` means that no moment is given, so the present was read.
@@ -116,7 +118,7 @@ impl HistoryCommand {
                 }
                 // `committed` is the time of PostgreSQL's commit.
                 let source_time = |record: &Record| {
-                    committed(&record.document).ok().flatten().filter(|_| is_followed)
+                    source_commit_time(&record.document).ok().flatten().filter(|_| is_followed)
                 };
                 revisions
                     .retain(|record| is_in_period(source_time(record).unwrap_or(record.timestamp)));
@@ -129,7 +131,7 @@ impl HistoryCommand {
                 let collection = db.collection(name);
                 let resolve_bound = |bound| {
                     // `position_at` converts a time of PostgreSQL to the position of the last revision that a read of it sees.
-                    if is_followed { collection.position_at(bound) } else { Ok(bound) }
+                    if is_followed { collection.resolve_source_time(bound) } else { Ok(bound) }
                 };
                 let records = collection.changes(resolve_bound(after)?, resolve_bound(until)?)?;
                 // The record `GAPS_KEY` lists the gaps of the capture, and is not a row of the table.
@@ -163,9 +165,10 @@ impl HistoryCommand {
             let collection = db.collection(&info.name);
             print_warnings(output.format(), &collection.warnings_between(after, until)?);
             let mut seqs: Option<RangeInclusive<u64>> = None;
-            for record in collection
-                .changes(collection.position_at(after)?, collection.position_at(until)?)?
-            {
+            for record in collection.changes(
+                collection.resolve_source_time(after)?,
+                collection.resolve_source_time(until)?,
+            )? {
                 let record = record?;
                 seqs = Some(seqs.map_or(record.seq, |it| *it.start())..=record.seq);
                 first_stored_time = first_stored_time.map(|time| time.min(record.timestamp));
@@ -260,7 +263,7 @@ impl ScanCommand {
 
 /// A revision of a followed row with the time of PostgreSQL's commit, and with the application's user.
 fn with_source_author(record: Record) -> Result<Record> {
-    let timestamp = committed(&record.document)?.unwrap_or(record.timestamp);
+    let timestamp = source_commit_time(&record.document)?.unwrap_or(record.timestamp);
     Ok(Record { timestamp, actor: revision_author(&record.document.try_to_object()?), ..record })
 }
 

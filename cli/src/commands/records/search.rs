@@ -74,7 +74,7 @@ impl SearchCommand {
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let warning_sink = blockdb::QueryWarnings::default();
         // `tallying` counts the values that the query cannot compare or sort.
-        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&warning_sink);
+        let find = collection.find(filter.clone())?.sort("-$seq")?.with_warnings(&warning_sink);
         let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         find = self.listing.select_shown_fields(&collection, find)?;

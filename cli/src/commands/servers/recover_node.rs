@@ -178,7 +178,7 @@ fn print_log_ends(
 /// Whether the cluster id `cluster` of a status is that of the node `identity`. Nodes of earlier versions report the
 /// secret id.
 fn is_same_cluster(identity: ReplicaIdentity, cluster: &[u8]) -> bool {
-    [identity.display_id(), identity.group_id].iter().any(|cluster_id| cluster == cluster_id)
+    [identity.display_id(), identity.cluster_id].iter().any(|cluster_id| cluster == cluster_id)
 }
 
 /// Queries the peers of the node in `dir`, to learn whether its cluster, or a recovered successor of it, has a

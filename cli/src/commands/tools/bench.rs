@@ -119,7 +119,7 @@ fn measure(db: &Db, duration: Duration) -> Result<Vec<Measurement>> {
     bulk.p99_us = None;
     measurements.push(bulk);
     // Reads are measured after all writes are sealed and the background work has ended.
-    db.settle()?;
+    db.wait_until_idle()?;
     let count = next_number.load(Ordering::Relaxed);
     let reads = AtomicU64::new(0);
     measurements.push(measure_calls(

@@ -101,7 +101,7 @@ impl ScriptRun<'_> {
             match call[0] {
                 "rollback" => return None,
                 "commit" => {
-                    return match tx.commit_now() {
+                    return match tx.commit_by_ref() {
                         Ok(_) => Some((calls, true)),
                         Err(error) if matches!(error.code(), Code::Conflict | Code::Deadlock) => {
                             None

@@ -46,8 +46,9 @@ impl Defence for CheckpointAuditor {
                 return Ok(Err(Error::new(Code::IntegrityViolation, descriptions.join("; "))));
             }
             // No proof connects an accepted log with the earlier ones.
-            let is_accepted_as_other_history =
-                |note: &String| keys.separates(log_name_of(note), log_name_of(&newest));
+            let is_accepted_as_other_history = |note: &String| {
+                keys.accepts_as_separate_histories(log_name_of(note), log_name_of(&newest))
+            };
             let since = previous_checkpoint.filter(|note| !is_accepted_as_other_history(note));
             if let Some(entry) =
                 view.model.and_then(|model| model.collections[name].live_records().last())

@@ -23,7 +23,7 @@ fn cosign(shell: &Shell, names: &[&str], time_s: u64) {
         let collection = db.collection(name);
         let mut note = Note::parse(&collection.checkpoint().unwrap()).unwrap();
         let [line, _] = key.cosign(note.text(), time_s).unwrap();
-        note.put(line).unwrap();
+        note.add_or_replace_signature(line).unwrap();
         let keys = &key.verifiers()[..1];
         blockdb::api::witness::store_cosignatures(&collection, &note.to_string(), keys, 1).unwrap();
     }

@@ -23,12 +23,12 @@ impl Collection {
 
     /// Returns a page of the query.
     pub async fn page(&self, query: FindQuery, limit: u64, cursor: Option<&str>) -> Result<Page> {
-        self.find_as(query).page(limit, cursor).await
+        self.find_by_query(query).page(limit, cursor).await
     }
 
     /// Returns the plan of the query.
     pub async fn explain(&self, query: FindQuery) -> Result<Explain> {
-        self.find_as(query).explain().await
+        self.find_by_query(query).explain().await
     }
 
     /// Counts the records that match a filter.
@@ -39,7 +39,7 @@ impl Collection {
 
     /// Counts the records that match a query.
     pub async fn count_as(&self, query: FindQuery) -> Result<u64> {
-        self.find_as(query).count().await
+        self.find_by_query(query).count().await
     }
 }
 
@@ -93,7 +93,7 @@ impl Transaction {
 
     /// Reads all records of a query.
     pub async fn find(&self, collection: &str, query: FindQuery) -> Result<Vec<Record>> {
-        self.collection(collection).find_as(query).all().await
+        self.collection(collection).find_by_query(query).all().await
     }
 
     /// Counts the keys of `collection`.

@@ -388,13 +388,13 @@ impl Collection {
     }
 
     /// Creates a query from a [`FindQuery`], which can be changed further.
-    pub fn find_as(&self, query: FindQuery) -> Find {
+    pub fn find_by_query(&self, query: FindQuery) -> Find {
         Find::new(self.0.clone(), query)
     }
 
     /// Groups records, and counts in `warnings` those whose values could not be used
-    /// ([`crate::Collection::aggregate_tallying`]).
-    pub async fn aggregate_tallying(
+    /// ([`crate::Collection::aggregate_with_warnings`]).
+    pub async fn aggregate_with_warnings(
         &self,
         query: &Aggregate,
         warnings: &QueryWarnings,
@@ -402,7 +402,7 @@ impl Collection {
         let inner = self.0.clone();
         let query = query.clone();
         let warnings = warnings.clone();
-        offload_resumable(move || inner.aggregate_tallying(&query, &warnings)).await
+        offload_resumable(move || inner.aggregate_with_warnings(&query, &warnings)).await
     }
 
     /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).

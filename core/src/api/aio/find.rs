@@ -27,7 +27,7 @@ impl<F: IntoFilter> FindArgument for F {
     type Output = Result<Find>;
 
     fn find_in(self, collection: &Collection) -> Result<Find> {
-        Ok(collection.find_as(FindQuery::matching(self)?))
+        Ok(collection.find_by_query(FindQuery::matching(self)?))
     }
 }
 
@@ -35,7 +35,7 @@ impl FindArgument for FindQuery {
     type Output = Stream;
 
     fn find_in(self, collection: &Collection) -> Stream {
-        collection.find_as(self).stream()
+        collection.find_by_query(self).stream()
     }
 }
 
@@ -98,7 +98,7 @@ impl Find {
     }
 
     fn to_blocking(&self) -> api::Find {
-        self.collection.find_as(self.query.clone())
+        self.collection.find_by_query(self.query.clone())
     }
 
     async_query_methods!();
@@ -115,9 +115,9 @@ impl Find {
         self
     }
 
-    /// Counts in `warnings` the records whose values the query could not compare or sort ([`crate::Find::tallying`]).
-    pub fn tallying(mut self, warnings: &QueryWarnings) -> Self {
-        self.query = self.query.tallying(warnings);
+    /// Counts in `warnings` the records whose values the query could not compare or sort ([`crate::Find::with_warnings`]).
+    pub fn with_warnings(mut self, warnings: &QueryWarnings) -> Self {
+        self.query = self.query.with_warnings(warnings);
         self
     }
 
@@ -161,14 +161,16 @@ impl TransactionFind {
     /// Returns a stream that reads the records on demand. Read it before the transaction ends.
     pub fn stream(&self) -> Stream {
         let TransactionFind { transaction, collection_name, query } = self.clone();
-        Stream::lazy(move || transaction.collection(&collection_name).find_as(query.clone()).iter())
+        Stream::lazy(move || {
+            transaction.collection(&collection_name).find_by_query(query.clone()).iter()
+        })
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub async fn count(&self) -> Result<u64> {
         let TransactionFind { transaction, collection_name, query } = self.clone();
         offload_resumable(move || {
-            transaction.collection(&collection_name).find_as(query.clone()).count()
+            transaction.collection(&collection_name).find_by_query(query.clone()).count()
         })
         .await
     }

@@ -38,6 +38,7 @@ mod offloading;
 mod builderless_calls;
 mod collection;
 mod find;
+mod legacy_names;
 mod paged_reads;
 mod stream;
 mod transaction;
@@ -201,8 +202,8 @@ impl Db {
         revoke_key(id: by_ref str) -> ();
         /// Creates, lists and revokes tokens, roles and tenants ([`crate::Db::manage_access`]).
         manage_access(act: by_ref AccessRequest) -> AccessResult;
-        /// Waits until all writes are sealed and no background work is left ([`crate::Db::settle`]).
-        settle() -> ();
+        /// Waits until all writes are sealed and no background work is left ([`crate::Db::wait_until_idle`]).
+        wait_until_idle() -> ();
         /// Makes all writes durable, and closes the database or the connection for all handles ([`crate::Db::close`]).
         close() -> ();
     }

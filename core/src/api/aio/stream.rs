@@ -138,7 +138,7 @@ impl From<api::Watch> for Watch {
     fn from(mut watch: api::Watch) -> Self {
         let stopper = watch.stopper();
         let reader = PagedReader::new(move |_| {
-            let events = watch.page(Duration::MAX)?;
+            let events = watch.next_batch(Duration::MAX)?;
             let is_last = events.is_empty();
             Ok(StreamPage { items: events.into_iter().map(Ok).collect(), is_last })
         });

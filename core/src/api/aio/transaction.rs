@@ -58,7 +58,7 @@ impl Transaction {
 
     /// Commits all writes atomically ([`crate::Transaction::commit`]).
     pub async fn commit(self) -> Result<CommitInfo> {
-        self.commit_now().await
+        self.commit_by_ref().await
     }
 
     async_wrappers! {
@@ -66,7 +66,7 @@ impl Transaction {
         commit_once(id: by_ref RequestId) -> CommitInfo;
         /// Commits without consuming the handle.
         #[doc(hidden)]
-        commit_now() -> CommitInfo;
+        commit_by_ref() -> CommitInfo;
         /// Commits, and returns the newest record that the transaction has written under `key`.
         #[doc(hidden)]
         commit_record(collection: by_ref str, key: by_ref str) -> Record;
@@ -90,7 +90,7 @@ impl Transaction {
     where
         F: Future<Output = T>,
     {
-        let enclosing_transactions = self.0.inside();
+        let enclosing_transactions = self.0.enclosing_transactions();
         let mut function = pin!(enclosing_transactions.clone().run_within(function));
         poll_fn(|context| {
             enclosing_transactions.clone().run_within(|| function.as_mut().poll(context))
@@ -128,7 +128,7 @@ impl Transaction {
         F: Future<Output = Result<T, E>>,
     {
         let value = self.run_in_scope(|| body(self.clone())).await?;
-        self.commit_now().await?;
+        self.commit_by_ref().await?;
         Ok(value)
     }
 
@@ -224,11 +224,11 @@ impl TransactionCollection {
 
     /// Creates a query for the records that match `filter`.
     pub fn find(&self, filter: impl IntoFilter) -> Result<TransactionFind> {
-        Ok(self.find_as(FindQuery::matching(filter)?))
+        Ok(self.find_by_query(FindQuery::matching(filter)?))
     }
 
     /// [`TransactionCollection::find`] with an existing query.
-    pub fn find_as(&self, query: FindQuery) -> TransactionFind {
+    pub fn find_by_query(&self, query: FindQuery) -> TransactionFind {
         let TransactionCollection { transaction, collection_name } = self.clone();
         TransactionFind { transaction, collection_name, query }
     }

@@ -167,12 +167,12 @@ fn feeds_wait_without_threads() {
     let feeds: Vec<_> = (0..300)
         .map(|_| {
             let mut watch = fixture.notes.watch(None).unwrap();
-            fixture.start(move || watch.page(Duration::MAX))
+            fixture.start(move || watch.next_batch(Duration::MAX))
         })
         .collect();
     let (_, timed_out_result) = {
         let mut watch = fixture.notes.watch(None).unwrap();
-        fixture.start(move || watch.page(Duration::from_millis(20)))
+        fixture.start(move || watch.next_batch(Duration::from_millis(20)))
     };
     assert!(timed_out_result.recv_timeout(wait::TIMEOUT).unwrap().unwrap().is_empty());
     assert!(fixture.thread_count() < 2 * CORE_THREADS, "{}", fixture.thread_count());

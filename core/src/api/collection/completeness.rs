@@ -196,7 +196,7 @@ impl VerifiedRecords {
             let head = decoder.read_header()?;
             let origin = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?.origin;
             let trusted_size = trust
-                .held(&origin)
+                .remembered_checkpoint(&origin)
                 .map_or(0, |trusted_checkpoint| trusted_checkpoint.checkpoint().size);
             let verified_checkpoint =
                 suspension::run_blocking(|| collection.verify_checkpoint(&head.checkpoint))?

@@ -7,7 +7,7 @@ use crate::api::position::{LogBound, LogPosition};
 use crate::document::Object;
 use crate::error::{Code, Result};
 use crate::host::suspension::run_blocking;
-use crate::proof::answer::followed::GAPS;
+use crate::proof::answer::followed::GAPS_FIELD;
 use crate::query::Warning;
 
 fn time_us(bound: LogBound) -> Option<i64> {
@@ -56,7 +56,7 @@ impl Collection {
                 );
                 let is_followed = self.describe()?.settings.is_followed();
                 Ok(Vec::from_iter(
-                    is_followed.then(|| Warning::new("unknown_coverage", GAPS, message)),
+                    is_followed.then(|| Warning::new("unknown_coverage", GAPS_FIELD, message)),
                 ))
             }
             warnings => warnings,
@@ -83,7 +83,7 @@ impl Collection {
 
     /// Replaces a time by the position of the last revision that a read of this time sees. It can have been stored much later.
     #[doc(hidden)]
-    pub fn position_at(&self, bound: LogBound) -> Result<LogBound> {
+    pub fn resolve_source_time(&self, bound: LogBound) -> Result<LogBound> {
         if time_us(bound).is_none() {
             return Ok(bound);
         }

@@ -141,14 +141,14 @@ impl Collection {
         I::Item: IntoItem,
     {
         let mut items = ItemConverter::new(items.into_iter());
-        let result = self.insert_incoming(&mut items, options, on_commit)?;
+        let result = self.insert_bulk_input(&mut items, options, on_commit)?;
         items.finish(result)
     }
 
     /// [`Collection::insert_many_with`] for servers and bindings, whose items can come slowly. When `items` returns
     /// [`BulkInput::Pause`], the items before are committed and reported, although their batch is not full.
     #[doc(hidden)]
-    pub fn insert_incoming(
+    pub fn insert_bulk_input(
         &self,
         mut items: impl Iterator<Item = BulkInput>,
         options: InsertMany,
@@ -157,7 +157,7 @@ impl Collection {
         self.engine.insert_many(&self.name, &mut items, options, on_commit)
     }
 
-    /// [`Collection::insert_incoming`] with the options that only servers set.
+    /// [`Collection::insert_bulk_input`] with the options that only servers set.
     #[doc(hidden)]
     pub fn insert_by_rules(
         &self,
@@ -196,7 +196,7 @@ impl Collection {
 
     /// [`Collection::get`], [`Collection::get_revision`] or [`Collection::get_as_of`], for other interfaces.
     #[doc(hidden)]
-    pub fn get_given(
+    pub fn get_revision_or_as_of(
         &self,
         key: &str,
         revision: Option<u64>,
@@ -250,7 +250,7 @@ impl Collection {
     }
 
     /// [`Collection::find`] with an existing query.
-    pub fn find_as(&self, query: FindQuery) -> Find {
+    pub fn find_by_query(&self, query: FindQuery) -> Find {
         Find { engine: self.engine.clone(), collection_name: self.name.clone(), query }
     }
 
@@ -263,11 +263,11 @@ impl Collection {
     /// values. All records are read in one snapshot. Errors: `invalid_argument` if a sum does not fit into 64 bits or has a
     /// value that is not a number; `too_large` if there are too many groups. [`Aggregate`] has an example.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        self.aggregate_tallying(query, &crate::QueryWarnings::default())
+        self.aggregate_with_warnings(query, &crate::QueryWarnings::default())
     }
 
     /// Like [`Collection::aggregate`]. `tally` receives the number of records whose values could not be compared or added.
-    pub fn aggregate_tallying(
+    pub fn aggregate_with_warnings(
         &self,
         query: &Aggregate,
         tally: &crate::QueryWarnings,

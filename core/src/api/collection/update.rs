@@ -153,7 +153,7 @@ pub(in crate::api) fn key_not_found_error(collection: &str, key: &str) -> Error 
 struct StagedRecord(Record);
 
 impl Transaction {
-    /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
+    /// [`Transaction::commit_by_ref`]. Returns the newest record that the transaction has written under `key`.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
         // A suspended call keeps values for its next run with `keep_until_resumed`, and gets them back with `take_kept_value`.
@@ -166,7 +166,7 @@ impl Transaction {
                     .ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
             }
         };
-        let commit_info = self.commit_now().inspect_err(|_| {
+        let commit_info = self.commit_by_ref().inspect_err(|_| {
             suspension::run_suspendable(|| {
                 if suspension::is_suspended() {
                     suspension::keep_until_resumed(StagedRecord(staged.clone()));

@@ -52,7 +52,7 @@ impl Collection {
 
     /// Signs the log as [`Collection::checkpoint`] does, and verifies the checkpoint with the keys in this
     /// client's configuration. The log must continue the largest checkpoint that was verified before, which the
-    /// state file remembers. Errors are those of [`Trust::observe`](crate::Trust::observe) and
+    /// state file remembers. Errors are those of [`Trust::verify_and_remember`](crate::Trust::verify_and_remember) and
     /// [`Trust::require_log`](crate::Trust::require_log).
     pub fn checkpoint_verified(&self) -> Result<Observed> {
         self.trust.require_key()?;
@@ -71,7 +71,7 @@ impl Collection {
 
     /// Like [`Collection::verify_checkpoint`], also for a checkpoint of an earlier log of this collection.
     fn check_consistency(&self, origin: &str, note: &str) -> Result<Observed> {
-        self.trust.observe(origin, note, |trusted_size, received_size| {
+        self.trust.verify_and_remember(origin, note, |trusted_size, received_size| {
             let from_size = trusted_size.min(received_size);
             let to_size = trusted_size.max(received_size);
             self.consistency(from_size, to_size).map(|proof| proof.path)

@@ -107,7 +107,7 @@ impl Db {
         let update = CreateCollection { update: true, ..declaration.clone() };
         self.perform(&update).map_err(|error| match error.code() {
             Code::PermissionDenied => {
-                error.within(mismatch_error.detail()).note("nothing was changed")
+                error.with_context(mismatch_error.detail()).note("nothing was changed")
             }
             _ => error,
         })

@@ -218,7 +218,7 @@ impl Db {
 
     /// Waits until all accepted writes are durable, sealed and covered by tiles, and no background work is
     /// left.
-    pub fn settle(&self) -> Result<()> {
+    pub fn wait_until_idle(&self) -> Result<()> {
         let database = self.embedded()?;
         database.check_writable()?;
         database.shard.wait_for_background_work()
@@ -238,7 +238,7 @@ impl Db {
 
     /// Rotates the memtable of a collection: new writes go to a new one, and the old one is flushed.
     #[doc(hidden)]
-    pub fn rotate(&self, name: &str) -> Result<()> {
+    pub fn rotate_memtable(&self, name: &str) -> Result<()> {
         let shard = &self.embedded()?.shard;
         let view = shard.snapshot().by_name(name)?.clone();
         shard.rotate_memtable(view.collection.id)

@@ -131,7 +131,7 @@ impl Db {
         if required_count == 0 {
             let text = "the witnesses in the verifier keys are not required, so they may not have signed, and this can be a second \
                         history; add --witnesses 1, or the line `witnesses 1` to the keys";
-            assessment.add_notice("witnesses", CheckStatus::Open, text);
+            assessment.add_warning("witnesses", CheckStatus::Open, text);
             return Ok(());
         }
         // Check the cosignatures of each log.
@@ -167,7 +167,7 @@ impl Db {
                     let text = format!(
                         "the witnesses have not signed all of the reserved log {name:?}, so it can be a second history"
                     );
-                    assessment.add_notice("witnesses", CheckStatus::Open, text);
+                    assessment.add_warning("witnesses", CheckStatus::Open, text);
                     continue;
                 }
                 Code::Unverified => {
@@ -175,10 +175,10 @@ impl Db {
                         "{}. After a restore, their owners may have to accept the new log",
                         error.detail()
                     );
-                    assessment.add_required("witnesses", CheckStatus::Open, text);
+                    assessment.add_requirement("witnesses", CheckStatus::Open, text);
                 }
                 Code::IntegrityViolation => {
-                    assessment.add_required("witnesses", CheckStatus::Failed, error.detail())
+                    assessment.add_requirement("witnesses", CheckStatus::Failed, error.detail())
                 }
                 _ => return Err(error),
             }
@@ -188,7 +188,7 @@ impl Db {
         if source == ReportSource::LocalFiles
             && assessment.warnings().any(|it| it.topic == "signature")
         {
-            assessment.add_required(
+            assessment.add_requirement(
                 "witnesses",
                 CheckStatus::Open,
                 "witnesses cannot have seen records that are not signed",
@@ -198,9 +198,9 @@ impl Db {
                 "the required witnesses ({required_count}) have signed {cosigned_count} of the logs{}",
                 describe_signing_times(&signing_times)
             );
-            assessment.add_required("witnesses", CheckStatus::Proven, text);
+            assessment.add_requirement("witnesses", CheckStatus::Proven, text);
         } else if are_all_required_cosigned {
-            assessment.add_required(
+            assessment.add_requirement(
                 "witnesses",
                 CheckStatus::Open,
                 "the witnesses have signed none of the logs",

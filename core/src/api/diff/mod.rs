@@ -159,7 +159,7 @@ impl Collection {
     /// is the state before the first one. Errors: `not_found` or `erased` for the revision `to`; `invalid_argument` if `from`
     /// is not below it.
     pub fn diff_revisions(&self, key: &str, from: Option<u64>, to: Option<u64>) -> Result<Change> {
-        let Some(last) = self.get_given(key, to, LogBound::Open)? else {
+        let Some(last) = self.get_revision_or_as_of(key, to, LogBound::Open)? else {
             let revision = to.map(|to| format!("revision {to} of ")).unwrap_or_default();
             let detail = format!("there is no {revision}key {key:?} in {:?}", self.name());
             return Err(Error::new(Code::NotFound, detail));
@@ -203,7 +203,11 @@ impl Collection {
         let erasures = first_erasure.map(Ok).into_iter().chain(erasures);
 
         let mut filter = key_filter(key);
-        filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
+        filter.extend(condition_after(if is_followed {
+            self.resolve_source_time(after)?
+        } else {
+            after
+        }));
         // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
         let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
         let revisions = SortedRevisions::new(self, filter, until)
@@ -271,7 +275,7 @@ impl Collection {
 
 /// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.
 fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
-    if is_followed && let Some(time) = followed::committed(&record.document)? {
+    if is_followed && let Some(time) = followed::source_commit_time(&record.document)? {
         record.timestamp = time;
         record.actor = followed::revision_author(&record.document.try_to_object()?);
     }

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::query::{FieldPath, Filter, Projection, QueryWarnings, Sort};
 use crate::shard::read::find::ShardQuery;
 
-/// A query that can be kept, changed, and run with [`Collection::find_as`](crate::Collection::find_as). The default finds all
+/// A query that can be kept, changed, and run with [`Collection::find_by_query`](crate::Collection::find_by_query). The default finds all
 /// records.
 ///
 /// The methods check their arguments at once. A fault in a field that was set directly is reported when the query runs.
@@ -21,7 +21,7 @@ use crate::shard::read::find::ShardQuery;
 ///
 /// let mut query = FindQuery::matching(doc! { "cents": { "$gt": 500 } })?.sort("-cents")?.limit(20);
 /// query.filter.insert("tenant", "acme");
-/// assert_eq!(orders.find_as(query).all()?.len(), 1);
+/// assert_eq!(orders.find_by_query(query).all()?.len(), 1);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, Default)]

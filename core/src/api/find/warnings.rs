@@ -7,12 +7,12 @@ use crate::query::{QueryWarnings, Warning};
 impl Find {
     /// Lets the query count the records whose values it could not compare or sort. `tally` has them at the end of a result, a
     /// page or a count. It stays empty with a server of an earlier version.
-    pub fn tallying(mut self, tally: &QueryWarnings) -> Self {
-        self.query = self.query.tallying(tally);
+    pub fn with_warnings(mut self, tally: &QueryWarnings) -> Self {
+        self.query = self.query.with_warnings(tally);
         self
     }
 
-    /// Executes the query, and returns the messages that [`Find::tallying`] gives. [`Find::explain`] has them in `plan.notes`.
+    /// Executes the query, and returns the messages that [`Find::with_warnings`] gives. [`Find::explain`] has them in `plan.notes`.
     /// Neither names the misspelt fields of a filter. The argument has no effect.
     ///
     /// ```
@@ -36,8 +36,8 @@ impl Find {
 }
 
 impl FindQuery {
-    /// Like [`Find::tallying`]. A query in a transaction collects no warnings.
-    pub fn tallying(self, tally: &QueryWarnings) -> Self {
+    /// Like [`Find::with_warnings`]. A query in a transaction collects no warnings.
+    pub fn with_warnings(self, tally: &QueryWarnings) -> Self {
         FindQuery { warnings: Some(tally.clone()), ..self }
     }
 

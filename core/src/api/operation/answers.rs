@@ -282,7 +282,7 @@ impl Operation for MakeProvable {
             context.database.make_provable(collection, index, sum.as_deref(), context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
-            [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
+            [_, ..] if !context.may_see_documents(collection) => error.with_redacted_detail(&format!(
                 "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
             )),
             _ => error,

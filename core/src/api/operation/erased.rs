@@ -101,8 +101,9 @@ impl Operation for ListErased {
         let until = self.until.as_deref();
         let first_seq =
             // The last argument is the result if no position is given.
-            validated_first_seq_after(context.database, &view, LogBound::parse_given(after)?, 0)?;
-        let end_seq = seq_after(context.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
+            validated_first_seq_after(context.database, &view, LogBound::parse_optional(after)?, 0)?;
+        let end_seq =
+            seq_after(context.database, &view, LogBound::parse_optional(until)?, u64::MAX)?;
         let key_revisions =
             self.key.as_ref().map(|key| view.revision_entries(key.as_bytes())).transpose()?;
         let mut page = ErasedPage::default();
@@ -144,9 +145,9 @@ impl Operation for ListErased {
             }
             // List the records that concern the range, as many as the page can take.
             let mut positions = if is_leaf_in_range {
-                erasure.positions.within(from_seq, u64::MAX)
+                erasure.positions.restricted_to(from_seq, u64::MAX)
             } else {
-                erasure.positions.within(from_seq.max(first_seq), end_seq)
+                erasure.positions.restricted_to(from_seq.max(first_seq), end_seq)
             };
             if let Some(entries) = &key_revisions {
                 let seqs = entries.iter().rev().map(|entry| entry.seq);

@@ -148,9 +148,11 @@ impl Operation for CreateIndex {
             context.database.create_index(collection, name, &fields, &options, context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names existing records.
-            [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
-                "index {name:?} cannot contain all records of {collection:?}: {REDACTED_TEXT}"
-            )),
+            [_, ..] if !context.may_see_documents(collection) => {
+                error.with_redacted_detail(&format!(
+                    "index {name:?} cannot contain all records of {collection:?}: {REDACTED_TEXT}"
+                ))
+            }
             _ => error,
         })
     }

@@ -45,7 +45,9 @@ fn keys_from_setting(vfs: &dyn Vfs, text: &str) -> Result<VerifierKeys> {
             Ok(Some(keys)) => Ok(keys),
             // A malformed line may also be an invalid path for the operating system.
             Ok(None) => Err(invalid_setting_error(&parse_error)),
-            Err(error) if error.place().is_some() => Err(invalid_setting_error(&parse_error)),
+            Err(error) if error.file_and_offset().is_some() => {
+                Err(invalid_setting_error(&parse_error))
+            }
             Err(error) => Err(error),
         },
         None => verifier_keys_from_file(vfs, Path::new(text)),

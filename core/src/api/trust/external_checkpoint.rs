@@ -37,7 +37,9 @@ impl AgainstReport {
                 "{mismatch_detail}; use a checkpoint of this collection"
             )));
         }
-        if external_log != current_log && keys.separates(external_log, current_log) {
+        if external_log != current_log
+            && keys.accepts_as_separate_histories(external_log, current_log)
+        {
             let detail = format!(
                 "{mismatch_detail}, which you have accepted instead; use a checkpoint of it"
             );

@@ -10,7 +10,7 @@ use super::state_contents::{StateContents, StateEntry};
 use super::{Trust, integrity_error};
 use crate::error::Result;
 use crate::host::bugs::seeded_bug;
-use crate::proof::history::{given_up_log, replaced_log};
+use crate::proof::history::{given_up_log_error, replaced_log_error};
 use crate::proof::{LogName, VerifiedCheckpoint};
 
 impl Trust {
@@ -29,10 +29,11 @@ impl Trust {
     pub(super) fn require_not_superseded(&self, origin: &str) -> Result<()> {
         let log = LogName::of(origin);
         if self.keys.has_given_up(log) {
-            return Err(given_up_log(origin));
+            return Err(given_up_log_error(origin));
         }
         let successor = self.keys.successor(log);
-        successor.map_or(Ok(()), |successor| Err(replaced_log(origin, &successor.to_string())))
+        successor
+            .map_or(Ok(()), |successor| Err(replaced_log_error(origin, &successor.to_string())))
     }
 
     /// Refuses a log that does not belong to the collection `name`, or that is older than another log seen
@@ -44,9 +45,10 @@ impl Trust {
             return Err(integrity_error(detail));
         }
         if self.keys.has_given_up(log) {
-            return Err(given_up_log(origin));
+            return Err(given_up_log_error(origin));
         }
-        self.successor(origin).map_or(Ok(()), |successor| Err(replaced_log(origin, &successor)))
+        self.successor(origin)
+            .map_or(Ok(()), |successor| Err(replaced_log_error(origin, &successor)))
     }
 
     /// Accepts the next log of a collection that the owner of this handle has dropped.
@@ -71,12 +73,13 @@ impl Trust {
             StateEntry::WithoutTrustedKey(_) => None,
         });
         let others = self.seen_logs.other_generations(log);
-        let in_memory_checkpoints = others.iter().filter_map(|other| self.held(&other.to_string()));
+        let in_memory_checkpoints =
+            others.iter().filter_map(|other| self.remembered_checkpoint(&other.to_string()));
         let must_agree = |verified: &Arc<VerifiedCheckpoint>| {
             let other = LogName::of(&verified.checkpoint().origin);
             other.name == log.name
                 && (other.number > log.number || (is_first && other.number < log.number))
-                && !self.keys.separates(log, other)
+                && !self.keys.accepts_as_separate_histories(log, other)
                 && !self.seen_logs.has_drop_between(log, other)
                 && !seeded_bug!("second_history_accepted")
         };

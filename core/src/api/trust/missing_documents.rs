@@ -24,7 +24,7 @@ impl ProvenErasures {
     /// Removes the erased records from `missing`.
     pub fn remove_erased(&self, missing: &mut Positions) {
         if let Some((first, last)) = missing.first().zip(missing.last()) {
-            missing.remove(&self.0.within(first, last + 1));
+            missing.remove(&self.0.restricted_to(first, last + 1));
         }
     }
 }

@@ -51,7 +51,8 @@ use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
 use crate::limits::TRUST_CACHED_NOTE_BYTES_MAX;
 use crate::proof::history::{
-    compare_in_history, needs_proof, replaced_log, second_history, succession,
+    compare_in_history, forked_history_error, needs_proof, order_by_log_generation,
+    replaced_log_error,
 };
 use crate::proof::{
     CheckpointRelation, ConsistencyProof, Hash, VerifiedCheckpoint, VerifierKeys, compare,
@@ -86,9 +87,9 @@ const NO_KEY_MESSAGE: &str = "no verifier key is configured, so nothing can be p
 ///     \u{2014} blockdb.example/shop/orders M5xHNzRMIQCw+3/nG+iFjfZFbEIow2+4QUsFbt/SvPKKOvD1/K1onpfA\
 ///     c6/Gm/yUgn6IyUFcDNm6Eb7trUO5cwAWtAM=\n";
 /// let origin = "blockdb.example/shop/orders";
-/// let observed = trust.observe(origin, shown, |_, _| unreachable!("first contact"))?;
+/// let observed = trust.verify_and_remember(origin, shown, |_, _| unreachable!("first contact"))?;
 /// assert_eq!((observed.checkpoint.checkpoint().size, observed.progress), (5, None));
-/// assert!(trust.held(origin).is_some());
+/// assert!(trust.remembered_checkpoint(origin).is_some());
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(blockdb_derive::ThreadSafe)]
@@ -135,7 +136,7 @@ struct TrustedLog {
 /// A checkpoint that was held, and the relation of the new checkpoint to it.
 type CheckpointComparison = (Arc<VerifiedCheckpoint>, CheckpointRelation);
 
-/// The next step of [`Trust::observe`]. Steps are chosen under locks, which are released while a consistency
+/// The next step of [`Trust::verify_and_remember`]. Steps are chosen under locks, which are released while a consistency
 /// proof is fetched.
 enum ObserveStep {
     /// The new checkpoint must first be compared with this one.
@@ -194,7 +195,7 @@ impl Trust {
     }
 
     /// Returns the checkpoint held for a log.
-    pub fn held(&self, origin: &str) -> Option<Arc<VerifiedCheckpoint>> {
+    pub fn remembered_checkpoint(&self, origin: &str) -> Option<Arc<VerifiedCheckpoint>> {
         self.logs.read().get(origin).map(|log| Arc::clone(&log.largest_verified))
     }
 
@@ -214,7 +215,7 @@ impl Trust {
     /// of the same size have different roots, or if no valid proof connects the two sizes. The last two are
     /// evidence against the signer of the log. Both notes are then written to a file next to the state file,
     /// and the error names this file. An error never changes the held checkpoint.
-    pub fn observe(
+    pub fn verify_and_remember(
         &self,
         origin: &str,
         note: &str,
@@ -285,24 +286,28 @@ impl Trust {
                     let proof = ConsistencyProof { held_size: from.size, path };
                     compare_in_history(from, to, Some(&proof))
                 }
-                Err(error) if is_proof_refused(error.code()) => Err(match succession(from, to) {
-                    Some((earlier, later)) => second_history(earlier, &later.origin),
-                    None => integrity_error(format!(
-                        "no consistency proof connects the {} entries shown with the {} entries held of {}, so \
+                Err(error) if is_proof_refused(error.code()) => {
+                    Err(match order_by_log_generation(from, to) {
+                        Some((earlier, later)) => forked_history_error(earlier, &later.origin),
+                        None => integrity_error(format!(
+                            "no consistency proof connects the {} entries shown with the {} entries held of {}, so \
                          there was a rollback or a fork: {}",
-                        to.size,
-                        from.size,
-                        from.origin,
-                        error.detail()
-                    )),
-                }),
+                            to.size,
+                            from.size,
+                            from.origin,
+                            error.detail()
+                        )),
+                    })
+                }
                 Err(error) => return Err(error),
             }
         };
         outcome.map_err(|error| {
             // The later log is accepted already, so the advice must be about the earlier one.
-            let is_earlier = succession(from, to).is_some_and(|(earlier, _)| earlier == to);
-            let error = if is_earlier { replaced_log(&to.origin, &from.origin) } else { error };
+            let is_earlier =
+                order_by_log_generation(from, to).is_some_and(|(earlier, _)| earlier == to);
+            let error =
+                if is_earlier { replaced_log_error(&to.origin, &from.origin) } else { error };
             self.save_evidence(error, trusted, received)
         })
     }
@@ -347,7 +352,7 @@ impl Trust {
         comparisons: &[CheckpointComparison],
     ) -> Option<ObserveStep> {
         let origin = &received.checkpoint().origin;
-        let trusted = self.held(origin)?;
+        let trusted = self.remembered_checkpoint(origin)?;
         let Some(relation) = relation_to(&trusted, comparisons) else {
             return Some(ObserveStep::Compare(trusted));
         };
@@ -372,7 +377,7 @@ impl Trust {
         contents: &mut StateContents,
     ) -> Result<ObserveStep> {
         let origin = &received.checkpoint().origin;
-        let trusted = self.held(origin);
+        let trusted = self.remembered_checkpoint(origin);
         // Read the file under its lock, because another handle may have stored a checkpoint.
         let locked_file = match &self.file {
             Some(file) => Some((file, file.lock()?)),
@@ -477,13 +482,14 @@ impl Trust {
     }
 
     fn verify_stored(&self, stored: &StoredNote<'_>, file: &StateFile) -> Result<StateEntry> {
-        if let Some(trusted) =
-            self.held(stored.origin).filter(|trusted| trusted.note() == stored.note)
+        if let Some(trusted) = self
+            .remembered_checkpoint(stored.origin)
+            .filter(|trusted| trusted.note() == stored.note)
         {
             return Ok(StateEntry::Verified(trusted));
         }
         let location = format!("{} line {}", file.path().display(), stored.first_line_number);
-        if self.keys.logs(stored.origin).is_empty() {
+        if self.keys.log_keys_for(stored.origin).is_empty() {
             check_note_without_key(stored)
                 .map_err(|error| integrity_error(format!("{location}: {}", error.detail())))?;
             return Ok(StateEntry::WithoutTrustedKey(stored.note.to_owned()));

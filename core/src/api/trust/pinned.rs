@@ -16,7 +16,7 @@ impl Trust {
             let origin = &pinned.checkpoint.origin;
             let verified = VerifiedCheckpoint::verify(&pinned.note, &self.keys);
             let mut verified = Arc::new(verified.map_err(|error| {
-                error.within(format!("the checkpoint of {origin} in the verifier keys"))
+                error.with_context(format!("the checkpoint of {origin} in the verifier keys"))
             })?);
             self.seen_logs.record(origin);
             let new_log =
@@ -48,8 +48,9 @@ impl Trust {
         for pinned in pending {
             let received = VerifiedCheckpoint::verify(note, &self.keys)?;
             let relation = self.compare(&pinned, &received, fetch_proof)?;
-            if let Some(held_checkpoint) =
-                self.held(origin).filter(|_| relation != CheckpointRelation::Behind)
+            if let Some(held_checkpoint) = self
+                .remembered_checkpoint(origin)
+                .filter(|_| relation != CheckpointRelation::Behind)
             {
                 self.compare(&held_checkpoint, &received, fetch_proof)?;
                 self.pending_pinned.write().retain(|other| !Arc::ptr_eq(other, &pinned));

@@ -12,7 +12,7 @@ use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Reason, Result};
 use crate::legacy_messages::names_accept_line;
-use crate::proof::witness::{cosignature_in, size_in};
+use crate::proof::witness::{parse_cosignature_reply, parse_size_reply};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
 };
@@ -84,7 +84,7 @@ impl Cosigned {
     pub fn check(&self, witnesses_min: usize) -> Result<()> {
         let is_violation = |(_, error): &&(String, Error)| error.code() == Code::IntegrityViolation;
         if let Some((_, error)) = self.failures.iter().find(is_violation) {
-            return Err(error.again());
+            return Err(error.duplicate());
         }
         let signed_count = self.witnesses.len();
         if signed_count >= witnesses_min {
@@ -153,7 +153,7 @@ impl Witness {
             let name = witness.key.name().to_owned();
             match witness.cosign(collection, &note.to_string()) {
                 Ok(signature) => {
-                    note.put(signature)?;
+                    note.add_or_replace_signature(signature)?;
                     cosigned.witnesses.push(name);
                 }
                 Err(error) => cosigned.failures.push((name, error)),
@@ -280,9 +280,9 @@ impl CosignExchange {
                 .note(advice)
         };
         match reply.status {
-            200 => cosignature_in(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
+            200 => parse_cosignature_reply(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
             409 => {
-                let size = size_in(&reply.body);
+                let size = parse_size_reply(&reply.body);
                 // Before version 1.0 of tlog-witness, this was the response if two roots of one size differ.
                 let is_other_size = matches!(size, Ok(size) if size != self.last_cosigned_size);
                 if self.last_cosigned_size == self.checkpoint.size && !is_other_size {

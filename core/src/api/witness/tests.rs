@@ -29,7 +29,7 @@ impl FakeWitness {
 
     fn respond(&self, body: &str) -> WitnessReply {
         let mut last_checkpoints = self.last_checkpoints.lock();
-        let parsed_submission = Submission::read(body, |origin| self.log_keys.logs(origin));
+        let parsed_submission = Submission::read(body, |origin| self.log_keys.log_keys_for(origin));
         let checked = parsed_submission.and_then(|submission| {
             submission
                 .check(last_checkpoints.get(&submission.checkpoint.origin))

@@ -141,13 +141,14 @@ impl ProofRecipient<'_> {
         collection: &Collection,
         checkpoint: &Checkpoint,
     ) -> Result<Option<ConsistencyProof>> {
-        let Some(pinned) = self.keys.and_then(|keys| keys.checkpoint_for(&checkpoint.origin))
+        let Some(pinned) = self.keys.and_then(|keys| keys.kept_checkpoint_for(&checkpoint.origin))
         else {
             return Ok(None);
         };
         let trusted = &pinned.checkpoint;
-        let inconsistency_error =
-            |error: Error| error.within("the log is not shown to continue the reader's checkpoint");
+        let inconsistency_error = |error: Error| {
+            error.with_context("the log is not shown to continue the reader's checkpoint")
+        };
         let proof = needs_proof(trusted, checkpoint).then(|| {
             collection
                 .consistency(trusted.size.min(checkpoint.size), trusted.size.max(checkpoint.size))
@@ -170,7 +171,9 @@ impl ProofRecipient<'_> {
         explicit: &Option<String>,
     ) -> Result<Option<String>> {
         match self.keys.filter(|_| explicit.is_none()) {
-            Some(keys) => Ok(keys.checkpoint_for(&collection.origin()?).map(|it| it.note.clone())),
+            Some(keys) => {
+                Ok(keys.kept_checkpoint_for(&collection.origin()?).map(|it| it.note.clone()))
+            }
             None => Ok(explicit.clone()),
         }
     }

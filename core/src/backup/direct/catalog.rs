@@ -131,7 +131,8 @@ impl CatalogLog {
         if source.is_purged() && !self.source.is_purged() {
             self.pieces.clear();
         }
-        self.pieces.retain(|first_seq, piece| !erased_positions.meets(*first_seq, piece.end_seq));
+        self.pieces
+            .retain(|first_seq, piece| !erased_positions.overlaps(*first_seq, piece.end_seq));
         if source.end_seq > self.source.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN

@@ -118,7 +118,7 @@ impl Options {
                 group: 0,
                 time_us: state.time_us,
                 sha256: snapshot_digest(&state),
-                nodes,
+                running_nodes_min: nodes,
                 has_erasures: self.erasure_file.is_some(),
             })
         });

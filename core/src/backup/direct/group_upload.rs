@@ -147,7 +147,8 @@ fn erased_positions(
     let mut erased = Positions::default();
     for leaf in &erasures.leaves {
         if is_selected(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
-            erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
+            erased
+                .add(&collection.erasure_at(leaf.seq)?.positions.restricted_to(first_seq, end_seq));
         }
     }
     Ok(erased)

@@ -93,7 +93,7 @@ impl<'a> ObjectUnpacker<'a> {
                 "the backup in {} is encrypted with the master key {}, which is missing here; set the environment variable \
                  BLOCKDB_MASTER_KEY to a file with this key, or add it before the current one in the file of keys",
                 bucket.address(),
-                wrapped_key.master
+                wrapped_key.master_key_id
             ))
         })?;
         Ok(ObjectUnpacker { bucket, newest_head, key: Some(key) })

@@ -39,7 +39,7 @@ impl Scrubber {
         slice: &ScrubSlice,
     ) -> Result<ScrubOutcome> {
         let mut outcome = ScrubOutcome::default();
-        outcome.report.master_key = head.key.as_ref().map(|key| key.master.clone());
+        outcome.report.master_key = head.key.as_ref().map(|key| key.master_key_id.clone());
         outcome.next_cursor = Some(slice.start_cursor.clone());
         match self.read_objects(bucket, head, slice, &mut outcome) {
             Ok(()) => {}

@@ -134,7 +134,7 @@ impl BackupMirror {
         let log = self.copied_log(id);
         let mut missing = Positions::default();
         let mut available =
-            requested_seqs.within(0, self.restart_point.ledger_positions[&id].end_seq);
+            requested_seqs.restricted_to(0, self.restart_point.ledger_positions[&id].end_seq);
         let mut new_seqs = available.clone();
         new_seqs.remove(&already_retained.unwrap_or_default());
         for seq in new_seqs.iter() {

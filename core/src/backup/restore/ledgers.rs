@@ -298,7 +298,8 @@ impl Options {
             if source_ledger.archived_end_seq()? > 0 && status != Some(CollectionStatus::Purged) {
                 // The objects may have documents that the log has erased, and lack some that it has not.
                 restart_point.first_unremoved_erasure_seqs.insert(*id, 0);
-                let mut erased_since = archive_losses.newly_missing_documents.within(0, end_seq);
+                let mut erased_since =
+                    archive_losses.newly_missing_documents.restricted_to(0, end_seq);
                 erasure_file.iter().for_each(|erasure_file| {
                     erased_since.remove(&erasure_file.erased_positions(*id))
                 });
@@ -311,7 +312,7 @@ impl Options {
                         count_records(&target_ledgers.ledger(*id, end), &erased_since)?,
                     );
                 }
-                seqs_to_erase.add(&archive_losses.missing.within(0, end_seq));
+                seqs_to_erase.add(&archive_losses.missing.restricted_to(0, end_seq));
             }
             seqs_to_erase.add(
                 &erased_seqs_if_truncated
@@ -507,7 +508,8 @@ pub(super) fn check_target_is_new(
 /// The records before `end_seq` that are erased by later leaves. Their documents are missing in the backup, too.
 fn erasures_after(ledger: &Ledger, end_seq: u64) -> Result<Positions> {
     // The erasures in archived segments are complete, so the objects show them.
-    Ok(erased_positions_from(ledger, end_seq.max(ledger.archived_end_seq()?))?.within(0, end_seq))
+    Ok(erased_positions_from(ledger, end_seq.max(ledger.archived_end_seq()?))?
+        .restricted_to(0, end_seq))
 }
 
 /// For each collection in `last_blocks`, the end of its ledger after the given block.

@@ -56,7 +56,7 @@ impl LedgerRestore<'_> {
         // First try to copy all blocks.
         let is_purged_since_backup = self.has_purged_objects && !self.is_purged;
         let copy_result = match self.truncation_cause {
-            Some(cause) => Err(cause.again()),
+            Some(cause) => Err(cause.duplicate()),
             None if is_purged_since_backup => Err(Error::new(
                 Code::Corrupt,
                 "the backup refers to archived records that were purged since",

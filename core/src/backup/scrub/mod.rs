@@ -193,6 +193,6 @@ fn damage_to_fault(path: &Path, error: Error) -> Result<Fault> {
     if error.code() != Code::Corrupt && !is_bad_sector {
         return Err(error);
     }
-    let (file, offset) = error.place().unwrap_or((path, None));
+    let (file, offset) = error.file_and_offset().unwrap_or((path, None));
     Ok(Fault { offset, ..Fault::new(file, error.detail()) })
 }

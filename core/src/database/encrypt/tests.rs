@@ -60,7 +60,7 @@ fn a_marked_text_is_in_no_file_of_an_encrypted_database_nor_of_its_backup() {
     let key = new_master_key();
     let db = simulated_options(&disk, Some(&key), 1).open("db").unwrap();
     insert_records(&db, 0..40);
-    db.rotate("default").unwrap();
+    db.rotate_memtable("default").unwrap();
     db.run_background().unwrap();
     insert_records(&db, 40..50);
     db.make_restart_point().unwrap();

@@ -37,7 +37,7 @@ pub fn describe_sharing_owner(options: &Options, dir: &Path) -> Result<Option<St
 /// can become the owner, so a stronger one is refused too. A command that syncs is accepted: the operator may start it
 /// before the programs.
 pub fn check_same_durability(options: &Options, dir: &Path) -> Result<()> {
-    if options.process_kind != ProcessKind::Program || options.local_client_server.is_none() {
+    if options.process_kind != ProcessKind::LibraryUser || options.local_client_server.is_none() {
         return Ok(());
     }
     let text = read_lock_text(options, dir)?;
@@ -62,7 +62,7 @@ pub fn check_same_durability(options: &Options, dir: &Path) -> Result<()> {
 
 /// Refuses a program that may not read the signing keys. It would fail only later, when the owner ends.
 pub fn check_can_take_over(options: &Options, dir: &Path) -> Result<()> {
-    if options.process_kind != ProcessKind::Program
+    if options.process_kind != ProcessKind::LibraryUser
         || !matches!(options.key_source, KeySource::Folder)
     {
         return Ok(());

@@ -145,7 +145,9 @@ impl Prover<'_> {
         }
         if !note_lines.is_empty() {
             let mut signed_note = Note::parse(&note.text)?;
-            note_lines.into_iter().try_for_each(|line| signed_note.put(line))?;
+            note_lines
+                .into_iter()
+                .try_for_each(|line| signed_note.add_or_replace_signature(line))?;
             header.checkpoint = signed_note.to_string();
         }
         header.since = caller_checkpoint

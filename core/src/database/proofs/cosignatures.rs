@@ -168,7 +168,10 @@ fn choose_checkpoint(
     let Some((stored_head, mut note)) = stored else { return Ok(Some(next.1)) };
     if stored_head == next.0 {
         let previous = note.clone();
-        next.1.signatures().iter().try_for_each(|line| note.put(line.clone()))?;
+        next.1
+            .signatures()
+            .iter()
+            .try_for_each(|line| note.add_or_replace_signature(line.clone()))?;
         return Ok(Some(note).filter(|note| *note != previous));
     }
     let has_quorum = |note: &Note| witness_count(note, origin) >= witnesses_min;

@@ -41,7 +41,7 @@ impl Prover<'_> {
         let path =
             multi_path(&view.collection.ledger.tiles().proof_source(), &[seq], tree_head.size)?;
         let mut note = Note::parse(&erasure.checkpoint.text)?;
-        note.put(erasure_signature_line(
+        note.add_or_replace_signature(erasure_signature_line(
             DisclosedLeaf { leaf: erasure.leaf_bytes, opening: Some(salted_body) },
             &path,
         ))?;
@@ -55,7 +55,7 @@ fn find_erasure_seq(view: &CollectionView, seq: u64) -> Result<Option<u64>> {
     for erasure_seq in view
         .collection
         .erasures_including_pending()
-        .leaves_about(seq)
+        .candidate_leaves_for(seq)
         .filter(|it| *it < view.end_seq)
     {
         if view.collection.erasure_at(erasure_seq)?.positions.contains(seq) {

@@ -37,7 +37,7 @@ impl Prover<'_> {
             Err(error) => return Err(error),
         };
         let mut note = Note::parse(&inclusion.checkpoint.text)?;
-        note.put(line)?;
+        note.add_or_replace_signature(line)?;
         let note = SignedNote { tree_head: inclusion.checkpoint.tree_head, text: note.to_string() };
         Ok(LeafInclusion { checkpoint: note.into(), ..inclusion })
     }

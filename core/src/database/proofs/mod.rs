@@ -30,7 +30,7 @@ use crate::error::{Code, Error, Result};
 use crate::host::{BackgroundMode, supervision};
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::header::HEADER_SALT;
-use crate::proof::history::second_history;
+use crate::proof::history::forked_history_error;
 use crate::proof::{
     self, BlockProof, Checkpoint, CoseClaims, CoseProof, CoseReceipt, Hash, LeafKind, LogName,
     Note, Opening, Receipt, TlogProof,
@@ -342,7 +342,7 @@ impl Prover<'_> {
             && (caller_checkpoint.size > log_size
                 || !is_checkpoint_of_log(view, caller_checkpoint)?)
         {
-            return Err(second_history(caller_checkpoint, &origin));
+            return Err(forked_history_error(caller_checkpoint, &origin));
         }
         if caller_checkpoint.size > log_size {
             let detail = format!(

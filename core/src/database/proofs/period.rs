@@ -70,7 +70,7 @@ impl Prover<'_> {
             since: None,
         };
         let checkpoint = Checkpoint { origin: String::new(), size, root, extensions: Vec::new() };
-        Period::of(&header, &checkpoint)
+        Period::verify(&header, &checkpoint)
             .map_err(|error| root_mismatch_error(&view, last_seq).note(error.detail()))?;
         Ok(period::encode(&header))
     }
@@ -200,7 +200,7 @@ impl PeriodLeaves {
     fn add_erasure(&mut self, view: &CollectionView, seq: u64) -> Result<()> {
         let erasures = view.collection.erasures_including_pending();
         let mut erasure_seqs =
-            erasures.leaves_about(seq).filter(|erasure_seq| *erasure_seq < view.end_seq);
+            erasures.candidate_leaves_for(seq).filter(|erasure_seq| *erasure_seq < view.end_seq);
         while !self.proven_erased_seqs.contains(seq) {
             let leaf = view.collection.read(erasure_seqs.next().ok_or_else(|| {
                 let detail = format!("the record of leaf {seq} was erased a moment ago; ask again");

@@ -218,7 +218,7 @@ fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u
             supervision::check_cancelled()?;
             let erasure = view.collection.erasure_at(erasure_leaf.seq)?;
             seqs.extend(
-                erasure.positions.meets(first_seq, cursor.end_seq).then_some(erasure_leaf.seq),
+                erasure.positions.overlaps(first_seq, cursor.end_seq).then_some(erasure_leaf.seq),
             );
         }
     }

@@ -7,7 +7,7 @@ use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
-use crate::proof::answer::followed::{Coverage, GAPS_KEY, committed};
+use crate::proof::answer::followed::{Coverage, GAPS_KEY, source_commit_time};
 use crate::proof::answer::{DisclosedLeaf, LogFacts};
 use crate::proof::{LeafKind, Opening, period};
 use crate::shard::state::CollectionView;
@@ -62,7 +62,7 @@ impl PeriodTimes {
         if !self.is_source_time {
             return Ok(self.may_contain(record));
         }
-        let time = record.record_document().as_ref().map(committed).transpose()?.flatten();
+        let time = record.record_document().as_ref().map(source_commit_time).transpose()?.flatten();
         let is_row = record.key.as_deref() != Some(GAPS_KEY.as_bytes());
         Ok(is_row
             && time.map_or(self.may_contain(record), |it| self.range_us.contains(&it.micros())))

@@ -14,7 +14,7 @@ use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation};
 use crate::proof::answer::{Bound, MapCommitment, MapDefinition, ProvenQuery, ValueKinds};
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 use crate::query::{
     EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
 };
@@ -86,7 +86,7 @@ impl<'a> TimeQuery<'a> {
         let event_field = event_time.as_ref().map(|it| it.field().as_str());
         let mut plain_time_fields = Vec::new();
         for name in &time_fields {
-            let field = argument("$time", name).unwrap_or(name);
+            let field = function_argument("$time", name).unwrap_or(name);
             // Metadata such as `$key` is not a field.
             if Some(field) != event_field
                 && let Ok(as_event_time) = EventTime::new(field, None, None).map(Arc::new)
@@ -217,7 +217,7 @@ impl<'a> TimeQuery<'a> {
     /// Replaces the text of `refusal` by one that names the index which would prove the query, or says that none would.
     fn advise(&self, view: &CollectionView, refusal: Error) -> Result<Error> {
         let [time_field] = &self.resolved.time_fields()[..] else { return Ok(refusal) };
-        let plain_field = argument("$time", time_field).unwrap_or(time_field);
+        let plain_field = function_argument("$time", time_field).unwrap_or(time_field);
         let converted_field = format!("$time({plain_field})");
         let existing_maps = view.descriptor.map_definitions()?;
         let exists = |wanted: &MapDefinition| {

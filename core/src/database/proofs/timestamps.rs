@@ -171,7 +171,7 @@ impl TimestampStore<'_> {
             // The time stamp is of another checkpoint, so it comes with the consistency proof between the two.
             EarlierStamp { authority, text, path, token }.to_line()?
         };
-        note.put(line)?;
+        note.add_or_replace_signature(line)?;
         Ok(LeafInclusion {
             checkpoint: Arc::new(SignedNote { tree_head, text: note.to_string() }),
             ..inclusion

@@ -23,7 +23,7 @@ pub(in crate::database) fn add_reserve(dir: &Path, options: &Options) -> Result<
     match options.process_kind {
         ProcessKind::Server { .. } => {}
         ProcessKind::Command if DiskReserve::stored_bytes(&**vfs, dir)?.is_some() => {}
-        ProcessKind::Command | ProcessKind::Program => return Ok(None),
+        ProcessKind::Command | ProcessKind::LibraryUser => return Ok(None),
     }
     // The folder may not exist yet. A volume of unknown size counts as a large one.
     let volume_bytes = dir.ancestors().find_map(|folder| vfs.volume_bytes(folder).ok()).flatten();

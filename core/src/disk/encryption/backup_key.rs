@@ -27,12 +27,13 @@ pub struct BackupKey(SecretKeyBytes);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedKey {
     /// The id of the master key.
-    pub master: String,
+    #[serde(rename = "master")]
+    pub master_key_id: String,
     /// Nonce, encrypted key and tag, in base64.
     wrapped: String,
 }
 
-impl_binary_field!(WrappedKey { master, wrapped });
+impl_binary_field!(WrappedKey { master_key_id, wrapped });
 
 impl BackupKey {
     /// The length of the tag and the nonce.
@@ -82,7 +83,7 @@ impl EncryptedVfs {
         let master_keys = self.master_key_source().load(&**self.inner())?;
         // Newer master keys have higher positions.
         if current.is_some_and(|it| {
-            master_keys.position(&it.master) >= master_keys.position(&keys.master_key_id)
+            master_keys.position(&it.master_key_id) >= master_keys.position(&keys.master_key_id)
         }) {
             return Ok(None);
         }
@@ -96,13 +97,13 @@ impl EncryptedVfs {
         let secret = SecretKeyBytes::random(&**self.random());
         let wrapped =
             STANDARD.encode(wrap_key(&master_key.key, &**self.random(), BACKUP_AAD, &secret));
-        Ok(Some((BackupKey(secret), WrappedKey { master: master_key.id.clone(), wrapped })))
+        Ok(Some((BackupKey(secret), WrappedKey { master_key_id: master_key.id.clone(), wrapped })))
     }
 
     /// Decrypts the key of a backup. Returns `None` if the source of master keys lacks the one that it needs.
     pub fn open_backup_key(&self, key: &WrappedKey) -> Result<Option<BackupKey>> {
         let master_keys = self.master_key_source().load(&**self.inner())?;
-        let Some(master_key) = master_keys.find(&key.master) else { return Ok(None) };
+        let Some(master_key) = master_keys.find(&key.master_key_id) else { return Ok(None) };
         let bytes = STANDARD.decode(&key.wrapped).unwrap_or_default();
         let wrapped = <[u8; WRAPPED_KEY_BYTES]>::try_from(bytes).ok();
         match wrapped.and_then(|wrapped| unwrap_key(&master_key.key, BACKUP_AAD, &wrapped)) {

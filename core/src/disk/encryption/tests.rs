@@ -240,7 +240,7 @@ fn a_plain_file_is_refused_when_all_others_are_encrypted() {
     disk.write_file(&files[0].0, PLAINTEXT);
     let error = read_file(&vfs, &files[0].0).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
-    assert_eq!(error.place(), Some((Path::new(&files[0].0), Some(0))));
+    assert_eq!(error.file_and_offset(), Some((Path::new(&files[0].0), Some(0))));
 }
 
 #[test]
@@ -258,5 +258,8 @@ fn a_damaged_beginning_is_read_from_its_copy_and_a_damaged_chunk_is_named() {
     disk.flip_bits(path, PREAMBLE_COPY_OFFSET + 2 * PAGE_BYTES as u64 + 100, 1);
     let error = read_file(&vfs, path).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
-    assert_eq!(error.place(), Some((Path::new(path), Some(ENCRYPTION_CHUNK_BYTES as u64))));
+    assert_eq!(
+        error.file_and_offset(),
+        Some((Path::new(path), Some(ENCRYPTION_CHUNK_BYTES as u64)))
+    );
 }

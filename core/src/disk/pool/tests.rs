@@ -223,7 +223,7 @@ fn a_missing_file_is_a_storage_error_that_names_it() {
     let path = fixture.paths[0].with_file_name("missing");
     let error = fixture.pool.get(&path, FileAccess::Read).unwrap_err();
     assert_eq!(error.code(), Code::StorageFailed);
-    assert_eq!(error.place(), Some((path.as_path(), None)));
+    assert_eq!(error.file_and_offset(), Some((path.as_path(), None)));
     assert_eq!(fixture.pool.open_count(), 0, "a failed open is not counted");
 }
 

@@ -263,7 +263,8 @@ impl Engine for AuthorizedEngine {
         match allowed_items.stop_error {
             None => Ok(result),
             Some(error) => {
-                Err(error.ending_bulk(BulkStop { item: None, inserted: result.inserted }))
+                Err(error
+                    .with_bulk_stop_and_remark(BulkStop { item: None, inserted: result.inserted }))
             }
         }
     }

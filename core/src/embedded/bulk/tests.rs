@@ -76,7 +76,7 @@ fn a_pause_of_the_source_ends_a_batch() {
     let mut progress = Vec::new();
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
     let result = rooms
-        .insert_incoming(items, options, &mut |items_done, _| progress.push(items_done))
+        .insert_bulk_input(items, options, &mut |items_done, _| progress.push(items_done))
         .unwrap();
     assert_eq!(result.inserted, 25);
     assert_eq!(progress, [2, 12, 14, 24, 25]);

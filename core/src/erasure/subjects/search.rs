@@ -15,7 +15,7 @@ use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
-use crate::proof::answer::followed::{ENDED, with_all_columns};
+use crate::proof::answer::followed::{SOFT_DELETE_FIELD, with_all_columns};
 use crate::proof::{LeafKind, Positions};
 use crate::schema::DataSubjectMarks;
 use crate::shard::state::{CollectionView, ShardState};
@@ -210,7 +210,7 @@ impl SearchableCollection<'_> {
                 Err(error) if error.code() == Code::Corrupt => {
                     if !collection.is_erased(seq) {
                         matches.damaged_leaf_count += 1;
-                        let file = error.place().map(|(file, _)| file.to_owned());
+                        let file = error.file_and_offset().map(|(file, _)| file.to_owned());
                         matches.first_errors.entry(file).or_insert(error);
                     }
                     reader = collection.ledger.reader();
@@ -245,7 +245,7 @@ impl SearchableCollection<'_> {
             };
             if is_authored
                 && leaf.prev_seq.is_some_and(replaces_own_row)
-                && document.get(ENDED)?.is_some()
+                && document.get(SOFT_DELETE_FIELD)?.is_some()
             {
                 best_match = SubjectMatch::Exact;
             }
@@ -326,5 +326,5 @@ fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
     }
     let document =
         none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
-    Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
+    Ok(document.map(|it| it.get(SOFT_DELETE_FIELD)).transpose()?.flatten().is_some())
 }

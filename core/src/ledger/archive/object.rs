@@ -186,7 +186,10 @@ impl ObjectContents {
 
     /// Whether one of the leaves in `to_erase` has its document.
     pub fn has_any_document(&self, to_erase: &Positions) -> bool {
-        self.present_documents.runs().iter().any(|(first, last)| to_erase.meets(*first, last + 1))
+        self.present_documents
+            .runs()
+            .iter()
+            .any(|(first, last)| to_erase.overlaps(*first, last + 1))
     }
 }
 
@@ -319,7 +322,7 @@ impl ObjectCodec<'_> {
             let detail = format!(
                 "{} is encrypted with the master key {}, which this node lacks; all nodes with one archive need the same master keys",
                 path.display(),
-                wrapped.master
+                wrapped.master_key_id
             );
             Error::new(Code::Unavailable, detail)
         })
@@ -364,7 +367,7 @@ impl ObjectCodec<'_> {
         let mut rewritten_blocks = Vec::new();
         let mut eraser = BlockEraser::new(self.options.clone(), &should_erase);
         for block in blocks {
-            if !to_erase.meets(block.head.first_seq(), block.head.end_seq() - 1) {
+            if !to_erase.overlaps(block.head.first_seq(), block.head.end_seq() - 1) {
                 rewritten_blocks.push(block.clone());
                 continue;
             }

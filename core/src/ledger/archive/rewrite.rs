@@ -38,7 +38,7 @@ pub struct ObjectRewrite<'a> {
 
 impl ObjectRewrite<'_> {
     fn affects(&self, first_seq: u64, end_seq: u64) -> bool {
-        self.should_renew_keys || self.to_erase.meets(first_seq, end_seq)
+        self.should_renew_keys || self.to_erase.overlaps(first_seq, end_seq)
     }
 }
 
@@ -118,7 +118,7 @@ impl Ledger {
             let prefix = archive.back_off_on_outage(ArchivePrefix::for_stub(archive, &stub))?;
             let listing = archive.back_off_on_outage(prefix.list())?;
             let is_erasure_complete = |it: &&StubObject| {
-                erased.meets(it.first_seq, it.end_seq)
+                erased.overlaps(it.first_seq, it.end_seq)
                     // Hidden records are erased, but their documents are still in the files.
                     && !files.hidden_records.overlaps(it.first_seq, it.end_seq)
             };
@@ -249,7 +249,7 @@ impl ArchivedSegments<'_> {
         let ObjectRewrite { to_erase, should_renew_keys, may_write, .. } = *rewrite;
         let mut allowed_missing =
             Positions::from_runs(object.missing_document_runs.iter().copied());
-        let mut still_present = to_erase.within(object.first_seq, object.end_seq);
+        let mut still_present = to_erase.restricted_to(object.first_seq, object.end_seq);
         still_present.remove(&allowed_missing);
         let needs_erasure =
             if to_erase.is_all() { !object.is_purged() } else { !still_present.is_empty() };

@@ -244,7 +244,8 @@ impl ArchivedSegments<'_> {
     /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
     pub(in crate::ledger) fn repair_stub(&self, number: u32) -> Result<Option<u64>> {
         let Err(error) = self.check_stub(number) else { return Ok(None) };
-        let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
+        let Some((_, offset)) = error.file_and_offset().filter(|_| error.code() == Code::Corrupt)
+        else {
             return Err(error);
         };
         // The caller may have `rewrite_lock`. No other writer uses a file that it cannot read.

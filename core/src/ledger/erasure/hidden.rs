@@ -43,7 +43,7 @@ impl HiddenRecords {
 
     /// Whether a record from `first_seq` up to, but not including, `end_seq` is hidden.
     pub fn overlaps(&self, first_seq: u64, end_seq: u64) -> bool {
-        self.has_any() && self.positions.read().meets(first_seq, end_seq)
+        self.has_any() && self.positions.read().overlaps(first_seq, end_seq)
     }
 
     /// The hidden records.

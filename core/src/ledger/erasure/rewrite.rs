@@ -82,7 +82,7 @@ impl SegmentRewrite<'_> {
         let view = files.indexed_view()?;
         let seqs = files.segment_seqs(&view, number)?;
         if seqs.is_empty()
-            || !to_erase.meets(seqs.start, seqs.end)
+            || !to_erase.overlaps(seqs.start, seqs.end)
             || files.archived_segments().is_archived(&view, number)?
         {
             return Ok(());
@@ -123,7 +123,7 @@ fn has_any_document(
     while offset < blocks_end {
         let head = window.read_head(offset, blocks_end)?;
         let first_seq = head.first_seq();
-        if to_erase.meets(first_seq, head.end_seq() - 1) {
+        if to_erase.overlaps(first_seq, head.end_seq() - 1) {
             for index in 0..head.frame_count(FrameKind::Bodies) {
                 let frame = head.frame(FrameKind::Bodies, index);
                 let start = first_seq + frame.first_leaf_index;
@@ -227,7 +227,7 @@ impl<'a> SegmentCopy<'a> {
             let (block_offset, head) =
                 window.next_head(offset, blocks_end, self.last_block, self.rewrite.on_damage)?;
             let follows_damage = block_offset > offset;
-            if follows_damage && self.to_erase.meets(self.next_seq, head.first_seq()) {
+            if follows_damage && self.to_erase.overlaps(self.next_seq, head.first_seq()) {
                 self.copy_bytes(window, unchanged_start, offset)?;
                 self.write(&vec![0; (block_offset - offset) as usize])?;
                 unchanged_start = block_offset;
@@ -236,7 +236,7 @@ impl<'a> SegmentCopy<'a> {
             (self.last_block, self.next_seq) = (Some(head.id()), head.end_seq());
             let first_seq = head.first_seq();
             let end = offset + head.block_bytes();
-            let should_erase = self.to_erase.meets(first_seq, head.end_seq() - 1);
+            let should_erase = self.to_erase.overlaps(first_seq, head.end_seq() - 1);
             if should_erase {
                 self.copy_bytes(window, unchanged_start, offset)?;
                 unchanged_start = offset;

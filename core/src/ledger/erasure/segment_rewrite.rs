@@ -97,7 +97,7 @@ impl<'a> SegmentRewrite<'a> {
                 // The hashes of the last leaves before the block are computed from these leaves, which are damaged.
                 Err(error)
                     if error.code() == Code::Corrupt
-                        && error.place().is_some_and(is_in_segment) =>
+                        && error.file_and_offset().is_some_and(is_in_segment) =>
                 {
                     None
                 }
@@ -176,7 +176,7 @@ impl Ledger {
         let view = self.files.indexed_view()?;
         for number in 1..=view.segment_count() {
             let seqs = files.segment_seqs(&view, number)?;
-            if !positions.meets(seqs.start, seqs.end)
+            if !positions.overlaps(seqs.start, seqs.end)
                 || files.archived_segments().is_archived(&view, number)?
             {
                 continue;

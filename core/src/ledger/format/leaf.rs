@@ -18,7 +18,7 @@ use crate::limits::LEAF_BYTES_MAX;
 use crate::proof::header::HEADER_SALT;
 use crate::proof::{
     BlockHeader, COMMITMENT_SHA256, Hash, LeafKind, LeafRef, commitment, encode_leaf,
-    keyed_commitment, keyed_head, split_keyed,
+    keyed_body_prefix, keyed_commitment, split_keyed_body,
 };
 
 /// Total length of key, transaction and actor of one leaf. It keeps an encoded leaf within its
@@ -191,7 +191,7 @@ impl BorrowedLeaf<'_> {
             return true;
         }
         let BorrowedBody::Live { backing_bytes: owner, body } = self.body else { return true };
-        let Some((key, document)) = split_keyed(body) else { return false };
+        let Some((key, document)) = split_keyed_body(body) else { return false };
         self.key = Some(key);
         self.body = BorrowedBody::Live { backing_bytes: owner, body: document };
         true
@@ -313,7 +313,7 @@ impl StoredLeaf {
 
     fn split_body(&mut self) -> bool {
         let LedgerBodySlot::Live { body, .. } = &mut self.body_slot else { return true };
-        let Some((key, document)) = split_keyed(body) else { return false };
+        let Some((key, document)) = split_keyed_body(body) else { return false };
         let key = body.slice_ref(key);
         let document = body.slice_ref(document);
         *body = document;
@@ -326,7 +326,7 @@ impl StoredLeaf {
     pub fn body(&self) -> Option<Bytes> {
         match (&self.body_slot, &self.key) {
             (LedgerBodySlot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
-                let (head, head_bytes) = keyed_head(key.len() as u16);
+                let (head, head_bytes) = keyed_body_prefix(key.len() as u16);
                 Some(Bytes::from([&head[..head_bytes], key, body].concat()))
             }
             (LedgerBodySlot::Live { body, .. }, _) => Some(body.clone()),

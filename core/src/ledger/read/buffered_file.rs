@@ -207,7 +207,7 @@ impl FileWindow {
             let mut size = (limit - offset).min(STREAM_READ_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {
                 // A chunk of an encrypted file is damaged. Search before it, and then after it.
-                let location = error.place().filter(|_| error.code() == Code::Corrupt);
+                let location = error.file_and_offset().filter(|_| error.code() == Code::Corrupt);
                 let Some(damage_offset) = location.and_then(|(_, damage_offset)| damage_offset)
                 else {
                     return Err(error);

@@ -10,7 +10,7 @@
 use bytes::{Buf, Bytes};
 
 use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};
-use crate::proof::{COMMITMENT_SHA256, LeafKind, keyed_head};
+use crate::proof::{COMMITMENT_SHA256, LeafKind, keyed_body_prefix};
 
 /// Larger bodies have a frame of their own, so a copy in the cache would gain nothing.
 const ROW_BODY_BYTES_MAX: usize = 4096;
@@ -127,7 +127,8 @@ pub(in crate::ledger) fn decode(row: Bytes, key: &[u8]) -> Option<CachedRecord> 
         Some(range) => Some(std::str::from_utf8(row.get(range)?).ok()?.to_owned()),
     };
     let is_key_in_body = read_u64_field(0) & KEY_IN_BODY != 0;
-    let prefix_bytes = if is_key_in_body { keyed_head(key.len() as u16).1 + key.len() } else { 0 };
+    let prefix_bytes =
+        if is_key_in_body { keyed_body_prefix(key.len() as u16).1 + key.len() } else { 0 };
     let row_key = row.slice(row_key);
     let txn = txn.map(|range| row.slice(range));
     // The document takes over the reference to the row.

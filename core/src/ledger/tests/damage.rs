@@ -200,7 +200,7 @@ fn missing_unknown_and_later_files_are_reported() {
     for name in ["blockchain_1.dat", "tiles/x.dat", "tiles/01.dat"] {
         let fixture = copy_fixture();
         fixture.disk.write_file(ledger_dir().join(name), b"?");
-        assert_eq!(fault_kinds(&fixture), [LedgerFaultKind::Unknown], "{name}");
+        assert_eq!(fault_kinds(&fixture), [LedgerFaultKind::ForeignFile], "{name}");
     }
     let trailing_file_names =
         ["blockchain_000099.dat", "blockchain_000001.dat.tmp", "tiles/0.dat", "tiles/3.dat"];

@@ -51,7 +51,7 @@ impl VerifyStart {
         };
         let locate_result = locate();
         let locate_fault = locate_result.as_ref().err().map(|error| {
-            let (path, offset) = error.place().unwrap_or((files.dir(), None));
+            let (path, offset) = error.file_and_offset().unwrap_or((files.dir(), None));
             let detail = format!("the position of block {block} is unknown: {}", error.detail());
             let kind = LedgerFaultKind::Damaged;
             let path = path.to_owned();
@@ -81,7 +81,7 @@ impl VerifyStart {
                 None
             }
             Err(error) => {
-                let path = error.place().map_or(files.dir(), |(path, _)| path);
+                let path = error.file_and_offset().map_or(files.dir(), |(path, _)| path);
                 report_damage(&error, path, on_fault)?;
                 None
             }

@@ -226,7 +226,7 @@ impl SegmentWalker {
         on_fault: FaultSink<'_>,
     ) -> Result<()> {
         let offset = damage_offset(error, 0)?;
-        let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
+        let path = error.file_and_offset().map_or(self.window.path(), |(path, _)| path).to_owned();
         loss_location.get_or_insert((path.clone(), offset));
         if self.reported_archive_object.replace(path.clone()).as_ref() != Some(&path) {
             let block = self.last_head.as_ref().map(|last| last.id() + 1);
@@ -370,7 +370,7 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
             // `Ledger::truncate_to_position` removes this file.
             (LedgerFaultKind::BeyondEnd, "left by an interrupted repair")
         } else {
-            (LedgerFaultKind::Unknown, "not a file of tiles")
+            (LedgerFaultKind::ForeignFile, "not a file of tiles")
         };
         add_fault(kind, files.tiles_dir().join(name), 0, detail);
     }
@@ -450,7 +450,7 @@ fn check_segments(
             add_fault(LedgerFaultKind::BeyondEnd, files.dir().join(name), 0, detail);
         } else if parse_segment_number(name).is_none() {
             add_fault(
-                LedgerFaultKind::Unknown,
+                LedgerFaultKind::ForeignFile,
                 files.dir().join(name),
                 0,
                 "not a segment of the ledger",
@@ -508,9 +508,9 @@ pub(super) fn report_damage(error: &Error, path: &Path, on_fault: FaultSink<'_>)
 fn damage_offset(error: &Error, default_offset: u64) -> Result<u64> {
     match error.code() {
         Code::Corrupt | Code::Unsupported => {
-            Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(default_offset))
+            Ok(error.file_and_offset().and_then(|(_, offset)| offset).unwrap_or(default_offset))
         }
-        Code::Unavailable => Err(error.again()),
+        Code::Unavailable => Err(error.duplicate()),
         code => Err(Error::new(code, error.to_string())),
     }
 }

@@ -21,7 +21,7 @@ use crate::ledger::tree::hashing::HASH_BATCH_LEAVES;
 use crate::ledger::tree::leaf_hashes::stores_commitment;
 use crate::ledger::tree::tiles::{self, LevelHashes};
 use crate::proof::batch::LeafBatch;
-use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed};
+use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed_body};
 
 /// The limit for a stored body: twice the largest document, because the engine may add data to a
 /// document.
@@ -223,7 +223,7 @@ fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_erased: bool) ->
     let has_key = leaf.kind != LeafKind::Record
         || is_erased
         || leaf.key.is_some()
-        || split_keyed(leaf.body).is_some();
+        || split_keyed_body(leaf.body).is_some();
     if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema_version, text_lengths) {
         return Err(Error::new(Code::Internal, "a leaf lacks fields of its kind or is too long"));
     }

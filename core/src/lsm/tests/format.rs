@@ -13,7 +13,7 @@ use crate::proof::{ErasureLeaf, Erasures, Positions};
 
 fn is_corruption_with_location(error: &crate::Error, path: &Path) -> bool {
     error.code() == Code::Corrupt
-        && error.place().is_some_and(|(found, offset)| found == path && offset.is_some())
+        && error.file_and_offset().is_some_and(|(found, offset)| found == path && offset.is_some())
 }
 
 /// A table with several data blocks, revisions, and more than one filter page. The rank of an entry is its
@@ -73,7 +73,7 @@ fn a_lookup_and_a_scan_find_a_flipped_data_block() {
     fixture.disk.write_file(&path, bytes);
     let error = table.get_newest(b"user:00000000", u64::MAX).unwrap_err();
     assert!(is_corruption_with_location(&error, &path));
-    assert_eq!(error.place().unwrap().1, Some(64));
+    assert_eq!(error.file_and_offset().unwrap().1, Some(64));
     let set = TableSet::new(Vec::new(), vec![vec![table.clone()]]);
     let mut scan =
         set.scan(std::ops::Bound::Unbounded, std::ops::Bound::Unbounded, u64::MAX, false);

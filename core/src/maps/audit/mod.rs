@@ -284,7 +284,7 @@ impl<'a> MapAudit<'a> {
             let run = match builder.build(seqs.clone(), &self.runs) {
                 Err(error)
                     if error
-                        .place()
+                        .file_and_offset()
                         .is_some_and(|(file, _)| file.starts_with(self.folder.dir()))
                         && error.code() == Code::Corrupt =>
                 {

@@ -11,7 +11,7 @@ use crate::query::decimal::Decimal;
 use crate::query::event_time::starts_with_year_last_date;
 use crate::query::filter::coercion;
 use crate::query::order::{self, compare};
-use crate::query::reading::{Coercion, nanos};
+use crate::query::reading::{Coercion, to_unix_nanos};
 
 /// Values that are compared with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl MinMaxKind {
                 coercion::compare_coerced(b, a).map(Ordering::reverse)
             }
             // This reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
-            (MinMaxKind::Time, ..) => Some(nanos(a).cmp(&nanos(b))),
+            (MinMaxKind::Time, ..) => Some(to_unix_nanos(a).cmp(&to_unix_nanos(b))),
             _ => None,
         };
         parsed_order.unwrap_or(Ordering::Equal).then_with(|| compare(a, b))

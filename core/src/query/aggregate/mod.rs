@@ -28,7 +28,7 @@ use schemars::JsonSchema;
 
 use self::period::{Calendar, PeriodUnit};
 use self::sort::GroupOrder;
-use super::path::argument;
+use super::path::function_argument;
 use super::{EventTime, Filter, IndexFields, Target};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
@@ -397,8 +397,8 @@ impl Aggregation {
 /// Parses the fields of `by`. Also returns the position of the one that is written as `$each(…)`.
 fn parse_group_by(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
     let unnested_fields = fields.iter().enumerate();
-    let mut unnested_fields =
-        unnested_fields.filter_map(|(index, text)| Some((index, argument("$each", text)?)));
+    let mut unnested_fields = unnested_fields
+        .filter_map(|(index, text)| Some((index, function_argument("$each", text)?)));
     let Some((index, array_field)) = unnested_fields.next() else {
         return Ok((parse_targets("by", fields)?, None));
     };

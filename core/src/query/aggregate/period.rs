@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result};
 use crate::query::event_time::{EventTime, find_zone};
-use crate::query::reading::{Coercion, NANOS_PER_SECOND, nanos};
+use crate::query::reading::{Coercion, NANOS_PER_SECOND, to_unix_nanos};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const MINUTE_SECONDS: i64 = 60;
@@ -155,7 +155,7 @@ impl Calendar {
         }
         let parse_iso_text = || self.parse_nanos(value.as_str()?);
         let converted = || Coercion::Time.coerce(value).as_timestamp().map(Timestamp::nanos);
-        let nanos = nanos(value).or_else(parse_iso_text).or_else(converted)?;
+        let nanos = to_unix_nanos(value).or_else(parse_iso_text).or_else(converted)?;
         Some(self.period_start_at_seconds(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }
 

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use self::elements::ElementColumn;
 use self::packed_codes::PackedCodes;
 use super::PathValues;
-use super::decimal::TEXTS;
+use super::decimal::NUMBER_AND_TIME_TEXT_BOUNDS;
 use super::order::{self, tag};
 use crate::disk::fields::BinaryField;
 use crate::document::Value;
@@ -394,7 +394,8 @@ impl Column {
             || self.max_code < FIRST_VALUE_CODE
             || is_text(FIRST_VALUE_CODE)
                 && is_text(self.max_code)
-                && lower_bound(TEXTS.0) == lower_bound(TEXTS.1)
+                && lower_bound(NUMBER_AND_TIME_TEXT_BOUNDS.0)
+                    == lower_bound(NUMBER_AND_TIME_TEXT_BOUNDS.1)
     }
 
     /// Whether different codes are different groups, and no value is an array.

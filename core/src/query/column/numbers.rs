@@ -9,7 +9,7 @@ use super::packed_codes::CODE_MAX;
 use crate::disk::fields::BinaryField;
 use crate::document::{Timestamp, Value};
 use crate::query::EventTime;
-use crate::query::reading::{NANOS_PER_SECOND, nanos};
+use crate::query::reading::{NANOS_PER_SECOND, to_unix_nanos};
 
 /// Amounts are below this. With six decimals they have at most 15 digits, which a float keeps.
 const AMOUNT_LIMIT: f64 = 1e9;
@@ -171,8 +171,9 @@ impl NumberRange {
 
     /// The nanoseconds of one unit of the numbers, if all of them are times in the same unit.
     fn unit_nanos(&self) -> Option<i128> {
-        let unit =
-            |code| Some(nanos(&self.decode_value(code))? / i128::from(self.decode_number(code)));
+        let unit = |code| {
+            Some(to_unix_nanos(&self.decode_value(code))? / i128::from(self.decode_number(code)))
+        };
         match self.scale {
             NumberScale::Integers => {
                 unit(FIRST_VALUE_CODE).filter(|low| Some(*low) == unit(self.max_code()))
@@ -188,7 +189,7 @@ impl NumberRange {
         let units_per_second = i64::try_from(NANOS_PER_SECOND / self.unit_nanos()?).ok()?;
         let local_seconds = move |code| self.decode_number(code).div_euclid(units_per_second);
         let first_utc_seconds = i64::try_from(
-            nanos(&self.decode_value(FIRST_VALUE_CODE))?.div_euclid(NANOS_PER_SECOND),
+            to_unix_nanos(&self.decode_value(FIRST_VALUE_CODE))?.div_euclid(NANOS_PER_SECOND),
         )
         .ok()?;
         let zone_offset_seconds = local_seconds(FIRST_VALUE_CODE) - first_utc_seconds;
@@ -231,7 +232,7 @@ impl NumberRange {
         match (self.scale, operand) {
             (NumberScale::DecimalTexts { .. }, Value::String(_)) => false,
             (NumberScale::TimeTexts(_), Value::String(_)) => {
-                self.order_preserving_prefix_len().is_none() || nanos(operand).is_some()
+                self.order_preserving_prefix_len().is_none() || to_unix_nanos(operand).is_some()
             }
             (NumberScale::TimeTexts(_) | NumberScale::DecimalTexts { .. }, _) => true,
             (_, Value::Timestamp(_) | Value::String(_)) => self.unit_nanos().is_some(),

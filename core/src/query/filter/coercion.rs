@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 use crate::document::{Object, Timestamp, Value};
 use crate::query::decimal::{Decimal, NumberBuffer};
 use crate::query::order::{compare, same_type};
-use crate::query::reading::nanos;
+use crate::query::reading::to_unix_nanos;
 
 /// The only name of the object that marks a decimal operand.
 pub(in super::super) const DECIMAL_TAG: &str = "$decimal";
@@ -56,9 +56,9 @@ pub(in super::super) fn compare_coerced(value: &Value, operand: &Value) -> Optio
         (Value::String(_), Value::Int(_) | Value::Float(_)) | (_, Value::Object(_)) => {
             compare_amounts(value, operand)
         }
-        (_, Value::Timestamp(time)) => Some(nanos(value)?.cmp(&time.nanos())),
+        (_, Value::Timestamp(time)) => Some(to_unix_nanos(value)?.cmp(&time.nanos())),
         (_, Value::String(text)) => {
-            let compare_times = |operand| Some(nanos(value)?.cmp(&operand));
+            let compare_times = |operand| Some(to_unix_nanos(value)?.cmp(&operand));
             Timestamp::nanos_of_text(text).and_then(compare_times).or_else(compare_same_type)
         }
         _ => compare_same_type(),
@@ -92,7 +92,8 @@ pub(super) fn equals_any_coerced(value: &Value, operands: &[Value]) -> bool {
 fn coerces_to_any(value: &Value, operands: &[Value]) -> bool {
     let is_listed =
         |coerced: Value| operands.binary_search_by(|other| compare(other, &coerced)).is_ok();
-    let time = nanos(value).filter(|nanos| nanos % 1000 == 0).and_then(Timestamp::from_nanos);
+    let time =
+        to_unix_nanos(value).filter(|nanos| nanos % 1000 == 0).and_then(Timestamp::from_nanos);
     let decimal = || value.as_str().and_then(Decimal::parse);
     time.is_some_and(|time| is_listed(time.into()))
         || decimal().is_some_and(|decimal| is_listed(decimal_operand(&decimal)))

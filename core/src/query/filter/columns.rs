@@ -16,7 +16,7 @@ use crate::query::column::{
     Stripe, UNSTORED_CODE, first_matching_code,
 };
 use crate::query::order::{compare, same_type};
-use crate::query::reading::nanos;
+use crate::query::reading::to_unix_nanos;
 
 /// Looking up one operand of a list takes as long as checking so many rows.
 const ROWS_PER_OPERAND: usize = 32;
@@ -373,7 +373,7 @@ impl ValueTest {
                     operand @ (Value::Int(_) | Value::Float(_) | Value::String(_)),
                 ),
                 _,
-            ) if (operand.as_str().is_none() || nanos(operand).is_none())
+            ) if (operand.as_str().is_none() || to_unix_nanos(operand).is_none())
                 && column.has_only_type(|value| same_type(value, operand))? =>
             {
                 let is_lower_bound = matches!(op, CompareOp::GreaterThan | CompareOp::AtLeast);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::{Timestamp, Value};
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 use crate::query::{EventTime, Target};
 
 /// An `$in` with at most this many times becomes one condition for each. A longer list keeps its usual meaning,
@@ -26,7 +26,7 @@ impl Filter {
     pub(crate) fn constrains_time_field(&self, field: &str) -> bool {
         required_nodes(&self.0).iter().any(|node| {
             let FilterNode::Condition(target, _) = node else { return false };
-            argument("$time", target.as_str()).unwrap_or(target.as_str()) == field
+            function_argument("$time", target.as_str()).unwrap_or(target.as_str()) == field
         })
     }
 

@@ -8,7 +8,7 @@ use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::Result;
 use crate::query::EventTime;
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 
 impl EventTime {
     /// The range of a condition on this time, with included bounds as texts that have the offset of the zone. `None`
@@ -39,7 +39,7 @@ impl EventTime {
     /// Applies [`EventTime::resolve_condition`] to each condition on `$time(…)` in `filter`. Days begin in `zone`.
     pub fn resolve_filter(mut filter: Object, zone: Option<&str>) -> Result<Object> {
         for (name, condition) in filter.iter_mut() {
-            if let Some(field) = argument("$time", name)
+            if let Some(field) = function_argument("$time", name)
                 && let Some(range) = EventTime::new(field, None, zone)?.resolve_condition(condition)
             {
                 *condition = range;

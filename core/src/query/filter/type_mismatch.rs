@@ -11,7 +11,7 @@ use crate::query::aggregate::MinMaxKind;
 use crate::query::decimal::Decimal;
 use crate::query::event_time::{self, DAY_NANOS};
 use crate::query::order::{compare, same_type};
-use crate::query::reading::nanos;
+use crate::query::reading::to_unix_nanos;
 use crate::query::{EventTime, FieldPath, PathValues, Target};
 
 /// The texts of a list that are read as numbers. In a longer list, only the usual spelling of a number is looked up.
@@ -190,7 +190,7 @@ fn equals_in_other_type(value: &Value, operands: &[Value]) -> bool {
                     Some((local_nanos, _)) => {
                         times.any(|time| (local_nanos - time).abs() <= DAY_NANOS)
                     }
-                    None => times.next().is_some() && nanos(value).is_none(),
+                    None => times.next().is_some() && to_unix_nanos(value).is_none(),
                 }
         }
         _ => false,
@@ -223,7 +223,8 @@ fn is_undecided(op: CompareOp, value: &Value, operand: &Value) -> bool {
             .iter()
             .any(|local_nanos| op.accepts(local_nanos.cmp(&bound_nanos)))
     };
-    nanos(value).is_none() && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
+    to_unix_nanos(value).is_none()
+        && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
 }
 
 /// Whether a text is surely a day such as `2026-01-28`. This is faster than parsing it.

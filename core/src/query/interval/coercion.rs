@@ -3,7 +3,7 @@
 
 use super::{Interval, IntervalBound, for_comparison};
 use crate::document::{Timestamp, Value};
-use crate::query::decimal::{Decimal, TEXTS};
+use crate::query::decimal::{Decimal, NUMBER_AND_TIME_TEXT_BOUNDS};
 use crate::query::event_time::{DAY_NANOS, split_local_time};
 use crate::query::filter::type_mismatch::{
     TypeMismatch, bool_spellings, parse_bool, starts_like_number,
@@ -18,7 +18,8 @@ const ISO_TIME_TEXT_BOUNDS: (&str, &str) = ("1900-", "2100-");
 /// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes
 /// exactly if it is in the intervals of [`super::for_value_test`].
 pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
-    let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
+    let decimal_texts =
+        || between(&NUMBER_AND_TIME_TEXT_BOUNDS.0.into(), &NUMBER_AND_TIME_TEXT_BOUNDS.1.into());
     let mut intervals = Vec::new();
     match test {
         ValueTest::Compare(_, Value::Int(_) | Value::Float(_)) => intervals.push(decimal_texts()),
@@ -100,9 +101,8 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
         ValueTest::Compare(_, Value::String(text)) if Timestamp::nanos_of_text(text).is_some() => {
             return invalid_times;
         }
-        _ if is_range_of_numbers(test) => {
-            intervals.extend(texts_outside(TEXTS).into_iter().chain([timestamps]))
-        }
+        _ if is_range_of_numbers(test) => intervals
+            .extend(texts_outside(NUMBER_AND_TIME_TEXT_BOUNDS).into_iter().chain([timestamps])),
         ValueTest::Compare(_, Value::String(text)) if split_local_time(text).is_some() => {
             intervals.extend(
                 texts_outside(ISO_TIME_TEXT_BOUNDS).into_iter().chain([numbers, timestamps]),
@@ -119,7 +119,10 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
         ValueTest::Equals(_) | ValueTest::In(_) => {
             let other_type = |operand: &Value| match operand {
                 Value::Int(int) => super::point_interval(&int.to_string().into()),
-                Value::Float(_) => Some(between(&TEXTS.0.into(), &TEXTS.1.into())),
+                Value::Float(_) => Some(between(
+                    &NUMBER_AND_TIME_TEXT_BOUNDS.0.into(),
+                    &NUMBER_AND_TIME_TEXT_BOUNDS.1.into(),
+                )),
                 Value::String(text) if split_local_time(text).is_some() => Some(timestamps.clone()),
                 Value::String(text) => super::point_interval(
                     &parse_bool(text).or_else(|| Decimal::parse(text)?.to_exact_number())?,
@@ -179,8 +182,8 @@ fn time_intervals(first: Option<i128>, last: Option<i128>) -> Vec<Interval> {
         let time = Timestamp::from_nanos(nanos? + days * DAY_NANOS)?;
         Some(Value::from(&time.to_string()[.."YYYY-MM-DD".len()]))
     };
-    let from = date(first, -1).unwrap_or_else(|| TEXTS.0.into());
-    let to = date(last, 2).unwrap_or_else(|| TEXTS.1.into());
+    let from = date(first, -1).unwrap_or_else(|| NUMBER_AND_TIME_TEXT_BOUNDS.0.into());
+    let to = date(last, 2).unwrap_or_else(|| NUMBER_AND_TIME_TEXT_BOUNDS.1.into());
     numbers.chain([between(&from, &to)]).collect()
 }
 

@@ -10,7 +10,7 @@ use crate::document::{Object, Value};
 use crate::error::{Error, Result};
 use crate::limits::WORD_KEYS_MAX;
 use crate::query::index_key::OVERSIZED_VALUES_KEY;
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 use crate::query::{FieldPath, PathValues};
 
 /// The texts that a word index covers. Its keys do not show in which of them a word is.
@@ -27,7 +27,7 @@ impl WordFields {
     /// would need a backslash.
     pub fn is_word_field(field: &str) -> bool {
         let field = field.strip_prefix('-').unwrap_or(field);
-        field == WORDS_OPERATOR || argument(WORDS_OPERATOR, field).is_some()
+        field == WORDS_OPERATOR || function_argument(WORDS_OPERATOR, field).is_some()
     }
 
     /// Parses the fields of an index, of which at least one asks for words.
@@ -40,7 +40,8 @@ impl WordFields {
         let (word_fields, other_fields): (Vec<&str>, _) =
             fields.iter().partition(|it| Self::is_word_field(it));
         for field in other_fields.into_iter().chain(word_fields) {
-            let path = argument(WORDS_OPERATOR, field).map(FieldPath::parse).transpose()?;
+            let path =
+                function_argument(WORDS_OPERATOR, field).map(FieldPath::parse).transpose()?;
             // A path such as `$number(…)` or `$time(…)` has a conversion.
             let Some(path) = path.filter(|path| path.conversion().is_none()) else {
                 return Err(Error::invalid(format!(

@@ -50,7 +50,7 @@ impl<T> Default for RequestCoalescer<T> {
 fn clone_result<T: Clone>(result: &Result<T>) -> Result<T> {
     match result {
         Ok(response) => Ok(response.clone()),
-        Err(error) => Err(error.again()),
+        Err(error) => Err(error.duplicate()),
     }
 }
 

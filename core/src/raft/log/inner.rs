@@ -255,7 +255,7 @@ impl RaftLogInner {
             Error::new(code, format!("{detail} ({})", path().display()))
         })?;
         if frame.kind != WalFrameKind::Entry
-            || frame.shard != self.group.group_number
+            || frame.shard_or_group != self.group.group_number
             || Some(entry.log_id) != id
         {
             let detail = format!("expected entry {id:?}, found {}", entry.log_id);

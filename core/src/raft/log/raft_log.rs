@@ -269,7 +269,7 @@ fn replay(options: &RaftLogOptions, frame_reader: &FrameReader) -> Result<Replay
     let mut state = RaftLogState::new(options.cache_bytes);
     let mut oldest_needed_generation = 1;
     let mut replay_frame = |frame: WalFrame| {
-        let replay_result = match (frame.shard, options.group_number) {
+        let replay_result = match (frame.shard_or_group, options.group_number) {
             (frame_group, expected_group) if frame_group == expected_group => state.replay(&frame),
             (frame_group, expected_group) => Err((
                 Code::Corrupt,

@@ -124,11 +124,11 @@ impl RaftLogWriter {
         let frame_bytes = self.wal()?.frame_bytes(0, payload.len());
         self.write_if_full(frame_bytes)?;
         // The field `shard` of a frame has the number of the Raft group.
-        let shard = self.group.group_number;
+        let shard_or_group = self.group.group_number;
         let term = id.leader_id.term;
         let index = id.index;
         let meta = FrameMeta {
-            shard,
+            shard_or_group,
             kind,
             term,
             index,

@@ -136,7 +136,7 @@ pub fn bootstrap_node(
         LogId::new_term_index(position.term, position.index),
     )?;
     restart_point.member_state = Some(member::MemberState {
-        identity: ReplicaIdentity { group_id: cluster_id, node_id },
+        identity: ReplicaIdentity { cluster_id, node_id },
         term: position.term,
         epoch: WriteEpoch::default(),
         membership: EncodedMembership { position, bytes },

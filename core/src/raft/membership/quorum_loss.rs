@@ -82,7 +82,7 @@ pub fn group_log_ends(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Opt
     let _lock = recovery::acquire_folder_lock(&*options.host.vfs, dir, false)?;
     let group_and_log_end = |group: u32| {
         let dir = group_dir(dir, group);
-        let options = options.clone().of_group(group);
+        let options = options.clone().group_number(group);
         let (database_id, restart_point) = match load_restart_point(&dir, &options) {
             Err(error) if matches!(error.code(), Code::InvalidArgument | Code::NotFound) => {
                 return Ok((group, None));
@@ -173,8 +173,8 @@ fn assign_new_cluster_id(dir: &Path, options: &Options) -> Result<Membership> {
     if members.get_node(&member_state.identity.node_id).is_none() {
         return Err(removed_node_error(member_state.identity.node_id, dir));
     }
-    member_state.identity.group_id =
-        next_cluster_id(member_state.identity.group_id, options.host.random.random_bytes());
+    member_state.identity.cluster_id =
+        next_cluster_id(member_state.identity.cluster_id, options.host.random.random_bytes());
     restart_point.store(vfs, dir, database_id, recovery::SHARD_NUMBER)?;
     Ok(members)
 }

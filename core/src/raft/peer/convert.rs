@@ -34,7 +34,8 @@ impl From<ReplicaIdentity> for Recipient {
 
 /// The address of a message: cluster, node and group.
 pub fn to_wire_target(to: impl Into<Recipient>) -> wire::Target {
-    let Recipient { node: ReplicaIdentity { group_id: cluster, node_id: node }, group } = to.into();
+    let Recipient { node: ReplicaIdentity { cluster_id: cluster, node_id: node }, group } =
+        to.into();
     wire::Target { cluster: cluster.to_vec().into(), node, group }
 }
 
@@ -42,7 +43,7 @@ pub fn decode_target(target: &wire::Target) -> Result<ReplicaIdentity> {
     let cluster_id = <[u8; 16]>::try_from(&target.cluster[..]);
     let cluster_id =
         cluster_id.map_err(|_| Error::invalid("the id of a cluster must have 16 bytes"))?;
-    Ok(ReplicaIdentity { group_id: cluster_id, node_id: target.node })
+    Ok(ReplicaIdentity { cluster_id, node_id: target.node })
 }
 
 pub fn encode_log_id(id: &LogId) -> wire::LogId {
@@ -263,7 +264,7 @@ mod tests {
 
     #[test]
     fn messages_are_read_as_they_were_written() {
-        let to = Recipient { node: ReplicaIdentity { group_id: [3; 16], node_id: 2 }, group: 5 };
+        let to = Recipient { node: ReplicaIdentity { cluster_id: [3; 16], node_id: 2 }, group: 5 };
         assert_eq!(
             (to_wire_target(to).group, decode_target(&to_wire_target(to)).unwrap()),
             (5, to.node)
@@ -342,7 +343,7 @@ mod tests {
         let entries = vec![wire::Entry { id: None, payload: Bytes::from_static(b"\x81\x00") }];
         let request = wire::AppendRequest { vote, entries, ..Default::default() };
         assert!(decode_append_request(&request).is_err());
-        let to = ReplicaIdentity { group_id: [3; 16], node_id: 2 };
+        let to = ReplicaIdentity { cluster_id: [3; 16], node_id: 2 };
         let last = LogId::new_term_index(3, 9);
         assert!(
             decode_copy_needed_request(&encode_copy_needed_request(

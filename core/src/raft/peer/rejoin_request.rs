@@ -33,8 +33,8 @@ fn membership_status(
     membership_index: u64,
     local_member: &MemberState,
 ) -> Result<Standing> {
-    if sender.group_id != local_member.identity.group_id {
-        let is_newer = is_successor_cluster(local_member.identity.group_id, sender.group_id);
+    if sender.cluster_id != local_member.identity.cluster_id {
+        let is_newer = is_successor_cluster(local_member.identity.cluster_id, sender.cluster_id);
         // A forced recovery can have replaced the sender's cluster by this one.
         return Ok(if is_newer { Standing::Continued } else { Standing::Unrelated });
     }
@@ -142,7 +142,7 @@ mod tests {
         let members = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
         let bytes = membership_to_bytes(&members).unwrap().into();
         MemberState {
-            identity: ReplicaIdentity { group_id: cluster_id, node_id: 1 },
+            identity: ReplicaIdentity { cluster_id: cluster_id, node_id: 1 },
             term: 3,
             epoch: WriteEpoch::default(),
             membership: EncodedMembership { position: RaftPosition { term: 2, index: 9 }, bytes },
@@ -155,7 +155,7 @@ mod tests {
         let local_member = local_member_state([7; 16]);
         let member_status = |node, membership_index| {
             membership_status(
-                ReplicaIdentity { group_id: [7; 16], node_id: node },
+                ReplicaIdentity { cluster_id: [7; 16], node_id: node },
                 membership_index,
                 &local_member,
             )
@@ -173,7 +173,7 @@ mod tests {
         let newer = next_cluster_id(earlier, [1; 10]);
         let member_status = |sender_cluster, local_cluster| {
             membership_status(
-                ReplicaIdentity { group_id: sender_cluster, node_id: 2 },
+                ReplicaIdentity { cluster_id: sender_cluster, node_id: 2 },
                 5,
                 &local_member_state(local_cluster),
             )
@@ -192,7 +192,7 @@ mod tests {
         let earlier = [7; 16];
         let newer = next_cluster_id(earlier, [1; 10]);
         let display_id =
-            |cluster_id| ReplicaIdentity { group_id: cluster_id, node_id: 1 }.display_id();
+            |cluster_id| ReplicaIdentity { cluster_id: cluster_id, node_id: 1 }.display_id();
         assert!(
             is_successor_cluster(display_id(newer), display_id(earlier))
                 && !is_successor_cluster(display_id(earlier), display_id(newer))

@@ -13,7 +13,7 @@ fn open_with_frame(kind: WalFrameKind, payload: &[u8]) -> crate::error::Result<R
     let wal_options = WalOptions::new(DATABASE_ID);
     let mut writer = WalWriter::open(options.vfs.clone(), &options.dir, wal_options, None).unwrap();
     let meta = FrameMeta {
-        shard: GROUP_ID,
+        shard_or_group: GROUP_ID,
         kind,
         term: 3,
         index: 5,
@@ -63,7 +63,7 @@ fn the_bytes_are_those_of_the_format() {
     for prefix_len in 0..membership.len() {
         let error = open_with_frame(WalFrameKind::Entry, &membership[..prefix_len]).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{prefix_len} bytes");
-        assert!(error.place().is_some());
+        assert!(error.file_and_offset().is_some());
     }
     let longer = [&membership[..], b"\0"].concat();
     assert_eq!(open_with_frame(WalFrameKind::Entry, &longer).unwrap_err().code(), Code::Corrupt);

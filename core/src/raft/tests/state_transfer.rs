@@ -38,7 +38,7 @@ fn write_node_restart_point(disk: &SimDisk, dir: &Path) {
     let members = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
     let bytes = membership_to_bytes(&members).unwrap().into();
     let member = member::MemberState {
-        identity: ReplicaIdentity { group_id: [7; 16], node_id: 1 },
+        identity: ReplicaIdentity { cluster_id: [7; 16], node_id: 1 },
         term: 1,
         epoch: WriteEpoch::default(),
         membership: EncodedMembership { bytes, ..EncodedMembership::default() },

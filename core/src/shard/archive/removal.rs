@@ -71,8 +71,9 @@ impl Archiver {
         to_remove: &Positions,
     ) -> Result<bool> {
         let finished_segments_end_seq = view.collection.ledger.finished_segments_end_seq()?;
-        let last_archived_erasure =
-            erasures.iter().rfind(|(_, positions)| positions.meets(0, finished_segments_end_seq));
+        let last_archived_erasure = erasures
+            .iter()
+            .rfind(|(_, positions)| positions.overlaps(0, finished_segments_end_seq));
         let Some((leaf_seq, _)) = last_archived_erasure else { return Ok(true) };
         let cancel = &|| {
             shard.env.worker_health.record_progress();

@@ -253,7 +253,7 @@ impl TableWorkers {
         error: &Error,
     ) -> Result<()> {
         let collection = &view.collection;
-        let file = error.place().map(|(file, _)| file);
+        let file = error.file_and_offset().map(|(file, _)| file);
         if file.is_some_and(|file| DerivedTables.owns_file(collection, file)) {
             shard.repair_queue.queue_table_rebuild(&shard.env, collection);
         } else if !collection.ledger.try_repair_damage(error)? {

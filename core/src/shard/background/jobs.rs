@@ -219,7 +219,7 @@ pub fn handle_failure(shard: &Shard, job: &str, error: &Error) {
         Code::StorageFull | Code::Closed => {}
         _ if shard.env.archive.is_likely_cause_of(error) => {}
         Code::NotLeader | Code::Unavailable | Code::Timeout if shard.is_replica() => {}
-        _ => shard.env.poison(&error.again().note(format!("while {job}"))),
+        _ => shard.env.poison(&error.duplicate().note(format!("while {job}"))),
     }
 }
 

@@ -152,7 +152,7 @@ impl CollectionColumns {
 
 /// The number of erased records among some leaves.
 fn erased_count_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
-    erasures.positions.within(seqs.start, seqs.end).count()
+    erasures.positions.restricted_to(seqs.start, seqs.end).count()
 }
 
 impl OpenCollection {

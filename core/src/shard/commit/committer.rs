@@ -274,7 +274,7 @@ impl Shard {
             waiting
         };
         for ticket in group.iter().chain(&waiting) {
-            ticket.deliver(TicketMessage::Done(Err(error.again())));
+            ticket.deliver(TicketMessage::Done(Err(error.duplicate())));
         }
     }
 
@@ -331,7 +331,7 @@ impl Shard {
         });
         match results {
             Ok(results) => results,
-            Err(error) => (0..count).map(|_| Err(error.again())).collect(),
+            Err(error) => (0..count).map(|_| Err(error.duplicate())).collect(),
         }
     }
 

@@ -233,7 +233,7 @@ impl StagedGroup {
         );
         let request_id = idempotency_key.as_ref().map(IdempotencyKey::encode);
         let meta = FrameMeta {
-            shard: shard_number,
+            shard_or_group: shard_number,
             kind: WalFrameKind::Entry,
             term: 0,
             index: self.next_index,

@@ -33,7 +33,7 @@ fn open_filled_db(options: &Options) -> Db {
         .insert_many((0..RECORD_COUNT).map(|n| (format!("k{n}"), doc! { "name": name(n) })))
         .unwrap();
     // Freezes the memtable, so that background work flushes it to tables.
-    db.rotate("events").unwrap();
+    db.rotate_memtable("events").unwrap();
     db
 }
 
@@ -63,7 +63,7 @@ fn erase_secret_record(db: &Db) -> Result<()> {
 #[track_caller]
 fn assert_intact(db: &Db, disk: &SimDisk) {
     // Waits until no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let faults = db.verify(&Default::default(), &|_, _| {}).unwrap().faults;
     assert!(faults.is_empty(), "{faults:?}");
     DERIVED_KINDS.iter().for_each(|kind| {
@@ -94,7 +94,7 @@ fn an_erasure_and_a_purge_leave_the_text_in_no_kind() {
         assert_eq!(kinds_with_secret(&db, &disk), folders_except_tiles.collect::<Vec<_>>());
         remove(&db).unwrap();
         assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
     }
 }
@@ -141,7 +141,7 @@ fn each_kind_is_made_when_a_full_disk_has_space_again() {
         let disk = SimDisk::new();
         let db = open_filled_db(&options(&disk));
         inject_fault(&disk, *kind, DiskFault::NoSpace);
-        assert!(db.settle().err().is_none_or(|error| error.code() == Code::StorageFull));
+        assert!(db.wait_until_idle().err().is_none_or(|error| error.code() == Code::StorageFull));
         assert_eq!(disk.free_bytes("/db".as_ref()).unwrap(), Some(0), "{}", kind.folder_name());
         disk.clear_faults();
         db.collection("events").insert_many((0..300).map(|_| doc! {})).unwrap();
@@ -167,11 +167,11 @@ fn a_fault_in_an_optional_file_is_reported_and_stops_no_write() {
             continue;
         }
         if is_erasing {
-            db.settle().unwrap();
+            db.wait_until_idle().unwrap();
         }
         inject_fault(&disk, kind, DiskFault::Once(ErrorKind::Other));
         let erase_result = if is_erasing { erase_secret_record(&db) } else { Ok(()) };
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         // A run that cannot be written again is deleted, which completes the erasure too.
         let is_complete = is_erasing && erase_result.is_ok();
         let is_reported = env

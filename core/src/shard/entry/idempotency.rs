@@ -218,7 +218,7 @@ impl RequestResults {
         erased_seqs: &Positions,
     ) -> bool {
         let overlaps_records = |(id, first_seq, count): &(CollectionId, u64, u32)| {
-            *id == collection && erased_seqs.meets(*first_seq, first_seq + u64::from(*count))
+            *id == collection && erased_seqs.overlaps(*first_seq, first_seq + u64::from(*count))
         };
         let stored = self.results.iter().filter(|(_, result)| result.digest != NO_DIGEST);
         let found = stored.filter(|(_, result)| result.seq_ranges.iter().any(overlaps_records));

@@ -18,7 +18,7 @@ use super::reader::{EntryReader, malformed_entry_error};
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::PendingLeaf;
-use crate::proof::{Hash, LeafKind, keyed_head};
+use crate::proof::{Hash, LeafKind, keyed_body_prefix};
 
 const FLAG_REVISION: u8 = 1;
 const FLAG_PREV_SEQ: u8 = 2;
@@ -107,7 +107,7 @@ impl<'a> NewRecord<'a> {
         let key_len = key.len() as u16;
         let document_len = self.body.len() as u32;
         if flags & FLAG_KEY_IN_BODY != 0 {
-            let (key_prefix, key_prefix_len) = keyed_head(key_len);
+            let (key_prefix, key_prefix_len) = keyed_body_prefix(key_len);
             out.extend_from_slice(&key_prefix[..key_prefix_len]);
         }
         let slot = RecordLocation {
@@ -215,7 +215,7 @@ impl RecordLocation {
     /// Returns the number of bytes between the optional fields and the key.
     #[inline]
     fn key_prefix_len(&self) -> usize {
-        if self.is_key_in_body() { keyed_head(self.key_len).1 } else { 0 }
+        if self.is_key_in_body() { keyed_body_prefix(self.key_len).1 } else { 0 }
     }
 
     /// Returns the byte range of the leaf's body: the document, or the key and the document.
@@ -334,7 +334,7 @@ pub(super) fn decode_record_location(reader: &mut EntryReader<'_>) -> Result<Rec
         std::str::from_utf8(actor).map_err(|_| malformed_entry_error("the actor is not UTF-8"))?;
     }
     if flags & FLAG_KEY_IN_BODY != 0 {
-        let (key_prefix, key_prefix_len) = keyed_head(key_len);
+        let (key_prefix, key_prefix_len) = keyed_body_prefix(key_len);
         if reader.read_bytes(key_prefix_len)? != &key_prefix[..key_prefix_len] {
             return Err(malformed_entry_error("the bytes before a key in a body are wrong"));
         }

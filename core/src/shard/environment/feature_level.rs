@@ -78,7 +78,7 @@ pub(in crate::shard) struct LevelRecord {
 pub(crate) fn level_record_key(cluster_id: [u8; 16]) -> String {
     format!(
         "level/{}",
-        hex(&ReplicaIdentity { group_id: cluster_id, node_id: 0 }.display_id()[..4])
+        hex(&ReplicaIdentity { cluster_id: cluster_id, node_id: 0 }.display_id()[..4])
     )
 }
 

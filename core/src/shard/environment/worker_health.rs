@@ -63,7 +63,7 @@ impl WorkerHealth {
 
     /// Records a failure after which the worker retries.
     pub fn record_failure(&self, worker: usize, now_us: u64, error: &Error) {
-        let failure = (now_us, error.again());
+        let failure = (now_us, error.duplicate());
         self.workers.lock()[worker].last_failure = Some(failure);
     }
 
@@ -74,7 +74,7 @@ impl WorkerHealth {
         let found = failures.find(|(failed_at_us, error)| {
             error.code() == Code::StorageFull && now_us < failed_at_us + RECENT_FAILURE_US
         });
-        found.map(|(_, error)| error.again())
+        found.map(|(_, error)| error.duplicate())
     }
 
     /// Records that the thread of a worker has ended.

@@ -79,7 +79,7 @@ impl OpenCollection {
             let positions = match self.erasure_at(leaf.seq) {
                 // These include the records that the lost leaf names, and all of them are erased.
                 Err(error) if error.code() == Code::Corrupt => {
-                    stored_erasures.positions.within(leaf.first, leaf.last + 1)
+                    stored_erasures.positions.restricted_to(leaf.first, leaf.last + 1)
                 }
                 erasure => erasure?.positions,
             };

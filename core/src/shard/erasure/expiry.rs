@@ -192,7 +192,11 @@ impl ExpiredRecords {
         for seq in view.end_seq..current.end_seq {
             let leaf = match current.collection.read_leaf_without_body(seq) {
                 // The header of a block that is not written yet cannot be read. That error names no file.
-                Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
+                Err(error)
+                    if error.code() == Code::Corrupt && error.file_and_offset().is_none() =>
+                {
+                    continue;
+                }
                 leaf => leaf?,
             };
             let supersedes_expired =
@@ -229,7 +233,7 @@ fn erase_expired(admin_op: &AdminOp<'_>, id: CollectionId, from_seq: u64) -> Res
     }
     let erasures = collection.erasures.load_full();
     let mut runs = expired.positions.runs().iter();
-    if runs.any(|(first, last)| erasures.positions.meets(*first, last + 1)) {
+    if runs.any(|(first, last)| erasures.positions.overlaps(*first, last + 1)) {
         // A user has erased some of them meanwhile.
         return Ok(Some(from_seq));
     }

@@ -172,8 +172,11 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
         let protected_from_seq = first_protected_seq(view, trusted_times.for_min_age_us)?;
         let mut due_by_request = Vec::new();
         for request in unfinished_requests(view)? {
-            let due_records =
-                erasable_seqs(view, &request.positions.within(0, protected_from_seq), &retention)?;
+            let due_records = erasable_seqs(
+                view,
+                &request.positions.restricted_to(0, protected_from_seq),
+                &retention,
+            )?;
             let with_key = |seq| {
                 Ok((seq, view.collection.read_leaf_without_body(seq)?.key.unwrap_or_default()))
             };
@@ -216,7 +219,7 @@ pub fn count_unprotected_postponed_records(
     if positions.is_empty() {
         return Ok(0);
     }
-    let positions = positions.within(0, first_protected_seq(view, now_us)?);
+    let positions = positions.restricted_to(0, first_protected_seq(view, now_us)?);
     let due_seqs =
         erasable_seqs(view, &positions, &RetentionChecker::at_time(view, shard, now_us)?)?;
     let first_unexpired_seq = match view.descriptor.settings.retain_max_days {

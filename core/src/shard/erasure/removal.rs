@@ -195,7 +195,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     };
     removal_result.map(|()| is_log_clean).map_err(|error| {
         let note = match error.code() {
-            Code::Corrupt if error.place().is_some_and(|(path, _)| is_archive_object(path)) => {
+            Code::Corrupt if error.file_and_offset().is_some_and(|(path, _)| is_archive_object(path)) => {
                 "the records are erased, but this object may have erased documents, of this call or an earlier one"
             }
             Code::Corrupt => {

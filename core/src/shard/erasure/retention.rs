@@ -265,7 +265,11 @@ impl<'v> RetentionChecker<'v> {
             }
             let leaf = match self.view.collection.read(seq) {
                 // The header of a block that is not written yet cannot be read. That error names no file.
-                Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
+                Err(error)
+                    if error.code() == Code::Corrupt && error.file_and_offset().is_none() =>
+                {
+                    continue;
+                }
                 leaf => leaf?,
             };
             if leaf.kind != LeafKind::Record {
@@ -297,7 +301,7 @@ impl<'v> RetentionChecker<'v> {
         let newest = leaves.find(|leaf| match leaf {
             Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.collection.is_erased(leaf.seq),
             // The header of a block that is not written yet cannot be read.
-            Err(error) => error.place().is_some(),
+            Err(error) => error.file_and_offset().is_some(),
         });
         newest.map_or(Ok(()), |leaf| self.check_age(&leaf?))
     }

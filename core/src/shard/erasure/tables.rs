@@ -124,7 +124,7 @@ fn find_affected_tables(
             Err(error) if seq < archived_end_seq && error.code() != Code::StorageFailed => {
                 // The search is slow, so it is not repeated during an outage.
                 collection.ledger.check_archive_reachable(seq)?;
-                unreadable_seqs.add(&erased_seqs.within(seq, archived_end_seq));
+                unreadable_seqs.add(&erased_seqs.restricted_to(seq, archived_end_seq));
                 reader = collection.ledger.reader_with_hidden();
                 continue;
             }
@@ -198,7 +198,7 @@ fn find_affected_tables(
 fn has_any_entry(table: &Arc<Table>, seqs: &Positions, cancel: &dyn Cancellation) -> Result<bool> {
     let meta = table.meta();
     let mut is_found = false;
-    if seqs.meets(meta.min_seq, meta.max_seq + 1) {
+    if seqs.overlaps(meta.min_seq, meta.max_seq + 1) {
         cancel.check()?;
         table.verify(&mut |entry| {
             is_found |= seqs.contains(entry.seq) && entry.key != ARRAY_MARKER_KEY;

@@ -23,10 +23,10 @@ fn damaged_disk(clock: &SimClock, are_in_tables: bool, corrupt_byte_count: u64) 
         collection.seal().unwrap();
         collection.insert(("b", doc! {})).unwrap();
         if are_in_tables {
-            db.rotate(name).unwrap();
+            db.rotate_memtable(name).unwrap();
         }
     }
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let dir = db.database().shard.snapshot().by_name("damaged").unwrap().collection.dir.clone();
 
     // The leaves of a block follow its head, whose length is at byte 8.
@@ -81,7 +81,7 @@ fn if_the_newest_keys_of_a_collection_are_lost_only_this_one_is_read_only() {
             errors.push(damaged.insert(("c", doc! {})).unwrap_err());
             other.insert(("c", doc! {})).unwrap();
             clock.advance_us(SIGN_INTERVAL_US);
-            db.settle().unwrap();
+            db.wait_until_idle().unwrap();
         }
         assert_eq!(errors.len(), if is_read_only { 2 } else { 3 });
         for error in errors {
@@ -108,7 +108,7 @@ fn one_wrong_byte_that_prevents_writes_is_corrected_and_reported() {
             !damages.is_empty() && damages.iter().all(|damage| damage.is_repaired),
             "{damages:?}"
         );
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert!(db.verify(&Default::default(), &|_, _| {}).unwrap().is_clean());
         db.close().unwrap();
     }

@@ -308,7 +308,7 @@ impl OpenCollection {
     /// builds it again.
     pub fn discard_run_if_damaged(&self, env: &ShardEnv, error: &Error) -> Result<bool> {
         let file = error
-            .place()
+            .file_and_offset()
             .map(|(file, _)| file)
             .filter(|file| file.starts_with(self.maps.folder.dir()));
         match file.filter(|_| error.code() == Code::Corrupt || error.is_not_found()) {

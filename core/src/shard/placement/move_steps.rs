@@ -10,8 +10,8 @@
 //! The collection keeps its id, its origin and all leaves. The source signs its last checkpoint when it stops, and the
 //! target signs nothing before it has adopted this one. So no two checkpoints can contradict each other.
 //!
-//! Each step has the same result if it runs twice. It has the stamp of the record in the directory that ordered it. A
-//! group stores the highest stamp of each collection, and refuses lower ones. So a late message of an earlier leader
+//! Each step has the same result if it runs twice. It has the fencing token of the record in the directory that ordered it. A
+//! group stores the highest fencing token of each collection, and refuses lower ones. So a late message of an earlier leader
 //! has no effect.
 
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus, IndexState};
@@ -40,13 +40,13 @@ const BLOCK_LIMIT_NAME: &str = "the size of a block that moves, in bytes";
 /// How long a source waits for the transactions that are prepared in a collection, before writers continue.
 const PREPARED_TIMEOUT_US: u64 = 500_000;
 
-/// The fencing token of one step of a move: the collection, and the stamp of the step.
+/// What identifies one step of a move: the collection, and the fencing token of the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveToken {
     /// The collection.
     pub id: CollectionId,
-    /// See [`Placement::stamp`](crate::shard::state::directory::Placement::stamp).
-    pub stamp: u64,
+    /// See [`Placement::fencing_token`](crate::shard::state::directory::Placement::fencing_token).
+    pub fencing_token: u64,
 }
 
 /// The final state of a collection in its source.
@@ -65,7 +65,7 @@ pub struct MoveHandoff {
 }
 
 impl_binary_field! {
-    MoveToken { id, stamp }
+    MoveToken { id, fencing_token }
     MoveHandoff { descriptor, tree_head, signed_head, request_results, time_us }
 }
 
@@ -247,7 +247,7 @@ impl MoveTarget<'_> {
             .collections
             .get(&id)
             .is_none_or(|view| view.descriptor.status == CollectionStatus::Moved);
-        Ok(is_absent && stored_stamp(self.0, id)?.is_some())
+        Ok(is_absent && stored_fencing_token(self.0, id)?.is_some())
     }
 
     /// Makes the target ready for the blocks of a collection. If the collection [has moved
@@ -259,7 +259,7 @@ impl MoveTarget<'_> {
         match status {
             None => {}
             Some(CollectionStatus::MovingIn)
-                if stored_stamp(self.0, token.id)? == Some(token.stamp) =>
+                if stored_fencing_token(self.0, token.id)? == Some(token.fencing_token) =>
             {
                 return Ok(());
             }
@@ -371,7 +371,7 @@ impl MoveTarget<'_> {
     }
 }
 
-/// Records the stamp, and changes the status of the collection if it is `from`.
+/// Records the fencing token, and changes the status of the collection if it is `from`.
 fn change_status(
     admin_op: &AdminOp<'_>,
     token: MoveToken,
@@ -386,7 +386,8 @@ fn change_status(
 /// Begins a step, unless a later one was taken.
 fn begin_step(shard: &Shard, token: MoveToken) -> Result<AdminOp<'_>> {
     let admin_op = AdminOp::begin(shard)?;
-    let is_stale = stored_stamp(shard, token.id)?.is_some_and(|stamp| stamp > token.stamp);
+    let is_stale =
+        stored_fencing_token(shard, token.id)?.is_some_and(|stored| stored > token.fencing_token);
     if is_stale && !seeded_bug!("stale_place_accepted") {
         Err(stale_step_error(token.id))
     } else {
@@ -394,7 +395,7 @@ fn begin_step(shard: &Shard, token: MoveToken) -> Result<AdminOp<'_>> {
     }
 }
 
-fn stored_stamp(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
+fn stored_fencing_token(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
     let state = shard.snapshot();
     let found =
         state.collections[&state.system_collection_id].get(stamp_key(id).as_bytes(), None)?;
@@ -405,7 +406,7 @@ fn stored_stamp(shard: &Shard, id: CollectionId) -> Result<Option<u64>> {
     Ok(record.get("stamp").and_then(Value::as_i64).map(i64::unsigned_abs))
 }
 
-/// Logs the stamp of a step, together with the descriptor and its new status if it has one.
+/// Logs the fencing token of a step, together with the descriptor and its new status if it has one.
 fn record_step(
     admin_op: &AdminOp<'_>,
     token: MoveToken,
@@ -417,7 +418,7 @@ fn record_step(
         let descriptor = CollectionDescriptor { status, ..descriptor.clone() };
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
     }
-    let record = Object::from_iter([("stamp", Value::Int(token.stamp as i64))]);
+    let record = Object::from_iter([("stamp", Value::Int(token.fencing_token as i64))]);
     admin_op.add_system_record(
         &mut batch,
         &stamp_key(token.id),

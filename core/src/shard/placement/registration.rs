@@ -42,11 +42,11 @@ pub(in crate::shard) fn retire_other_groups(admin_op: &AdminOp<'_>) -> Result<()
     let state = admin_op.shard.snapshot();
     let Some(directory) = state.multi_group_directory() else { return Ok(()) };
     for (name, placement) in &directory.placements {
-        if placement.group != 0 || placement.moving.is_some() {
+        if placement.group != 0 || placement.active_move.is_some() {
             let placement = Placement {
                 group: 0,
-                moving: None,
-                stamp: placement.stamp + 1,
+                active_move: None,
+                fencing_token: placement.fencing_token + 1,
                 ..placement.clone()
             };
             DirectoryRecord::Placement(name.clone(), placement).commit(admin_op)?;
@@ -69,17 +69,19 @@ pub fn mark_groups_awaiting_recovery(shard: &Shard, generation: u64) -> Result<(
     // The groups may know stamps of records that this directory has lost. The generation is far higher than those.
     for name in &directory.moving_collections {
         let placement = &directory.placements[name];
-        let placement =
-            Placement { stamp: generation.max(placement.stamp + 1), ..placement.clone() };
+        let placement = Placement {
+            fencing_token: generation.max(placement.fencing_token + 1),
+            ..placement.clone()
+        };
         DirectoryRecord::Placement(name.clone(), placement).commit(&admin_op)?;
     }
     directory.groups.iter().try_for_each(|(number, group)| {
-        let (replicas, leaving) = Default::default();
+        let (replicas, leaving_replicas) = Default::default();
         let waiting_record = GroupRecord {
             replicas,
-            leaving,
-            is_founded: true,
-            is_waiting: true,
+            leaving_replicas,
+            is_bootstrapped: true,
+            awaits_recovery: true,
             ..GroupRecord::clone(group)
         };
         DirectoryRecord::Group(*number, waiting_record).commit(&admin_op)

@@ -12,7 +12,7 @@ use crate::disk::fields::{BinaryField, impl_binary_field};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
-use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed};
+use crate::proof::{Leaf, LeafKind, decode_leaf, split_keyed_body};
 use crate::shard::Shard;
 use crate::shard::commit::committer::{CommitOutcome, CommitWork};
 use crate::shard::commit::entry_staging::{StagedEntry, StagedGroup};
@@ -184,7 +184,7 @@ fn add_leaf(
             batch.add_erased_record(&NewRecord { body: &body, ..record }, &leaf.commitment);
         }
         Some((salt, body)) if leaf.kind == LeafKind::Record && leaf.key.is_none() => {
-            let (key, body) = split_keyed(body).ok_or_else(|| unsupported_leaf_error(leaf))?;
+            let (key, body) = split_keyed_body(body).ok_or_else(|| unsupported_leaf_error(leaf))?;
             batch.add_with_key_in_body(&NewRecord { key: Some(key), body, salt: *salt, ..record });
         }
         Some((salt, body)) => batch.add_record(&NewRecord { body, salt: *salt, ..record }),

@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
-use crate::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use crate::proof::answer::followed::{GAPS_KEY, Gap, source_commit_time};
 use crate::shard::state::CollectionView;
 
 /// How far PostgreSQL's clock may be ahead. Older leaves are not searched, because they can be in the archive.
@@ -88,7 +88,7 @@ impl CollectionView {
         for seq in seqs {
             let leaf = self.collection.try_read_with(&mut reader, seq)?;
             if let Some(record) = leaf.and_then(|leaf| leaf.record_document())
-                && let Some(time) = committed(&record)?
+                && let Some(time) = source_commit_time(&record)?
             {
                 return Ok(Some((seq, time)));
             }

@@ -39,7 +39,7 @@ impl RepairedCollection {
         error: &Error,
     ) -> Self {
         let mut unreadable = UnreadableLeaves::default();
-        let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
+        let error = error.duplicate().note("the ledger cannot be read, so nothing was rebuilt");
         unreadable.add_range(0..collection.ledger.position().end_seq, None, error);
         let name = descriptor.name.clone();
         let lost = unreadable.into_lost();
@@ -68,7 +68,7 @@ pub(in crate::shard) struct UnreadableLeaves {
 impl UnreadableLeaves {
     /// The error of the first of these leaves.
     pub fn first_error(&self) -> Option<Error> {
-        self.first_error.as_ref().map(Error::again)
+        self.first_error.as_ref().map(Error::duplicate)
     }
 
     /// The first sequence number after the last leaf whose entries are missing, or 0.
@@ -87,7 +87,7 @@ impl UnreadableLeaves {
     pub fn add_range(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
         if self.lost.len() < LOST_REPORTED_MAX {
             let (file, offset) = error
-                .place()
+                .file_and_offset()
                 .map_or((PathBuf::new(), None), |(file, offset)| (file.to_owned(), offset));
             self.lost.push(LostLeaves {
                 first_seq: seqs.start,

@@ -98,10 +98,11 @@ pub fn replay(shard: &Shard, dir: &Path) -> Result<RaftReplayStats> {
     let database_id = shard.env.system_collection_id.0;
     let for_each_frame = |visit: &mut dyn FnMut(WalFrame) -> Result<()>| {
         // The field `shard` of a frame has the number of its Raft group.
-        let mut visit_if_in_group = |frame: WalFrame| match frame.shard == shard.env.group_id {
-            true => visit(frame),
-            false => Ok(()),
-        };
+        let mut visit_if_in_group =
+            |frame: WalFrame| match frame.shard_or_group == shard.env.group_id {
+                true => visit(frame),
+                false => Ok(()),
+            };
         wal::replay(vfs, dir, database_id, None, 0, &mut visit_if_in_group)
     };
     // The last committed entry is only known at the end of the log, so it is read twice.

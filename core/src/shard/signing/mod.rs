@@ -312,7 +312,7 @@ impl ShardSigner {
         let damage_registry = shard.env.file_pool.damage_registry();
         damage_registry.report(&tile_error);
         damage_registry.mark_repaired(|file| {
-            tile_error.place().is_some_and(|(tiles_path, _)| file == tiles_path)
+            tile_error.file_and_offset().is_some_and(|(tiles_path, _)| file == tiles_path)
         });
         Ok(next_head)
     }

@@ -34,20 +34,25 @@ pub fn replica_node_id(replica: ReplicaId) -> u64 {
 #[serde(default, deny_unknown_fields)]
 pub struct GroupRecord {
     /// The replication factor: how many replicas it should have.
-    pub wanted: u32,
+    #[serde(rename = "wanted")]
+    pub replication_factor: u32,
     /// The replicas that should vote.
     pub replicas: Vec<ReplicaId>,
     /// The replicas that are removed as soon as all others vote.
-    pub leaving: Vec<ReplicaId>,
+    #[serde(rename = "leaving")]
+    pub leaving_replicas: Vec<ReplicaId>,
     /// The number of ids that were assigned so far.
-    pub assigned: u32,
+    #[serde(rename = "assigned")]
+    pub assigned_id_count: u32,
     /// Whether it is bootstrapped: its first replica has become a leader. Until then it has no others, and no
     /// collections.
-    pub is_founded: bool,
+    #[serde(rename = "is_founded")]
+    pub is_bootstrapped: bool,
     /// Whether it belongs to the cluster of which this database is a restored backup. Its number is not used again.
     pub is_retired: bool,
     /// The region in which it should have its leader.
-    pub lead_in: Option<String>,
+    #[serde(rename = "lead_in")]
+    pub leader_region: Option<String>,
     /// Replaces the setting `cluster.election_ms` for this group.
     pub election_ms: Option<u32>,
     /// Its last recovery. Earlier versions refuse a record with this field.
@@ -55,8 +60,8 @@ pub struct GroupRecord {
     pub recovery: Option<GroupRecoveryRecord>,
     /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their
     /// folders of it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_waiting: bool,
+    #[serde(rename = "is_waiting", skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_recovery: bool,
     /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<PendingRestore>,
@@ -75,7 +80,8 @@ pub struct PendingRestore {
     /// The hash of the ends of all logs in this state, in hexadecimal digits.
     pub sha256: String,
     /// How many nodes must run before one of them gets the group.
-    pub nodes: u32,
+    #[serde(rename = "nodes")]
+    pub running_nodes_min: u32,
     /// Whether the restore was given a file of erasures.
     pub has_erasures: bool,
 }
@@ -89,15 +95,20 @@ pub struct GroupRecoveryRecord {
     /// The time until which all writes were kept, in RFC 3339. `None` if none were.
     pub kept_until: Option<String>,
     /// The replica whose data was kept. `None` if the group has begun again without collections.
-    pub from: Option<ReplicaId>,
+    #[serde(rename = "from")]
+    pub kept_replica: Option<ReplicaId>,
     /// The replica that has continued.
-    pub to: ReplicaId,
+    #[serde(rename = "to")]
+    pub successor_replica: ReplicaId,
     /// The term of the last entry that was kept.
-    pub term: u64,
+    #[serde(rename = "term")]
+    pub last_kept_term: u64,
     /// The index of this entry.
-    pub entry: u64,
+    #[serde(rename = "entry")]
+    pub last_kept_index: u64,
     /// The number of the new logs of its collections.
-    pub incarnation: u64,
+    #[serde(rename = "incarnation")]
+    pub log_generation: u64,
     /// Whether it was given a file of erasures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_erasures: bool,
@@ -108,31 +119,35 @@ pub struct GroupRecoveryRecord {
 impl GroupRecord {
     /// Whether it waits for its recovery, or this has begun and not ended.
     pub fn is_recovering(&self) -> bool {
-        self.is_waiting || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
+        self.awaits_recovery || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
     }
 
     /// The backup for which it waits. A recovery ends the wait, because its directory may be too old to know that the
     /// group was restored.
     pub fn pending_restore(&self) -> Option<&PendingRestore> {
-        self.restore.as_ref().filter(|_| self.recovery.is_none() && !self.is_waiting)
+        self.restore.as_ref().filter(|_| self.recovery.is_none() && !self.awaits_recovery)
     }
 
     /// Adds a replica on `node`.
     pub fn add_replica(&mut self, node: u64) {
-        let assigned_count =
-            if crate::host::bugs::seeded_bug!("reuse_replica_id") { 0 } else { self.assigned };
+        let assigned_count = if crate::host::bugs::seeded_bug!("reuse_replica_id") {
+            0
+        } else {
+            self.assigned_id_count
+        };
         self.replicas.push(u64::from(assigned_count) << 32 | node);
-        self.assigned += 1;
+        self.assigned_id_count += 1;
     }
 
     /// Marks the replica on `node` as leaving.
     pub fn remove_replica(&mut self, node: u64) {
-        self.leaving.extend(self.replicas.extract_if(.., |id| replica_node_id(*id) == node));
+        self.leaving_replicas
+            .extend(self.replicas.extract_if(.., |id| replica_node_id(*id) == node));
     }
 
     /// All replicas, including those that leave.
     pub fn all_replicas(&self) -> impl Iterator<Item = ReplicaId> + '_ {
-        self.replicas.iter().chain(&self.leaving).copied()
+        self.replicas.iter().chain(&self.leaving_replicas).copied()
     }
 
     /// The replica on `node`, which may be leaving.
@@ -142,7 +157,8 @@ impl GroupRecord {
 
     /// Whether a replica has left for good. An id that this state of the group does not know yet has not.
     pub fn has_removed(&self, replica: ReplicaId) -> bool {
-        replica >> 32 < u64::from(self.assigned) && self.all_replicas().all(|id| id != replica)
+        replica >> 32 < u64::from(self.assigned_id_count)
+            && self.all_replicas().all(|id| id != replica)
     }
 }
 
@@ -154,17 +170,19 @@ pub struct Placement {
     #[serde(with = "id_as_text")]
     pub id: CollectionId,
     /// The number of its log among the logs with this name. The next collection with the name gets a higher one.
-    pub incarnation: u64,
+    #[serde(rename = "incarnation")]
+    pub log_generation: u64,
     /// Whether its keys are personal. The audit log must not contain such keys.
     pub has_personal_keys: bool,
     /// Its group. 0 after it was dropped, because new collections begin there.
     pub group: u32,
     /// A fencing token that grows with each revision of this record. Groups refuse steps of a move with a lower one
     /// than they know.
-    pub stamp: u64,
+    #[serde(rename = "stamp")]
+    pub fencing_token: u64,
     /// The move that is under way.
-    #[serde(default)]
-    pub moving: Option<CollectionMove>,
+    #[serde(rename = "moving", default)]
+    pub active_move: Option<CollectionMove>,
     /// Why the last move was cancelled.
     #[serde(default)]
     pub failure: Option<String>,
@@ -173,12 +191,12 @@ pub struct Placement {
 impl Placement {
     /// Whether the collection stays in its group. An earlier one may still have its files.
     pub fn is_settled_in_group(&self) -> bool {
-        self.moving.is_none_or(|it| it.phase == MovePhase::Cleaning)
+        self.active_move.is_none_or(|it| it.phase == MovePhase::Cleaning)
     }
 
     /// Whether it is not known at the moment which of two groups has the collection.
     pub fn is_switching(&self) -> bool {
-        self.moving
+        self.active_move
             .is_some_and(|it| matches!(it.phase, MovePhase::Switching | MovePhase::Cancelling))
     }
 }
@@ -210,7 +228,8 @@ pub enum MovePhase {
     Cancelling,
     /// The move was cancelled while the target was copying. The target deletes its files. The source has never
     /// stopped.
-    Withdrawing,
+    #[serde(rename = "withdrawing")]
+    CancellingCopy,
 }
 
 /// The rules by which collections and replicas are placed. Operators set them.
@@ -222,7 +241,8 @@ pub struct PlacementPolicy {
     /// Whether replicas move until the nodes have equal shares.
     pub is_balancing: bool,
     /// Nodes whose replicas move to other nodes.
-    pub leaving: BTreeSet<u64>,
+    #[serde(rename = "leaving")]
+    pub draining_nodes: BTreeSet<u64>,
 }
 
 /// A record of the directory.
@@ -331,7 +351,7 @@ impl ShardDirectory {
         let system_group = group_suffix
             .and_then(|number| number.parse::<u32>().ok().filter(|it| it.to_string() == number));
         system_group
-            .filter(|number| self.groups.get(number).is_some_and(|it| it.is_founded))
+            .filter(|number| self.groups.get(number).is_some_and(|it| it.is_bootstrapped))
             .unwrap_or(0)
     }
 
@@ -349,7 +369,7 @@ impl ShardDirectory {
             .filter(|placement| placement.id == descriptor.id)
         {
             Some(placement) if placement.is_switching() => {
-                placement.moving.is_some_and(|it| it.to == group)
+                placement.active_move.is_some_and(|it| it.to == group)
             }
             Some(placement) => placement.group == group,
             None => group == 0 || is_reserved_name(&descriptor.name),
@@ -359,7 +379,7 @@ impl ShardDirectory {
     /// The highest number that a log with the name `name` can have had in a further group, or 0.
     pub fn max_generation(&self, name: &str) -> u64 {
         let highest_generation = |placement: &Placement| {
-            self.recovery_generations().fold(placement.incarnation, u64::max)
+            self.recovery_generations().fold(placement.log_generation, u64::max)
         };
         self.placements.get(name).map_or(0, highest_generation)
     }
@@ -368,13 +388,13 @@ impl ShardDirectory {
     pub fn generations(&self) -> impl Iterator<Item = u64> + '_ {
         self.placements
             .values()
-            .map(|placement| placement.incarnation)
+            .map(|placement| placement.log_generation)
             .chain(self.recovery_generations())
     }
 
     /// The generations of the last recovery of each group.
     fn recovery_generations(&self) -> impl Iterator<Item = u64> + '_ {
-        self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.incarnation))
+        self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.log_generation))
     }
 
     /// Whether a collection is switching between two groups.
@@ -384,7 +404,7 @@ impl ShardDirectory {
 
     /// The numbers of all groups that can have collections, in ascending order.
     pub fn bootstrapped_groups(&self) -> Vec<u32> {
-        let bootstrapped = self.groups.iter().filter(|(_, group)| group.is_founded);
+        let bootstrapped = self.groups.iter().filter(|(_, group)| group.is_bootstrapped);
         std::iter::once(0).chain(bootstrapped.map(|(number, _)| *number)).collect()
     }
 
@@ -398,7 +418,7 @@ impl ShardDirectory {
                 };
             }
             DirectoryRecord::Placement(name, placement) => {
-                match placement.moving {
+                match placement.active_move {
                     Some(_) => self.moving_collections.insert(name.clone()),
                     None => self.moving_collections.remove(&name),
                 };

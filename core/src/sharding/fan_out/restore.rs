@@ -63,7 +63,7 @@ pub(in crate::sharding) fn describe_pending_restore(
     group_id: u32,
     group: &GroupRecord,
 ) -> Option<String> {
-    let PendingRestore { backup, nodes, .. } = group.pending_restore()?;
+    let PendingRestore { backup, running_nodes_min, .. } = group.pending_restore()?;
     Some(match group.replicas.first() {
         Some(id) => {
             format!(
@@ -72,7 +72,7 @@ pub(in crate::sharding) fn describe_pending_restore(
             )
         }
         None => format!(
-            "group {group_id} is restored from {backup} as soon as {nodes} nodes run: add them with `blockdb --db FOLDER serve \
+            "group {group_id} is restored from {backup} as soon as {running_nodes_min} nodes run: add them with `blockdb --db FOLDER serve \
              --join ADDRESS`"
         ),
     })

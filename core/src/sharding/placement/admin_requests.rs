@@ -78,8 +78,8 @@ impl GroupRouter {
                 .get(group_id)
                 .ok_or_else(|| Error::invalid("no node has room for another replica"))?;
             let mut group = GroupRecord {
-                wanted: replica_count,
-                lead_in: request.leader_region.clone(),
+                replication_factor: replica_count,
+                leader_region: request.leader_region.clone(),
                 election_ms: request.election_ms,
                 ..GroupRecord::default()
             };
@@ -117,17 +117,16 @@ impl GroupRouter {
         // move.
         let source_group = self.locate_collection_group(name)?;
         let mut current_placement = self.directory().placements.get(name).cloned();
-        if current_placement
-            .as_ref()
-            .is_some_and(|placement| placement.moving.is_some() && placement.is_settled_in_group())
-            && source_group != target_group
+        if current_placement.as_ref().is_some_and(|placement| {
+            placement.active_move.is_some() && placement.is_settled_in_group()
+        }) && source_group != target_group
         {
             current_placement = self.run_next_move_step(name)?;
         }
         match current_placement
             .as_ref()
             .filter(|placement| !placement.is_settled_in_group())
-            .and_then(|placement| placement.moving)
+            .and_then(|placement| placement.active_move)
         {
             Some(active_move)
                 if active_move.to == target_group
@@ -161,20 +160,20 @@ impl GroupRouter {
         // fencing token.
         let placement = Placement {
             id: descriptor.id,
-            incarnation: descriptor.log_generation(),
+            log_generation: descriptor.log_generation(),
             has_personal_keys: descriptor.settings.personal_keys,
             group: source_group,
-            stamp: 0,
-            moving: Some(CollectionMove {
+            fencing_token: 0,
+            active_move: Some(CollectionMove {
                 from: source_group,
                 to: target_group,
                 phase: MovePhase::Copying,
             }),
             failure: None,
         };
-        let is_idle = current_placement
-            .as_ref()
-            .is_none_or(|placement| placement.moving.is_none() && placement.group == source_group);
+        let is_idle = current_placement.as_ref().is_none_or(|placement| {
+            placement.active_move.is_none() && placement.group == source_group
+        });
         if is_idle && self.replace_placement(name, current_placement.as_ref(), placement)? {
             Ok(())
         } else {
@@ -195,7 +194,7 @@ impl GroupRouter {
     pub fn cancel_move(&self, name: &str) -> Result<()> {
         let placement = self.directory().placements.get(name).cloned();
         let copying = placement.as_ref().and_then(|placement| {
-            Some((placement, placement.moving.filter(|it| it.phase == MovePhase::Copying)?))
+            Some((placement, placement.active_move.filter(|it| it.phase == MovePhase::Copying)?))
         });
         let too_late_error = || {
             Error::new(
@@ -203,15 +202,17 @@ impl GroupRouter {
                 format!("collection {name:?} is not being copied to another group"),
             )
         };
-        let switching = placement.as_ref().filter(|it| it.is_switching()).and_then(|it| it.moving);
+        let switching =
+            placement.as_ref().filter(|it| it.is_switching()).and_then(|it| it.active_move);
         if let Some(CollectionMove { to, .. }) = switching.filter(|it| it.to != 0) {
             let reason = format!("only group {to} knows whether it has taken over");
             return Err(too_late_error().note(format!("{reason}. {}", lost_group_advice(to))));
         }
         let (placement, active_move) = copying.ok_or_else(too_late_error)?;
-        let withdrawn_move = Some(CollectionMove { phase: MovePhase::Withdrawing, ..active_move });
+        let withdrawn_move =
+            Some(CollectionMove { phase: MovePhase::CancellingCopy, ..active_move });
         let next = Placement {
-            moving: withdrawn_move,
+            active_move: withdrawn_move,
             failure: Some("it was cancelled".to_owned()),
             ..placement.clone()
         };
@@ -232,7 +233,7 @@ impl GroupRouter {
         let mut counts: BTreeMap<u32, usize> = available.map(|group| (group, 0)).collect();
         for placement in directory.placements.values() {
             counts
-                .entry(placement.moving.map_or(placement.group, |active_move| active_move.to))
+                .entry(placement.active_move.map_or(placement.group, |active_move| active_move.to))
                 .and_modify(|count| *count += 1);
         }
         let Some((target_group, _)) = counts.into_iter().min_by_key(|(_, count)| *count) else {

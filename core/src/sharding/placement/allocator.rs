@@ -42,7 +42,7 @@ impl<'a> ReplicaAllocator<'a> {
         let mut changing_groups = BTreeSet::new();
         for (group_id, group) in &survey.directory.groups {
             let updated_group = with_surveyed_progress(survey, *group_id, group);
-            if !updated_group.is_founded
+            if !updated_group.is_bootstrapped
                 || updated_group.is_recovering()
                 || !survey.has_desired_members(*group_id)
             {
@@ -89,7 +89,7 @@ impl<'a> ReplicaAllocator<'a> {
                 PlacementStep::TransferLeadership(_) => continue,
                 // `assign_restores` chooses its only replica.
                 _ if group.pending_restore().is_some() => continue,
-                _ if group.is_founded && (is_urgent || (can_change && may_copy)) => {
+                _ if group.is_bootstrapped && (is_urgent || (can_change && may_copy)) => {
                     apply_step(group, step);
                     is_copying_large |= is_large(&group_id);
                 }
@@ -107,7 +107,9 @@ impl<'a> ReplicaAllocator<'a> {
             report.is_ok() || survey.is_down_and_excluded_from_placement(*node)
         });
         router.update_placement_policy(|policy| {
-            policy.leaving.retain(|node| survey.may_host_replicas_by_node.contains_key(node));
+            policy
+                .draining_nodes
+                .retain(|node| survey.may_host_replicas_by_node.contains_key(node));
             // An operator may have asked for it after the survey.
             policy.is_balancing &=
                 is_busy || !all_reported || !survey.directory.policy.is_balancing;
@@ -137,7 +139,7 @@ impl<'a> ReplicaAllocator<'a> {
             let Some(pending_restore) = group.pending_restore() else { continue };
             let needs_node = match group.replicas.first() {
                 Some(id) => survey.is_down_and_excluded_from_placement(replica_node_id(*id)),
-                None => usable_nodes.len() >= pending_restore.nodes as usize,
+                None => usable_nodes.len() >= pending_restore.running_nodes_min as usize,
             };
             // The newest directory has the groups that this round has assigned. The leader has group 0 for certain.
             let directory = router.directory();
@@ -169,7 +171,7 @@ impl<'a> ReplicaAllocator<'a> {
                 2 * other_caught_up_voters.count() > voters.len()
             };
             let needs_this_node = |(group_id, group): &(&u32, &Arc<GroupRecord>)| {
-                let has_data = group.is_founded && group.pending_restore().is_none();
+                let has_data = group.is_bootstrapped && group.pending_restore().is_none();
                 has_data && !survey.leader_report(**group_id).is_some_and(has_majority)
             };
             return match hosted_groups().find(needs_this_node) {
@@ -202,7 +204,7 @@ impl<'a> ReplicaAllocator<'a> {
                 ),
             ));
         }
-        router.update_placement_policy(|policy| policy.leaving.extend([node]))?;
+        router.update_placement_policy(|policy| policy.draining_nodes.extend([node]))?;
         Ok(hosted_groups().map(|(group_id, _)| *group_id).collect())
     }
 }
@@ -256,12 +258,12 @@ fn with_surveyed_progress(
 ) -> GroupRecord {
     let mut next = group.clone();
     let leader = survey.leader_report(group_id);
-    next.is_founded |= leader.is_some();
+    next.is_bootstrapped |= leader.is_some();
     let is_member = |id: &u64| survey.may_host_replicas_by_node.contains_key(&replica_node_id(*id));
     if survey.has_desired_members(group_id) {
         // These are the replicas that are removed as soon as all others vote.
-        next.leaving.clear();
-    } else if !next.is_founded && !next.replicas.iter().any(is_member) {
+        next.leaving_replicas.clear();
+    } else if !next.is_bootstrapped && !next.replicas.iter().any(is_member) {
         // It has no data yet, so another node can begin it.
         next.replicas.clear();
         if let Some((node, _)) = survey.layout().usable_nodes().next() {
@@ -269,7 +271,7 @@ fn with_surveyed_progress(
         }
     } else if let Some(leader) = leader.filter(|_| !next.replicas.iter().any(is_member)) {
         // A node has recovered the cluster alone while its replica was leaving.
-        next.leaving.retain(|id| *id != leader.id);
+        next.leaving_replicas.retain(|id| *id != leader.id);
         next.replicas.push(leader.id);
     }
     next

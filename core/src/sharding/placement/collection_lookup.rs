@@ -194,7 +194,7 @@ impl GroupRouter {
         if self.directory().placements.get(name) != expected {
             return Ok(false);
         }
-        let next = Placement { stamp: self.highest_fencing_token(expected) + 1, ..next };
+        let next = Placement { fencing_token: self.highest_fencing_token(expected) + 1, ..next };
         DirectoryRecord::Placement(name.to_owned(), next).commit(&admin_op).map(|()| true)
     }
 
@@ -203,7 +203,7 @@ impl GroupRouter {
     /// group 0 is far higher than these.
     pub(in crate::sharding) fn highest_fencing_token(&self, placement: Option<&Placement>) -> u64 {
         placement
-            .map_or(0, |placement| placement.stamp)
+            .map_or(0, |placement| placement.fencing_token)
             .max(self.group_zero_database.restore_generation() - 1)
     }
 }

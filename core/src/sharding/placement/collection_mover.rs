@@ -176,7 +176,7 @@ impl GroupRouter {
     pub(super) fn run_next_move_step(self: &Arc<Self>, name: &str) -> Result<Option<Placement>> {
         let placement = self.directory().placements.get(name).cloned();
         let Some((placement, active_move)) =
-            placement.as_ref().and_then(|placement| Some((placement, placement.moving?)))
+            placement.as_ref().and_then(|placement| Some((placement, placement.active_move?)))
         else {
             return Ok(placement);
         };
@@ -203,7 +203,7 @@ impl RunningMove<'_> {
     fn run_step(&self) -> Result<Option<Placement>> {
         let RunningMove { router, placement, active_move: CollectionMove { from, to, phase } } =
             *self;
-        let token = MoveToken { id: placement.id, stamp: placement.stamp };
+        let token = MoveToken { id: placement.id, fencing_token: placement.fencing_token };
         let moved_placement = || Placement {
             group: to,
             failure: None,
@@ -241,27 +241,29 @@ impl RunningMove<'_> {
             }
             // The best remaining replica of the target may lack the collection.
             MovePhase::Cleaning
-                if router.directory().groups.get(&to).is_some_and(|it| it.is_waiting) =>
+                if router.directory().groups.get(&to).is_some_and(|it| it.awaits_recovery) =>
             {
                 let detail = format!("group {to} waits for its recovery");
                 return Err(Error::new(Code::Unavailable, detail));
             }
             MovePhase::Cleaning => {
                 router.call_without_election_wait(from, &DeleteFromSourceCall { token })?;
-                Some(Placement { moving: None, ..placement.clone() })
+                Some(Placement { active_move: None, ..placement.clone() })
             }
-            MovePhase::Cancelling | MovePhase::Withdrawing if self.cancel_in_target(token)? => {
+            MovePhase::Cancelling | MovePhase::CancellingCopy
+                if self.cancel_in_target(token)? =>
+            {
                 router.call_without_election_wait(from, &ResumeWritesCall { token })?;
-                Some(Placement { moving: None, ..placement.clone() })
+                Some(Placement { active_move: None, ..placement.clone() })
             }
-            MovePhase::Cancelling | MovePhase::Withdrawing => Some(moved_placement()),
+            MovePhase::Cancelling | MovePhase::CancellingCopy => Some(moved_placement()),
         })
     }
 
     /// Cancels a move in its target. Returns false if it is too late.
     fn cancel_in_target(&self, token: MoveToken) -> Result<bool> {
         let may_be_skipped =
-            self.active_move.phase == MovePhase::Withdrawing && self.active_move.to != 0;
+            self.active_move.phase == MovePhase::CancellingCopy && self.active_move.to != 0;
         match self.router.call_without_election_wait(self.active_move.to, &CancelMoveCall { token })
         {
             // Before the switch, the target cannot have taken over. It deletes its copy when it runs again
@@ -274,7 +276,7 @@ impl RunningMove<'_> {
     /// Returns the state that cancels the move after a failed step. Returns the error if the step has to be repeated.
     fn cancel_after_error(&self, error: Error) -> Result<Placement> {
         let phase = match self.active_move.phase {
-            MovePhase::Copying if is_permanent(&error) => MovePhase::Withdrawing,
+            MovePhase::Copying if is_permanent(&error) => MovePhase::CancellingCopy,
             MovePhase::Switching if is_permanent(&error) => MovePhase::Cancelling,
             _ => return Err(error),
         };
@@ -283,7 +285,7 @@ impl RunningMove<'_> {
 
     fn placement_in_phase(&self, phase: MovePhase) -> Placement {
         Placement {
-            moving: Some(CollectionMove { phase, ..self.active_move }),
+            active_move: Some(CollectionMove { phase, ..self.active_move }),
             ..self.placement.clone()
         }
     }
@@ -318,7 +320,7 @@ impl CollectionMover {
         };
         self.stall_reasons.retain(|name, _| is_moving(name));
         let is_cleaning = |name: &String| {
-            directory.placements[name].moving.is_some_and(|it| it.phase == MovePhase::Cleaning)
+            directory.placements[name].active_move.is_some_and(|it| it.phase == MovePhase::Cleaning)
         };
         self.cleanup_at_us.retain(|name, _| is_moving(name) && is_cleaning(name));
         self.backlogs.retain(|name, _| is_moving(name));
@@ -367,7 +369,8 @@ impl CollectionMover {
         name: &str,
         placement: Option<Placement>,
     ) -> Result<Option<String>> {
-        let active_move = placement.and_then(|placement| Some((placement.id, placement.moving?)));
+        let active_move =
+            placement.and_then(|placement| Some((placement.id, placement.active_move?)));
         let Some((id, active_move)) =
             active_move.filter(|(_, active_move)| active_move.phase == MovePhase::Copying)
         else {

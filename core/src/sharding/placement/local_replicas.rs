@@ -104,7 +104,9 @@ impl ReplicaFolder {
             })?;
             // A recovery continues the data of the replica `from` as the new replica `to`.
             let recovery = group_record.recovery.as_ref();
-            if let Some(recovery) = recovery.filter(|it| it.to == id && it.from.is_some()) {
+            if let Some(recovery) =
+                recovery.filter(|it| it.successor_replica == id && it.kept_replica.is_some())
+            {
                 let applied_erasures =
                     self.become_successor(&router.group_zero_database, recovery, &directory)?;
                 if recovery.has_erasures {
@@ -113,8 +115,8 @@ impl ReplicaFolder {
                 return Ok(StartPrerequisite::Nothing);
             }
             self.delete()?;
-            if !group_record.is_founded {
-                let generation = recovery.map(|it| it.incarnation);
+            if !group_record.is_bootstrapped {
+                let generation = recovery.map(|it| it.log_generation);
                 return self
                     .bootstrap_group(&router.group_zero_database, identity, generation)
                     .map(|()| StartPrerequisite::Nothing);
@@ -137,18 +139,19 @@ impl ReplicaFolder {
         directory: &ShardDirectory,
     ) -> Result<AppliedErasures> {
         let ReplicaFolder { group, dir, options } = self;
-        if self.replica_id()? != recovery.from {
+        if self.replica_id()? != recovery.kept_replica {
             let detail =
                 format!("{} lacks the data from which group {group} was recovered", dir.display());
             return Err(Error::new(Code::NotFound, detail));
         }
         let (identity, addresses) = members::local_member(group_zero_database)?;
-        let successor = (ReplicaIdentity { node_id: recovery.to, ..identity }, addresses);
+        let successor =
+            (ReplicaIdentity { node_id: recovery.successor_replica, ..identity }, addresses);
         let erasures = recovery
             .has_erasures
             .then(|| RecoveryErasureFile(group_zero_database).read())
             .transpose()?;
-        let generation = recovery.incarnation;
+        let generation = recovery.log_generation;
         let erasures = erasures.as_deref();
         quorum_loss::force_sole_voter(dir, options, successor, generation, directory, erasures)
     }
@@ -170,7 +173,7 @@ impl ReplicaFolder {
             BTreeMap::from([(identity.node_id, addresses)]),
         );
         let members = members.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-        bootstrap::bootstrap_node(dir, options, identity.node_id, identity.group_id, &members)
+        bootstrap::bootstrap_node(dir, options, identity.node_id, identity.cluster_id, &members)
     }
 }
 
@@ -271,7 +274,7 @@ fn next_member_change(
             id => Some(GroupChange::Remove(*id)),
         };
     // A group that was bootstrapped twice by mistake must not get members.
-    desired.all_replicas().find(|id| *id == leader_id && desired.is_founded)?;
+    desired.all_replicas().find(|id| *id == leader_id && desired.is_bootstrapped)?;
     let remove_learner = learners.iter().find(is_unwanted).map(|id| GroupChange::Remove(*id));
     remove_learner
         .or_else(add_learner)

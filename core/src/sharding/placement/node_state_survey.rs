@@ -186,7 +186,7 @@ impl ClusterSurvey {
                     .map(|self_report| self_report.region.clone())
                     .unwrap_or_default(),
                 should_host_replicas: *may_have_replicas
-                    && !self.directory.policy.leaving.contains(id),
+                    && !self.directory.policy.draining_nodes.contains(id),
                 is_responsive: self_report.is_some(),
                 // A drained node was prepared for maintenance, and must not lead.
                 is_drained: self_report.is_some_and(|self_report| self_report.is_drained),
@@ -200,10 +200,10 @@ impl ClusterSurvey {
         let groups = self.directory.groups.iter().map(|(id, group)| {
             let leader = self.leader_report(*id);
             let group = plan::LayoutGroup {
-                replica_count: group.wanted as usize,
+                replica_count: group.replication_factor as usize,
                 nodes: group.replicas.iter().copied().map(replica_node_id).collect(),
                 leader: leader.map(|leader| replica_node_id(leader.id)),
-                leader_region: group.lead_in.clone(),
+                leader_region: group.leader_region.clone(),
                 bytes: leader.map_or(0, |leader| leader.document_bytes),
             };
             (*id, group)
@@ -223,12 +223,13 @@ impl ClusterSurvey {
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         // Report only the first problem of each group.
-        for (group_id, group) in self.directory.groups.iter().filter(|(_, group)| group.is_founded)
+        for (group_id, group) in
+            self.directory.groups.iter().filter(|(_, group)| group.is_bootstrapped)
         {
             let nodes = || group.replicas.iter().copied().map(replica_node_id);
             let unresponsive_nodes: Vec<String> =
                 self.unresponsive_nodes(*group_id).iter().map(u64::to_string).collect();
-            if group.is_waiting {
+            if group.awaits_recovery {
                 problems.push(format!(
                     "group {group_id} waits for its recovery, so its collections cannot be used: let all remaining nodes rejoin, then run \
                      `blockdb --db URL cluster recover`"
@@ -267,13 +268,13 @@ impl ClusterSurvey {
                     "group {group_id} has {running_count} of {replica_count} replicas that respond{warning}: start node {}",
                     unresponsive_nodes.join(" and node ")
                 ));
-            } else if group.replicas.len() < group.wanted as usize
+            } else if group.replicas.len() < group.replication_factor as usize
                 && self.plan(false).all(|(step_group_id, _)| step_group_id != *group_id)
             {
                 problems.push(format!(
                     "group {group_id} has {} of {} replicas: add a node with `cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`",
                     group.replicas.len(),
-                    group.wanted
+                    group.replication_factor
                 ));
             }
         }
@@ -281,7 +282,7 @@ impl ClusterSurvey {
         for node in self
             .directory
             .policy
-            .leaving
+            .draining_nodes
             .iter()
             .filter(|node| self.may_host_replicas_by_node.contains_key(node))
         {

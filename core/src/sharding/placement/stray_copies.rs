@@ -30,8 +30,9 @@ impl GroupRouter {
             // it.
             let directory = self.newest_directory()?;
             if is_stray(descriptor, group, &directory) {
-                let stamp = self.highest_fencing_token(directory.placements.get(&descriptor.name));
-                MoveTarget(shard).cancel(MoveToken { id: descriptor.id, stamp })?;
+                let fencing_token =
+                    self.highest_fencing_token(directory.placements.get(&descriptor.name));
+                MoveTarget(shard).cancel(MoveToken { id: descriptor.id, fencing_token })?;
             }
         }
         Ok(())
@@ -42,7 +43,7 @@ impl GroupRouter {
 fn is_stray(descriptor: &CollectionDescriptor, group: u32, directory: &ShardDirectory) -> bool {
     let targets_group = |placement: &Placement| {
         placement.id == descriptor.id
-            && placement.moving.map_or(placement.group, |it| it.to) == group
+            && placement.active_move.map_or(placement.group, |it| it.to) == group
     };
     descriptor.status == CollectionStatus::MovingIn
         && !directory.placements.get(&descriptor.name).is_some_and(targets_group)

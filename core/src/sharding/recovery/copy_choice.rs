@@ -185,15 +185,15 @@ impl CopyChoice {
         let placement = self.placement.as_ref();
         let Some(CopyCandidate { copy, .. }) = &self.winner else {
             let dropped = placement.filter(|it| self.is_dropped_elsewhere && it.group != 0);
-            return dropped.map(|it| Placement { group: 0, moving: None, ..it.clone() });
+            return dropped.map(|it| Placement { group: 0, active_move: None, ..it.clone() });
         };
         (!copy.matches_placement(placement)).then(|| Placement {
             id: copy.id,
-            incarnation: placement.map_or(0, |it| it.incarnation).max(copy.log_generation),
+            log_generation: placement.map_or(0, |it| it.log_generation).max(copy.log_generation),
             has_personal_keys: copy.has_personal_keys,
             group: copy.group,
-            stamp: 0,
-            moving: None,
+            fencing_token: 0,
+            active_move: None,
             failure: None,
         })
     }
@@ -273,11 +273,11 @@ mod tests {
     fn choose(group: u32, copies: &[CollectionCopy]) -> (Option<u32>, Vec<(u32, bool)>) {
         let placement = Placement {
             id: CollectionId([1; 16]),
-            incarnation: 1,
+            log_generation: 1,
             has_personal_keys: false,
             group,
-            stamp: 3,
-            moving: None,
+            fencing_token: 3,
+            active_move: None,
             failure: None,
         };
         let candidates = copies

@@ -48,9 +48,9 @@ impl GroupCall for RegisterWaitingGroupCall {
         let replica_count = REPLICAS_DEFAULT;
         // The group has had a leader, so it has data.
         let group = GroupRecord {
-            wanted: replica_count,
-            is_founded: true,
-            is_waiting: true,
+            replication_factor: replica_count,
+            is_bootstrapped: true,
+            awaits_recovery: true,
             ..GroupRecord::default()
         };
         DirectoryRecord::Group(self.group, group).commit(&admin_op)
@@ -146,7 +146,7 @@ impl RecoveryPlan {
             .skip(1)
             .filter(|other_group| *other_group != group)
         {
-            if directory.groups[&other_group].is_waiting {
+            if directory.groups[&other_group].awaits_recovery {
                 let plan = Self::query_nodes(router, survey, other_group)?;
                 waiting_copies
                     .extend(plan.best_replica().into_iter().flat_map(|(_, it)| it.copies.clone()));
@@ -188,7 +188,7 @@ impl CopyChoice {
         let placement = router.directory().placements.get(name).cloned();
         let move_token = |id: CollectionId| MoveToken {
             id,
-            stamp: router.highest_fencing_token(placement.as_ref()),
+            fencing_token: router.highest_fencing_token(placement.as_ref()),
         };
         for DeletedCopy { candidate, .. } in
             self.deleted_copies.iter().filter(|it| it.candidate.is_group_running)
@@ -206,13 +206,13 @@ impl CopyChoice {
             }
             result?;
         }
-        if placement.as_ref().is_some_and(|placement| placement.moving.is_some()) {
+        if placement.as_ref().is_some_and(|placement| placement.active_move.is_some()) {
             return Ok(());
         }
         // No mover ends a move that the new placement has replaced. Further groups delete their stray copies by
         // themselves.
         let unfinished_move =
-            old_placement.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
+            old_placement.as_ref().filter(|it| it.active_move.is_some_and(|it| it.to == 0));
         let winner_group_and_id: BTreeSet<_> =
             self.winner.iter().map(|it| (it.copy.group, it.copy.id)).collect();
         if let Some(arriving) =

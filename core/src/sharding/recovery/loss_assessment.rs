@@ -208,7 +208,7 @@ impl RecoveryPlan {
         }
         let copies = plan.best_replica().map(|(_, best)| best.copies.clone()).unwrap_or_default();
         let mut placements = survey.directory.placements.clone();
-        if plan.group_record.is_waiting {
+        if plan.group_record.awaits_recovery {
             plan.copy_choices = plan.choose_copies(router, &survey, &copies)?;
             plan.operator_messages =
                 plan.copy_choices.iter().flat_map(CopyChoice::operator_messages).collect();
@@ -316,7 +316,7 @@ fn describe_outdated_copy(copy: &CollectionCopy) -> String {
 /// Whether a collection is on its way from or to `group`.
 pub(super) fn move_involves_group(placement: &Placement, group: u32) -> bool {
     !placement.is_settled_in_group()
-        && placement.moving.is_some_and(|it| it.from == group || it.to == group)
+        && placement.active_move.is_some_and(|it| it.from == group || it.to == group)
 }
 
 fn choose_bootstrap_node(survey: &ClusterSurvey) -> Option<u64> {

@@ -79,17 +79,23 @@ impl RecoveryPlan {
         };
         // Build the new record of the group, with one replica and a new generation.
         let best = best.map(|(_, best)| best);
-        let (replicas, leaving) = Default::default();
+        let (replicas, leaving_replicas) = Default::default();
         // A group that is not founded is bootstrapped anew, without collections.
-        let is_founded = best.is_some();
+        let is_bootstrapped = best.is_some();
         let old_record = GroupRecord::clone(&self.group_record);
-        let mut new_record =
-            GroupRecord { replicas, leaving, is_founded, is_waiting: false, ..old_record };
+        let mut new_record = GroupRecord {
+            replicas,
+            leaving_replicas,
+            is_bootstrapped,
+            awaits_recovery: false,
+            ..old_record
+        };
         // A recovered directory may lack the records that have added some of the replicas. The high half of an id is
         // its serial number.
         let survivors = || self.nodes.values().flatten();
-        new_record.assigned =
-            survivors().map(|it| (it.id >> 32) as u32 + 1).fold(new_record.assigned, u32::max);
+        new_record.assigned_id_count = survivors()
+            .map(|it| (it.id >> 32) as u32 + 1)
+            .fold(new_record.assigned_id_count, u32::max);
         new_record.add_replica(node);
         let directory = router.directory();
         let used_generations =
@@ -99,11 +105,11 @@ impl RecoveryPlan {
         new_record.recovery = Some(GroupRecoveryRecord {
             node,
             kept_until: best.map(|best| Timestamp::from_micros(best.time_us).to_string()),
-            from: best.map(|best| best.id),
-            to: new_record.replicas[0],
-            term: best.map_or(0, |best| best.term),
-            entry: best.map_or(0, |best| best.last_index),
-            incarnation: next_generation(
+            kept_replica: best.map(|best| best.id),
+            successor_replica: new_record.replicas[0],
+            last_kept_term: best.map_or(0, |best| best.term),
+            last_kept_index: best.map_or(0, |best| best.last_index),
+            log_generation: next_generation(
                 used_generations,
                 router.group_zero_database.shard.env.commit_clock.now_us(),
             ),

@@ -50,8 +50,10 @@ impl GroupCall for ReconcileGroupCall {
                 continue;
             }
             let placement = directory.placements.get(name);
-            let token =
-                MoveToken { id: *id, stamp: context.router.highest_fencing_token(placement) };
+            let token = MoveToken {
+                id: *id,
+                fencing_token: context.router.highest_fencing_token(placement),
+            };
             match (
                 placement.is_some_and(|placement| (placement.id, placement.group) == (*id, group)),
                 status,
@@ -75,7 +77,7 @@ impl GroupRouter {
     pub fn finish_recoveries(self: &Arc<Self>) -> Result<()> {
         let directory = self.directory();
         let recovering =
-            directory.groups.iter().filter(|(_, it)| it.is_recovering() && it.is_founded);
+            directory.groups.iter().filter(|(_, it)| it.is_recovering() && it.is_bootstrapped);
         recovering
             .map(|(group_id, group)| self.reconcile(*group_id, group))
             .fold(Ok(()), Result::and)
@@ -86,9 +88,9 @@ impl GroupRouter {
         let directory = self.directory();
         let has_pending_move = |placement: &Placement| {
             move_involves_group(placement, group_id)
-                || placement.moving.is_some_and(|it| it.to == group_id)
+                || placement.active_move.is_some_and(|it| it.to == group_id)
         };
-        if group.is_waiting
+        if group.awaits_recovery
             || directory
                 .moving_collections
                 .iter()
@@ -117,11 +119,11 @@ impl GroupRouter {
         for (name, placement) in
             directory.moving_collections.iter().map(|name| (name, &directory.placements[name]))
         {
-            let moving = placement.moving.filter(|_| move_involves_group(placement, group));
+            let moving = placement.active_move.filter(|_| move_involves_group(placement, group));
             // A move is withdrawn before its source has stopped the writes, and cancelled after that.
             let cancelled = moving.and_then(|moving| match moving.phase {
                 MovePhase::Copying => {
-                    Some(CollectionMove { phase: MovePhase::Withdrawing, ..moving })
+                    Some(CollectionMove { phase: MovePhase::CancellingCopy, ..moving })
                 }
                 MovePhase::Switching => {
                     Some(CollectionMove { phase: MovePhase::Cancelling, ..moving })
@@ -129,7 +131,7 @@ impl GroupRouter {
                 _ => None,
             });
             let failure = Some(format!("group {group} was recovered"));
-            let next = Placement { moving: cancelled, failure, ..placement.clone() };
+            let next = Placement { active_move: cancelled, failure, ..placement.clone() };
             if cancelled.is_some() && !self.replace_placement(name, Some(placement), next)? {
                 let detail = format!("the move of {name:?} has advanced meanwhile; try again");
                 return Err(Error::new(Code::Conflict, detail));

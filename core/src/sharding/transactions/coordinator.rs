@@ -177,7 +177,7 @@ impl TxnCoordinator {
         }
         match (&progress.failure, progress.state) {
             (_, TransactionState::Active) => Ok(()),
-            (Some(failure), _) => Err(failure.again()),
+            (Some(failure), _) => Err(failure.duplicate()),
             (None, TransactionState::Committed) => {
                 Err(Error::invalid("the transaction is already committed; begin a new one"))
             }
@@ -188,7 +188,7 @@ impl TxnCoordinator {
     }
 
     fn fail(&self, progress: &mut TxnProgress, error: Error) -> Error {
-        progress.failure = Some(error.again());
+        progress.failure = Some(error.duplicate());
         self.end(progress, TransactionState::RolledBack);
         error
     }

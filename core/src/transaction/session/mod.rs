@@ -336,7 +336,7 @@ impl TransactionSession {
             _ => (SessionOutcome::Failed, error),
         };
         let error = error.note("the transaction was rolled back");
-        inner.failure = Some(error.again());
+        inner.failure = Some(error.duplicate());
         self.end(inner, outcome);
         error
     }
@@ -349,7 +349,7 @@ impl TransactionSession {
         }
         match (&inner.failure, inner.state) {
             (_, TransactionState::Active) => Ok(()),
-            (Some(failure), _) => Err(failure.again()),
+            (Some(failure), _) => Err(failure.duplicate()),
             (None, TransactionState::Committed) => {
                 Err(Error::invalid("the transaction is already committed; begin a new one"))
             }

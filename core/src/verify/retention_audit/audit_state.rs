@@ -26,7 +26,8 @@ pub struct CollectionAuditState {
     /// All leaves before this one were judged.
     pub next_seq: u64,
     /// The hash of the last block header among them.
-    pub head: Hash,
+    #[serde(rename = "head")]
+    pub last_header_hash: Hash,
     /// The commit time of the newest record.
     pub newest_us: i64,
     /// Its position. `None` without a record, and in a state of version 0.2.
@@ -36,11 +37,12 @@ pub struct CollectionAuditState {
     pub is_newest_erased: bool,
     /// When the last round began that has read the log to its end. No later record is older, also if its commit time
     /// says so.
-    pub read_us: i64,
+    #[serde(rename = "read_us")]
+    pub last_full_read_us: i64,
     /// The records from each of these positions on were written after this time. There is one only where commit times
     /// are too early.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub written_after: Vec<(u64, i64)>,
+    #[serde(rename = "written_after", skip_serializing_if = "Vec::is_empty")]
+    pub write_time_bounds: Vec<(u64, i64)>,
     /// The rules after the judged leaves.
     pub rules: RetentionRules,
     /// Whether the drop of the collection was judged.
@@ -48,8 +50,8 @@ pub struct CollectionAuditState {
     /// Whether its purge was reported.
     pub is_purged: bool,
     /// The removals that are not yet carried out in the monitor's copy.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub waiting: Vec<DeferredRemoval>,
+    #[serde(rename = "waiting", skip_serializing_if = "Vec::is_empty")]
+    pub deferred_removals: Vec<DeferredRemoval>,
     /// A sentence about the last restore or recovery of the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<String>,
@@ -60,8 +62,8 @@ pub struct CollectionAuditState {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ended_holds: BTreeMap<String, u64>,
     /// The follower that owns it.
-    #[serde(skip_serializing_if = "CdcWriterState::is_unknown")]
-    pub writer: CdcWriterState,
+    #[serde(rename = "writer", skip_serializing_if = "CdcWriterState::is_unknown")]
+    pub follower: CdcWriterState,
 }
 
 /// A change that lets records expire earlier.
@@ -82,7 +84,8 @@ pub struct RetentionRules {
     /// The setting `retain_max_days`.
     pub max_days: u64,
     /// Whether the holds are from before a restore. One up to an earlier block can have lost their release.
-    pub is_restored: bool,
+    #[serde(rename = "is_restored")]
+    pub holds_predate_restore: bool,
     /// The legal holds by name, each as JSON.
     pub holds: BTreeMap<String, String>,
 }
@@ -99,7 +102,8 @@ pub struct DeferredRemoval {
     /// When the monitor has seen it.
     pub seen_us: i64,
     /// When the youngest record reaches the age at which it may be removed.
-    pub until_us: i64,
+    #[serde(rename = "until_us")]
+    pub keep_until_us: i64,
     /// The legal holds that it has broken.
     pub holds: Vec<String>,
     /// Whether it has caused an alarm or a suspicion that the owner has not acknowledged.
@@ -109,7 +113,7 @@ pub struct DeferredRemoval {
 impl RetentionRules {
     /// Follows a leaf that is not a record. Returns the names of the holds that it releases.
     pub fn apply_leaf(&mut self, kind: LeafKind, body: &Document) -> Result<Vec<String>> {
-        self.is_restored |= kind == LeafKind::Incarnation && !self.holds.is_empty();
+        self.holds_predate_restore |= kind == LeafKind::Incarnation && !self.holds.is_empty();
         let body = body.try_to_object()?;
         let settings = match kind {
             LeafKind::Genesis => body.get("settings").and_then(Value::as_object),
@@ -129,7 +133,7 @@ impl RetentionRules {
         self.min_days = self.min_days.max(min_days.max(0).unsigned_abs());
         let max_days = settings.get("retain_max_days").and_then(Value::as_i64).unwrap_or(0);
         self.max_days = max_days.unsigned_abs();
-        self.is_restored = false;
+        self.holds_predate_restore = false;
         let previous_holds = std::mem::replace(&mut self.holds, holds);
         Ok(previous_holds.into_keys().filter(|name| !self.holds.contains_key(name)).collect())
     }
@@ -149,14 +153,14 @@ fn invalid_hold_error() -> Error {
 impl CollectionAuditState {
     /// Forgets the removals that the copy may follow at `now_us`. Returns their number.
     pub fn release_due_removals(&mut self, delay_us: i64, now_us: i64) -> usize {
-        let count_before = self.waiting.len();
+        let count_before = self.deferred_removals.len();
         let holds = &self.rules.holds;
-        self.waiting.retain(|it| {
+        self.deferred_removals.retain(|it| {
             it.has_alarm
-                || now_us < it.until_us.max(it.seen_us.saturating_add(delay_us))
+                || now_us < it.keep_until_us.max(it.seen_us.saturating_add(delay_us))
                 || it.holds.iter().any(|name| holds.contains_key(name))
         });
-        count_before - self.waiting.len()
+        count_before - self.deferred_removals.len()
     }
 }
 
@@ -165,7 +169,7 @@ pub fn deferred_removals(
     audit_states: &CollectionAuditStates,
 ) -> BTreeMap<CollectionId, DeferredRemovals> {
     let collect_removals = |(id, audit_state): (&String, &CollectionAuditState)| {
-        let removals = || audit_state.waiting.iter();
+        let removals = || audit_state.deferred_removals.iter();
         let deferred = DeferredRemovals {
             first_removal_us: removals().map(|it| it.time_us).min()?,
             erased_seqs: Positions::from_runs(

@@ -10,8 +10,8 @@ use super::log_summary::LeafFields;
 use super::{LogSummary, RetentionEvent, RetentionEventKind};
 use crate::document::{Document, Timestamp};
 use crate::proof::answer::LogFacts;
-use crate::proof::answer::followed::{ENDED, GAPS_KEY, Gap, committed};
-use crate::proof::{LeafKind, split_keyed};
+use crate::proof::answer::followed::{GAPS_KEY, Gap, SOFT_DELETE_FIELD, source_commit_time};
+use crate::proof::{LeafKind, split_keyed_body};
 
 /// The facts about a range of leaves. Its reader cannot know whether an earlier leaf has named a journal.
 #[derive(Default)]
@@ -31,7 +31,8 @@ pub(super) struct CdcWriterCheck {
 #[serde(default)]
 pub struct CdcWriterState {
     /// The position of the leaf that names the journal, and this name.
-    claim: Option<(u64, String)>,
+    #[serde(rename = "claim")]
+    journal_assignment: Option<(u64, String)>,
     /// The position of the newest record of gaps, and their bounds in microseconds.
     gaps_seq: Option<u64>,
     gaps: Vec<[Option<i64>; 2]>,
@@ -48,7 +49,7 @@ impl CdcWriterCheck {
         // A received leaf has a personal key in its body.
         let key_and_body = || match leaf.key {
             Some(key) => Some((key, &leaf.body?[..])),
-            None => split_keyed(leaf.body?),
+            None => split_keyed_body(leaf.body?),
         };
         let key = || leaf.key.or_else(|| Some(key_and_body()?.0));
         let document = || Some(Document::from_trusted(leaf.body?.slice_ref(key_and_body()?.1)));
@@ -60,7 +61,9 @@ impl CdcWriterCheck {
                 self.gap_revisions
                     .push((leaf.seq, document().and_then(|it| Gap::list_from_record(&it).ok())));
             }
-            LeafKind::Record if document().is_some_and(|it| matches!(committed(&it), Ok(None))) => {
+            LeafKind::Record
+                if document().is_some_and(|it| matches!(source_commit_time(&it), Ok(None))) =>
+            {
                 self.commitless_seq = Some(leaf.seq)
             }
             LeafKind::Settings if self.journal_assignment.is_none() => {
@@ -88,8 +91,10 @@ impl LogSummary {
         state: &mut CdcWriterState,
     ) -> Vec<RetentionEvent> {
         let check = &self.cdc_writer_check;
-        state.claim = state.claim.take().or_else(|| check.journal_assignment.clone());
-        let is_journal = state.claim.as_ref().is_some_and(|(_, journal)| journal == name);
+        state.journal_assignment =
+            state.journal_assignment.take().or_else(|| check.journal_assignment.clone());
+        let is_journal =
+            state.journal_assignment.as_ref().is_some_and(|(_, journal)| journal == name);
         let foreign_write_seq =
             check.non_transactional_seq.max(check.commitless_seq.filter(|_| !is_journal));
         let mut violations = Vec::from_iter(
@@ -108,11 +113,12 @@ impl LogSummary {
                 .map(|it| [it.since, it.until].map(|it| it.map(|it| it.micros())))
                 .collect();
         }
-        let Some((assignment_seq, _)) = state.claim else { return Vec::new() };
+        let Some((assignment_seq, _)) = state.journal_assignment else { return Vec::new() };
         for admin_leaf in &self.admin_leaves {
             let erases = |seq| admin_leaf.erasure().is_ok_and(|it| it.positions.contains(seq));
-            let keeps_soft_delete_field =
-                |settings: Document| matches!(settings.text("ended_field"), Ok(Some(ENDED)));
+            let keeps_soft_delete_field = |settings: Document| {
+                matches!(settings.text("ended_field"), Ok(Some(SOFT_DELETE_FIELD)))
+            };
             let violation = match admin_leaf.kind {
                 LeafKind::Erasure if is_journal => "erases records of the journal",
                 LeafKind::Erasure if state.gaps_seq.is_some_and(erases) => "erases the gaps",

@@ -17,8 +17,9 @@ pub fn adopt_retained_records(
     id: CollectionId,
     inputs: &AuditInputs<'_>,
 ) -> Result<Option<RetentionEvent>> {
-    let is_unknown =
-        audit_state.next_seq == 0 && !audit_state.is_dropped && audit_state.waiting.is_empty();
+    let is_unknown = audit_state.next_seq == 0
+        && !audit_state.is_dropped
+        && audit_state.deferred_removals.is_empty();
     let Some(mirror) = inputs.mirror.filter(|_| is_unknown) else {
         return Ok(None);
     };
@@ -26,12 +27,12 @@ pub fn adopt_retained_records(
     let log = mirror.copied_log(id);
     let Some((first, last)) = retained.first().zip(retained.last()) else { return Ok(None) };
     let leaf_time_us = |seq| log.leaf(seq).map(|leaf| leaf.map_or(0, |it| it.time_us));
-    audit_state.waiting.push(DeferredRemoval {
+    audit_state.deferred_removals.push(DeferredRemoval {
         seq: Some(first),
         positions: retained.runs().to_vec(),
         time_us: leaf_time_us(first)?,
         seen_us: inputs.now_us,
-        until_us: add_days(leaf_time_us(last)?, audit_state.rules.min_days),
+        keep_until_us: add_days(leaf_time_us(last)?, audit_state.rules.min_days),
         holds: Vec::new(),
         has_alarm: true,
     });
@@ -74,24 +75,24 @@ pub fn audit_drop(
                 Some(audit_state.newest_us).filter(|it| *it > 0 && !audit_state.is_newest_erased)
             }
         };
-        let until_us = newest_us.map_or(0, |it| add_days(it, min_days));
-        let write_time_bound = audit_state.written_after.last().filter(|_| newest_us.is_some());
+        let keep_until_us = newest_us.map_or(0, |it| add_days(it, min_days));
+        let write_time_bound = audit_state.write_time_bounds.last().filter(|_| newest_us.is_some());
         let observed_until_us = write_time_bound.map_or(0, |(_, it)| add_days(*it, min_days));
         let holds: Vec<_> = descriptor.holds.iter().map(|hold| hold.name.clone()).collect();
         let violation = match holds.first() {
             Some(hold) => Some(format!("it has the legal hold {hold:?}")),
-            None => (until_us > inputs.now_us + MIN_AGE_TOLERANCE_US)
-                .then(|| too_young_message(min_days, until_us)),
+            None => (keep_until_us > inputs.now_us + MIN_AGE_TOLERANCE_US)
+                .then(|| too_young_message(min_days, keep_until_us)),
         };
-        let until_us = until_us.max(observed_until_us);
+        let keep_until_us = keep_until_us.max(observed_until_us);
         let is_early = observed_until_us > inputs.now_us + MIN_AGE_TOLERANCE_US;
         let time_us = leaf.time_us;
         let seen_us = inputs.now_us;
         let has_alarm = violation.is_some() || is_early;
-        audit_state.waiting.push(DeferredRemoval {
+        audit_state.deferred_removals.push(DeferredRemoval {
             time_us,
             seen_us,
-            until_us,
+            keep_until_us,
             holds,
             has_alarm,
             ..DeferredRemoval::default()

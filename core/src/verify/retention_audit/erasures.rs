@@ -12,7 +12,7 @@ use crate::backup::mirror::MirroredLogReader;
 use crate::collection::descriptor::LegalHold;
 use crate::error::Result;
 use crate::proof::assessment::count_with_noun;
-use crate::proof::assessment::removals::expiry_days;
+use crate::proof::assessment::removals::days_in_expiry_reason;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions};
 use crate::query::Filter;
 
@@ -86,7 +86,7 @@ impl ErasedRecordsSummary {
         let min_age_reached_us = protected_until(min_days);
         let expires_at_us = protected_until(claimed_days);
         let write_time_bound =
-            audit_state.written_after.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
+            audit_state.write_time_bounds.iter().rfind(|(seq, _)| Some(*seq) <= self.last_seq);
         let observed_min_age_reached_us =
             write_time_bound.filter(|_| min_days > 0).map_or(0, |(_, it)| add_days(*it, min_days));
         // An honest database can cause these two: by a clock that was behind, and by a restore.
@@ -101,23 +101,24 @@ impl ErasedRecordsSummary {
                 )
             }),
         };
-        let violation = match self.covering_hold_names.first().filter(|_| !rules.is_restored) {
-            Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
-            None if min_age_reached_us > now_us + MIN_AGE_TOLERANCE_US => {
-                Some(too_young_message(min_days, min_age_reached_us))
-            }
-            None if expires_at_us > now_us + EXPIRY_TOLERANCE_US => Some(format!(
-                "by this clock, its records are not {claimed_days} days old before {}",
-                to_timestamp(expires_at_us)
-            )),
-            None => None,
-        };
+        let violation =
+            match self.covering_hold_names.first().filter(|_| !rules.holds_predate_restore) {
+                Some(hold) => Some(format!("the legal hold {hold:?} protects records in it")),
+                None if min_age_reached_us > now_us + MIN_AGE_TOLERANCE_US => {
+                    Some(too_young_message(min_days, min_age_reached_us))
+                }
+                None if expires_at_us > now_us + EXPIRY_TOLERANCE_US => Some(format!(
+                    "by this clock, its records are not {claimed_days} days old before {}",
+                    to_timestamp(expires_at_us)
+                )),
+                None => None,
+            };
         let removal = DeferredRemoval {
             seq: Some(leaf.seq),
             positions: erasure.positions.runs().to_vec(),
             time_us: leaf.time_us,
             seen_us: now_us,
-            until_us: min_age_reached_us.max(expires_at_us).max(observed_min_age_reached_us),
+            keep_until_us: min_age_reached_us.max(expires_at_us).max(observed_min_age_reached_us),
             holds: self.covering_hold_names.into_iter().collect(),
             has_alarm: violation.is_some() || suspicion.is_some(),
         };
@@ -191,5 +192,6 @@ fn personal_key(log: Option<&MirroredLogReader>, seq: u64) -> Result<Option<Vec<
 
 /// The age of its records that an expiry states. With another age than that of the rules, it is an ordinary erasure.
 fn claimed_expiry_days(leaf: &AdminLeaf, erasure: &Erasure, rules: &RetentionRules) -> Option<u64> {
-    expiry_days(&erasure.reason).filter(|days| leaf.actor.is_none() && *days == rules.max_days)
+    days_in_expiry_reason(&erasure.reason)
+        .filter(|days| leaf.actor.is_none() && *days == rules.max_days)
 }

@@ -87,7 +87,7 @@ impl RetentionAuditor {
         requested_us: i64,
     ) -> CollectionAuditStates {
         let new_state = CollectionAuditState {
-            read_us: std::mem::replace(&mut self.last_listed_us, requested_us),
+            last_full_read_us: std::mem::replace(&mut self.last_listed_us, requested_us),
             ..CollectionAuditState::default()
         };
         let ids = ids.map(|id| id.to_string()).filter(|id| !self.audit_states.contains_key(id));
@@ -107,26 +107,28 @@ impl RetentionAuditor {
         leaf_count: u64,
         is_continued: bool,
     ) -> Result<u64> {
-        let read_us = if name.starts_with('_') { 0 } else { self.last_listed_us };
-        let audit_state = self
-            .audit_states
-            .entry(id.to_string())
-            .or_insert(CollectionAuditState { read_us, ..CollectionAuditState::default() });
+        let last_full_read_us = if name.starts_with('_') { 0 } else { self.last_listed_us };
+        let audit_state = self.audit_states.entry(id.to_string()).or_insert(CollectionAuditState {
+            last_full_read_us,
+            ..CollectionAuditState::default()
+        });
         let mut is_same_log = is_continued && audit_state.origin == origin;
         if !is_same_log && (1..=leaf_count).contains(&audit_state.next_seq) {
             read_leaves(audit_state.next_seq - 1..audit_state.next_seq, &mut |leaves| {
-                is_same_log =
-                    leaves.iter().all(|leaf| hash_leaf(&leaf.encode()) == audit_state.head);
+                is_same_log = leaves
+                    .iter()
+                    .all(|leaf| hash_leaf(&leaf.encode()) == audit_state.last_header_hash);
                 Ok(())
             })?;
         }
         if !is_same_log {
             // The earlier copy can still have the documents.
-            let deferred = std::mem::take(&mut audit_state.waiting);
-            let read_us = if audit_state.next_seq == 0 { audit_state.read_us } else { 0 };
+            let deferred = std::mem::take(&mut audit_state.deferred_removals);
+            let last_full_read_us =
+                if audit_state.next_seq == 0 { audit_state.last_full_read_us } else { 0 };
             *audit_state = CollectionAuditState {
-                waiting: deferred,
-                read_us,
+                deferred_removals: deferred,
+                last_full_read_us,
                 ..CollectionAuditState::default()
             };
         }
@@ -147,15 +149,16 @@ impl RetentionAuditor {
         let mut audit_state = self.audit_states.get(&id.to_string()).cloned().unwrap_or_default();
         let time_events = summary.time_check.audit(&mut audit_state, Some(inputs.now_us));
         let mut admin_events = audit_admin_leaves(&mut audit_state, id, summary, inputs)?;
-        admin_events.extend(summary.check_cdc_writer(name, &mut audit_state.writer));
+        admin_events.extend(summary.check_cdc_writer(name, &mut audit_state.follower));
         if !summary.seqs.is_empty() {
             audit_state.next_seq = summary.seqs.end;
-            audit_state.head = summary.last_header_hash.unwrap_or(audit_state.head);
+            audit_state.last_header_hash =
+                summary.last_header_hash.unwrap_or(audit_state.last_header_hash);
             // A restore can bring a dropped collection back. Its next drop must be judged too.
             audit_state.is_dropped = false;
             audit_state.is_purged = false;
         }
-        audit_state.read_us = round_started_us.unwrap_or(audit_state.read_us);
+        audit_state.last_full_read_us = round_started_us.unwrap_or(audit_state.last_full_read_us);
 
         let mut findings = RetentionFindings::default();
         findings.events.extend(
@@ -248,7 +251,7 @@ fn audit_admin_leaves(
         let (deferred, event) =
             erased.audit(leaf, &erasure, &audit_state.rules, audit_state, inputs.now_us);
         events.extend(event);
-        audit_state.waiting.push(deferred);
+        audit_state.deferred_removals.push(deferred);
     }
     // A leaf of the kind `Incarnation` begins a new log generation, after a restore or a recovery.
     for leaf in summary.admin_leaves_of(LeafKind::Incarnation) {

@@ -59,14 +59,16 @@ impl TimeCheck {
     ) -> Vec<RetentionEvent> {
         let mut events = Vec::new();
         if let Some(RecordTime { time_us, seq }) = self.earliest_record
-            && time_us < audit_state.read_us - MIN_AGE_TOLERANCE_US
+            && time_us < audit_state.last_full_read_us - MIN_AGE_TOLERANCE_US
             && audit_state
-                .written_after
+                .write_time_bounds
                 .last()
-                .is_none_or(|(_, it)| *it < audit_state.read_us - DAY_US)
+                .is_none_or(|(_, it)| *it < audit_state.last_full_read_us - DAY_US)
         {
             // The records from this position on were written after this time, whatever their commit times say.
-            audit_state.written_after.push((audit_state.next_seq, audit_state.read_us));
+            audit_state
+                .write_time_bounds
+                .push((audit_state.next_seq, audit_state.last_full_read_us));
             let text = format!(
                 "the record with seq {seq} is new, but has the time {}",
                 to_timestamp(time_us)

@@ -15,7 +15,7 @@ impl LogSummary {
     /// Warns of a backdated record in the collection `name`, and of leaves that are dated after `now_us`.
     pub(crate) fn assess_times(&self, name: &str, now_us: Option<i64>, verdict: &mut Assessment) {
         for event in self.time_check.audit(&mut CollectionAuditState::default(), now_us) {
-            verdict.add_notice("time", CheckStatus::Open, event.sentence(name));
+            verdict.add_warning("time", CheckStatus::Open, event.sentence(name));
         }
     }
 
@@ -23,7 +23,7 @@ impl LogSummary {
     /// them.
     pub(crate) fn assess_cdc_writer(&self, name: &str, verdict: &mut Assessment) {
         for event in self.check_cdc_writer(name, &mut CdcWriterState::default()) {
-            verdict.add_notice("rules", CheckStatus::Failed, event.sentence(name));
+            verdict.add_warning("rules", CheckStatus::Failed, event.sentence(name));
         }
     }
 
@@ -102,22 +102,24 @@ impl LogSummary {
                 | Kind::EarlyExpiry
                 | Kind::Suspicious("time")
                 | Kind::Unchecked("time") => {}
-                Kind::Violation => verdict.add_notice("rules", CheckStatus::Failed, text),
+                Kind::Violation => verdict.add_warning("rules", CheckStatus::Failed, text),
                 Kind::Unchecked(_)
                 | Kind::SuspiciousRemoval
                 | Kind::LostRule
-                | Kind::Suspicious("rules") => verdict.add_notice("rules", CheckStatus::Open, text),
-                Kind::HoldReleased | Kind::RetentionShortened | Kind::PostponedErasure(_) => {
-                    verdict.add_caveat("retention", CheckStatus::Proven, text)
+                | Kind::Suspicious("rules") => {
+                    verdict.add_warning("rules", CheckStatus::Open, text)
                 }
-                Kind::Suspicious(_) => verdict.add_caveat("retention", CheckStatus::Open, text),
+                Kind::HoldReleased | Kind::RetentionShortened | Kind::PostponedErasure(_) => {
+                    verdict.add_note("retention", CheckStatus::Proven, text)
+                }
+                Kind::Suspicious(_) => verdict.add_note("retention", CheckStatus::Open, text),
                 Kind::Restore(_) | Kind::EmptyLog(_) if name.starts_with('_') => continue,
                 Kind::Restore(number) | Kind::EmptyLog(number) => {
                     let earlier_log = LogName { number: number.saturating_sub(1), ..log };
-                    if keys.separates(earlier_log, LogName { number, ..log }) {
-                        verdict.add_caveat("restores", CheckStatus::Open, text)
+                    if keys.accepts_as_separate_histories(earlier_log, LogName { number, ..log }) {
+                        verdict.add_note("restores", CheckStatus::Open, text)
                     } else {
-                        verdict.add_notice("restores", CheckStatus::Open, text)
+                        verdict.add_warning("restores", CheckStatus::Open, text)
                     }
                 }
             }

@@ -68,7 +68,7 @@ fn reopen(vfs: &Arc<MemoryVfs>, segment_bytes: u64) -> WalWriter {
 
 fn frame_meta(index: u64) -> FrameMeta<'static> {
     FrameMeta {
-        shard: (index % 3) as u32,
+        shard_or_group: (index % 3) as u32,
         kind: WalFrameKind::Entry,
         term: 2,
         index,
@@ -101,7 +101,10 @@ fn assert_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
     for frame in frames {
         let meta = frame_meta(frame.index);
         assert_eq!(frame.payload, payload(frame.index));
-        assert_eq!((frame.shard, frame.kind, frame.term), (meta.shard, meta.kind, meta.term));
+        assert_eq!(
+            (frame.shard_or_group, frame.kind, frame.term),
+            (meta.shard_or_group, meta.kind, meta.term)
+        );
         assert_eq!((&frame.request_id[..], frame.txn), (meta.request_id, meta.txn_id));
     }
 }
@@ -109,7 +112,7 @@ fn assert_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
 /// Checks that the error is `corrupt`, and returns its file and offset.
 fn corruption_location(error: &Error) -> (PathBuf, u64) {
     assert_eq!(error.code(), Code::Corrupt, "{error}");
-    let (path, offset) = error.place().expect("a place");
+    let (path, offset) = error.file_and_offset().expect("a place");
     (path.to_owned(), offset.expect("an offset"))
 }
 

@@ -398,7 +398,7 @@ fn oversized_and_reserved_frames_are_refused_and_the_group_is_kept() {
 fn a_frame_is_laid_out_as_documented() {
     let (vfs, mut log) = new_log_with_segment_bytes(4096);
     let meta = FrameMeta {
-        shard: 0x0A0B0C0D,
+        shard_or_group: 0x0A0B0C0D,
         kind: WalFrameKind::Entry,
         term: 0x11,
         index: 0x22,

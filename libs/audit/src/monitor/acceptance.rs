@@ -82,7 +82,7 @@ impl AuditorFolder {
     fn require_later_log(&self, origin: &str) -> Result<()> {
         let mut keys = self.settings.trusted_keys()?;
         keys.add_rule(&format!("accept {origin}"))?;
-        match keys.logs(origin).is_empty() {
+        match keys.log_keys_for(origin).is_empty() {
             true => Err(Error::invalid(format!(
                 "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
             ))),

@@ -76,7 +76,7 @@ impl AuditorFolder {
         for checkpoint in checkpoints {
             // `keep` verifies the signature of the checkpoint, and adds it to those that the log must continue.
             if !trusted.checkpoints().contains(&checkpoint) {
-                trusted.keep(&checkpoint.note)?;
+                trusted.keep_checkpoint(&checkpoint.note)?;
             }
         }
         settings.keys = trusted.to_string();
@@ -114,7 +114,8 @@ impl AuditorFolder {
         if let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? {
             for note in notes_in_state_file(&bytes, &path)? {
                 if keys.checkpoints().iter().all(|it| it.note != note) {
-                    keys.keep(&note).map_err(|error| error.within(path.display().to_string()))?;
+                    keys.keep_checkpoint(&note)
+                        .map_err(|error| error.with_context(path.display().to_string()))?;
                 }
             }
         }
@@ -177,7 +178,7 @@ impl AuditorFolder {
         address: &DatabaseAddress,
     ) -> Result<bool> {
         let keys = self.trusted_keys()?;
-        let trusted = keys.checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
+        let trusted = keys.kept_checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
         if !trusted.is_some_and(|it| it.origin == checkpoint.origin && it.size <= checkpoint.size) {
             return Ok(false);
         }
@@ -211,7 +212,7 @@ impl assessment::VerifiedHistory for AuditorFolder {
     /// that newer leaves are verified first.
     fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<HistoryMatch> {
         let Some(address) = self.database_address() else {
-            return Ok(match self.trusted_keys()?.checkpoint_for(&checkpoint.origin) {
+            return Ok(match self.trusted_keys()?.kept_checkpoint_for(&checkpoint.origin) {
                 Some(_) => HistoryMatch::Unknown(EXPORT_ADVICE.to_owned()),
                 None => HistoryMatch::First,
             });

@@ -34,7 +34,7 @@ impl AuditorFolder {
                 || self.history_contains(&checkpoint)? == Some(true);
             if is_new && is_known && VerifiedCheckpoint::verify(&note, keys).is_ok() {
                 // `keep` adds the checkpoint to those that the keys carry.
-                keys.keep(&note)?;
+                keys.keep_checkpoint(&note)?;
             }
         }
         Ok(())
@@ -118,7 +118,7 @@ pub fn read_checkpoints(folder: &Path) -> Result<Vec<(PathBuf, KeptCheckpoint)>>
             // `within` puts the path before the message of an error.
             let parsed =
                 KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?)
-                    .map_err(|error| error.within(path.display().to_string()))?;
+                    .map_err(|error| error.with_context(path.display().to_string()))?;
             checkpoints.extend(parsed.into_iter().map(|it| (path.clone(), it)));
         }
     }

@@ -54,7 +54,7 @@ impl FullVerification<'_> {
             return Err(error);
         }
         // `again` clones an error.
-        let error_copy = error.again();
+        let error_copy = error.duplicate();
         self.report = Err(error);
         Ok(error_copy)
     }
@@ -132,7 +132,7 @@ impl AuditorFolder {
                 FindingKind::Erasure | FindingKind::Unchecked => "erasures",
                 _ => "restores",
             };
-            notes.add_caveat(topic, CheckStatus::Proven, &*note.text);
+            notes.add_note(topic, CheckStatus::Proven, &*note.text);
         }
         let mut lines = notes.requirements;
         lines.extend(round_lines(&monitor));
@@ -140,11 +140,11 @@ impl AuditorFolder {
         lines.extend(report_lines(&report, is_history_described));
         let mut assessment = verdict::assess(&findings, &state, lines);
         if let Some(error) = error.filter(|_| !state.has_failures()) {
-            assessment.add_required("records", CheckStatus::Open, error.detail());
+            assessment.add_requirement("records", CheckStatus::Open, error.detail());
         }
         if !findings.is_empty() && !state.has_rollback() {
             let advice = "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`";
-            assessment.add_caveat("next step", CheckStatus::Open, advice);
+            assessment.add_note("next step", CheckStatus::Open, advice);
         }
         journal.mark_shown(AuditCommand::Verify)?;
 

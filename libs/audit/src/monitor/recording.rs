@@ -44,7 +44,7 @@ pub fn is_settled(
             || journal.find(log.collection(), &format!("replaced {log}")).is_some()
             || journal.ended_logs().any(|it| LogName::of(it).name == log.name)
     };
-    keys.separates(LogName { number: number.saturating_sub(1), ..log }, log)
+    keys.accepts_as_separate_histories(LogName { number: number.saturating_sub(1), ..log }, log)
         || matches!(event.kind, RetentionEventKind::EmptyLog(_)) && is_explained()
 }
 
@@ -73,7 +73,7 @@ impl Monitor {
 
     /// Stores the finding about the failure of `subject`, if `error` shows a fault of the database.
     pub(super) fn record_error(&mut self, subject: &str, error: &Error) -> Result<()> {
-        let is_of_own_file = error.place().is_some_and(|(file, _)| {
+        let is_of_own_file = error.file_and_offset().is_some_and(|(file, _)| {
             let mut own_folders = self.options.backup_folder.iter().chain([&self.options.folder]);
             own_folders.any(|folder| file.starts_with(folder))
                 && !file.starts_with(&self.options.url)
@@ -162,17 +162,17 @@ impl Monitor {
             match event.kind {
                 RetentionEventKind::RemovalSummary | RetentionEventKind::HoldReleased => {
                     self.log(MonitorLogLevel::Info, &sentence);
-                    self.round_verdict.add_caveat("erasures", CheckStatus::Proven, sentence);
+                    self.round_verdict.add_note("erasures", CheckStatus::Proven, sentence);
                     let summary = RemovalSummary { detail: event.text.clone(), count: 0 };
                     permitted_removals.entry(name).or_insert(summary).count += 1;
                 }
                 RetentionEventKind::RetentionShortened => {
                     self.log(MonitorLogLevel::Info, &sentence);
-                    self.round_verdict.add_caveat("retention", CheckStatus::Proven, sentence);
+                    self.round_verdict.add_note("retention", CheckStatus::Proven, sentence);
                 }
                 RetentionEventKind::Unchecked(_) | RetentionEventKind::SuspiciousRemoval => {
                     self.state_store.state.record_unchecked(name, &[], event.text.clone(), now_us);
-                    self.round_verdict.add_required("erasures", CheckStatus::Open, sentence);
+                    self.round_verdict.add_requirement("erasures", CheckStatus::Open, sentence);
                 }
                 RetentionEventKind::Suspicious("erasures") => {
                     self.report_unproven("erasures", sentence, false)

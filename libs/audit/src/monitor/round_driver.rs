@@ -134,7 +134,7 @@ impl Monitor {
                     self.oldest_signature = earlier.into_iter().chain([signature]).min();
                 }
                 Ok(RoundEvent::WitnessWarning(text)) => {
-                    self.round_verdict.add_notice("witnesses", CheckStatus::Open, text);
+                    self.round_verdict.add_warning("witnesses", CheckStatus::Open, text);
                 }
                 Ok(RoundEvent::Unwitnessed { collection, note: Some(note) }) => {
                     self.unwitnessed_notes.insert(collection, note);
@@ -144,10 +144,10 @@ impl Monitor {
                 }
                 Ok(RoundEvent::Postponed { collection }) => {
                     let text = format!("the witnesses have not signed all of {collection}, so your folder does not remember its newest entries yet");
-                    self.round_verdict.add_notice("witnesses", CheckStatus::Open, text);
+                    self.round_verdict.add_warning("witnesses", CheckStatus::Open, text);
                     round.record_postponed(&self.state_store.state, collection);
                 }
-                Ok(RoundEvent::ListingUnverified(reason)) => self.round_verdict.add_notice(
+                Ok(RoundEvent::ListingUnverified(reason)) => self.round_verdict.add_warning(
                     "history",
                     CheckStatus::Open,
                     format!("{reason}, so the server can hide collections"),

@@ -263,7 +263,7 @@ impl MonitorState {
             matches!(it.kind, FindingKind::BrokenRule | FindingKind::SuspiciousRemoval)
         };
         if !journal.open().any(is_removal) {
-            let removals = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
+            let removals = self.watches.values_mut().flat_map(|watch| &mut watch.deferred_removals);
             removals.for_each(|removal| removal.has_alarm = false);
         }
         new_alarms
@@ -404,10 +404,10 @@ impl MonitorState {
     pub fn assess(&self, assessment: &mut Assessment) {
         for (subject, OngoingFailure { why, .. }) in &self.failures {
             let text = format!("{}: {why}", LogName::of(subject).collection());
-            assessment.add_required("history", CheckStatus::Open, text);
+            assessment.add_requirement("history", CheckStatus::Open, text);
         }
         if self.alarms.iter().any(|alarm| alarm.is_due) {
-            assessment.add_required(
+            assessment.add_requirement(
                 "alarms",
                 CheckStatus::Open,
                 "the webhook has not received all alarms",

@@ -45,8 +45,8 @@ pub fn assess(
     let mut all = Assessment::default();
     for Finding { kind, severity, text, .. } in findings {
         match severity {
-            Severity::Failure => all.add_required(kind.topic(), CheckStatus::Failed, text),
-            _ => all.add_notice(kind.topic(), CheckStatus::Open, text),
+            Severity::Failure => all.add_requirement(kind.topic(), CheckStatus::Failed, text),
+            _ => all.add_warning(kind.topic(), CheckStatus::Open, text),
         }
     }
     state.assess(&mut all);
@@ -94,19 +94,25 @@ impl Monitor {
         let mut verdict = std::mem::take(&mut self.round_verdict);
         self.assess_history(&mut verdict, is_first_round);
         match log_count {
-            0 => verdict.add_notice("history", CheckStatus::Open, "no collection was verified"),
+            0 => verdict.add_warning("history", CheckStatus::Open, "no collection was verified"),
             _ => self.assess_witnesses(&mut verdict),
         }
         // `watches` has the state of each collection. `waiting` are the removals that the copy has not applied yet.
         let delayed_count: usize =
-            self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
+            self.state_store.state.watches.values().map(|it| it.deferred_removals.len()).sum();
         if delayed_count > 0 && self.options.backup_folder.is_some() {
             let text = format!(
                 "{delayed_count} erasures or drops have not reached the copy, because of a rule or your delay"
             );
-            verdict.add_caveat("erasures", CheckStatus::Proven, text);
+            verdict.add_note("erasures", CheckStatus::Proven, text);
         }
-        if self.state_store.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm)
+        if self
+            .state_store
+            .state
+            .watches
+            .values()
+            .flat_map(|it| &it.deferred_removals)
+            .any(|it| it.has_alarm)
         {
             let advice = if self.settings.is_some() {
                 "run `blockdb auditor accept`"
@@ -114,7 +120,7 @@ impl Monitor {
                 "add --acknowledge once"
             };
             let text = format!("a reported removal is still open; examine it, and then {advice}");
-            verdict.add_required("erasures", CheckStatus::Open, text);
+            verdict.add_requirement("erasures", CheckStatus::Open, text);
         }
         // A monitor that keeps running prints no verdict, so its log names each old signature once.
         let is_new_warning = |it: &&Requirement| {
@@ -151,7 +157,7 @@ impl Monitor {
         } else {
             "the database still has all that you have verified before"
         };
-        verdict.add_required("history", CheckStatus::Proven, text);
+        verdict.add_requirement("history", CheckStatus::Proven, text);
     }
 
     fn assess_witnesses(&self, verdict: &mut Assessment) {
@@ -160,7 +166,7 @@ impl Monitor {
         if required == 0 {
             if keys.witness_count() > 0 {
                 let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
-                verdict.add_notice("witnesses", CheckStatus::Open, text);
+                verdict.add_warning("witnesses", CheckStatus::Open, text);
             }
             return;
         }
@@ -173,12 +179,12 @@ impl Monitor {
                     "the witnesses have last signed {collection:?} at {time}, although the server asks them daily; so \
                      this can be an older copy that lacks later records"
                 );
-                verdict.add_notice("witnesses", CheckStatus::Open, warning);
+                verdict.add_warning("witnesses", CheckStatus::Open, warning);
             }
             text += &format!("; the oldest signature is of {time}, on {collection:?}");
         }
         if !self.state_store.state.has_failures() {
-            verdict.add_required("witnesses", CheckStatus::Proven, text);
+            verdict.add_requirement("witnesses", CheckStatus::Proven, text);
         }
     }
 
@@ -213,7 +219,7 @@ impl Monitor {
     pub(super) fn warn_retained_audit_log(&mut self) {
         let text = "a restore has lost events of _audit; the copy keeps them, so only a new copy gets the later events";
         if self.round_verdict.warnings().all(|it| it.text != text) {
-            self.round_verdict.add_notice("restores", CheckStatus::Open, text);
+            self.round_verdict.add_warning("restores", CheckStatus::Open, text);
         }
     }
 
@@ -235,8 +241,8 @@ impl Monitor {
     pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
         self.log(MonitorLogLevel::Warning, &text);
         match is_required {
-            true => self.round_verdict.add_required(topic, CheckStatus::Open, text),
-            false => self.round_verdict.add_notice(topic, CheckStatus::Open, text),
+            true => self.round_verdict.add_requirement(topic, CheckStatus::Open, text),
+            false => self.round_verdict.add_warning(topic, CheckStatus::Open, text),
         }
     }
 }

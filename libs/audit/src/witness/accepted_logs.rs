@@ -73,7 +73,7 @@ impl AcceptedLogs {
     pub fn keys_for_origin(&self, origin: &str) -> Vec<VerifierKey> {
         let exact_matches = self.keys_by_origin.iter().filter(|(name, _)| name == origin);
         // `logs` returns the keys that may sign checkpoints of this origin, with the origin as their name.
-        let mut keys = self.keys.logs(origin);
+        let mut keys = self.keys.log_keys_for(origin);
         keys.extend(exact_matches.map(|(_, key)| key.clone()));
         keys
     }
@@ -105,7 +105,7 @@ mod tests {
             (1, "blockdb.example/orders/2")
         );
         // `until` is the largest checkpoint size for which a revoked key is trusted.
-        assert_eq!(child_log_keys[0].until(), Some(9));
+        assert_eq!(child_log_keys[0].trusted_until_size(), Some(9));
         let exact_matches = logs.keys_for_origin("go.sum database tree");
         assert_eq!((exact_matches.len(), exact_matches[0].name()), (1, "blockdb.example/orders"));
         assert_eq!(logs.keys_for_origin("witness.example/w1").len(), 1);

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use blockdb::Result;
 use blockdb::hosting::system::Mutex;
-use blockdb::proof::history::{given_up_log, replaced_log};
+use blockdb::proof::history::{given_up_log_error, replaced_log_error};
 use blockdb::proof::{LogName, VerifierKeys};
 
 /// The generations (`LogName::number`) of the cosigned logs of each name. The first log of a name is not
@@ -32,10 +32,10 @@ impl CosignedLineages {
         // The owner has given a log up by accepting an earlier one instead. `given_up_log` and `replaced_log` build
         // errors.
         if keys.has_given_up(log) {
-            return Err(given_up_log(&log.to_string()));
+            return Err(given_up_log_error(&log.to_string()));
         }
         if let Some(successor) = keys.successor(log) {
-            return Err(replaced_log(&log.to_string(), &successor.to_string()));
+            return Err(replaced_log_error(&log.to_string(), &successor.to_string()));
         }
         let generations_by_name = self.0.lock();
         let generations =
@@ -43,10 +43,12 @@ impl CosignedLineages {
         let mut lineage_logs = generations.map(|number| LogName { number, ..log });
         match lineage_logs.find(|other| !keys.has_given_up(*other)) {
             Some(newest) if newest.number > log.number => {
-                Err(replaced_log(&log.to_string(), &newest.to_string()))
+                Err(replaced_log_error(&log.to_string(), &newest.to_string()))
             }
             // `separates` is true if the owner has accepted that the two logs are different histories.
-            newest => Ok(newest.filter(|newest| *newest != log && !keys.separates(*newest, log))),
+            newest => Ok(newest.filter(|newest| {
+                *newest != log && !keys.accepts_as_separate_histories(*newest, log)
+            })),
         }
     }
 }

@@ -22,7 +22,7 @@ use blockdb::hosting::system::{
     Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
 };
 use blockdb::hosting::text::hex;
-use blockdb::proof::history::second_history;
+use blockdb::proof::history::forked_history_error;
 use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
 use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
@@ -147,7 +147,7 @@ impl WitnessStore {
         let signatures = self.key.cosign(submission.note.text(), time_s)?;
         let mut note = submission.note.clone();
         for line in &signatures {
-            note.put(line.clone())?;
+            note.add_or_replace_signature(line.clone())?;
         }
         let write_result = replace_file(&*self.host.vfs, &path, note.to_string().as_bytes());
         // After an error the file may exist too, and the next request would find it.
@@ -212,7 +212,7 @@ impl WitnessStore {
             && submission.old_size == previous.size;
         let is_smaller = next.size < previous.size;
         if previous.origin != next.origin && (is_fork || is_contradiction || is_smaller) {
-            let error = second_history(previous, &next.origin);
+            let error = forked_history_error(previous, &next.origin);
             self.save_evidence(path, last, submission, error.detail());
             return Err(Refusal::Inconsistent(error));
         }

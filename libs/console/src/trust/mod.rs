@@ -191,7 +191,7 @@ fn assess(protections: &[Protection; 5]) -> Assessment {
             Coverage::Failed if topic == "records" => CheckStatus::Failed,
             _ => CheckStatus::Open,
         };
-        assessment.add_required(topic, check_status, &protection.detail);
+        assessment.add_requirement(topic, check_status, &protection.detail);
     }
     assessment
 }

@@ -116,22 +116,24 @@ impl<R: Read> PeriodReader<R> {
         period.add_unmet_requirements(&mut assessment, required_query);
         match required_query.expect {
             None => {}
-            Some(_) if has_receipt_record => {
-                assessment.add_required("receipt", CheckStatus::Proven, "the file has its record")
-            }
+            Some(_) if has_receipt_record => assessment.add_requirement(
+                "receipt",
+                CheckStatus::Proven,
+                "the file has its record",
+            ),
             Some(_) if period.uses_source_times() => {
                 let text = "the period lacks the record of the receipt; see in its `_change.time` whether PostgreSQL committed it then";
                 // `Open` means neither proven nor refuted.
-                assessment.add_required("receipt", CheckStatus::Open, text);
+                assessment.add_requirement("receipt", CheckStatus::Open, text);
             }
             Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
-                assessment.add_required(
+                assessment.add_requirement(
                     "receipt",
                     CheckStatus::Open,
                     "the period lacks the record of the receipt; keep both files",
                 );
             }
-            Some(_) => assessment.add_required(
+            Some(_) => assessment.add_requirement(
                 "receipt",
                 CheckStatus::Proven,
                 "its record is not of this period",
@@ -190,7 +192,7 @@ impl<R: Read> PeriodReader<R> {
             })
         });
         // Tampering is reported before a missing end, because tampering can make the end look missing.
-        result.map_err(|error| error.within(TAMPERED_MESSAGE)).and(has_more)
+        result.map_err(|error| error.with_context(TAMPERED_MESSAGE)).and(has_more)
     }
 
     /// Fills the buffer, and adds the byte range of each frame to `frames`. Returns false at the end of the file.

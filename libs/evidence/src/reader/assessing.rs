@@ -87,22 +87,22 @@ pub fn assess(
         (Completeness::NotClaimed, None) => {
             let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
             // A caveat is a limit of every such check. A notice is a warning. A required finding was asked for.
-            assessment.add_caveat("coverage", CheckStatus::Open, text);
+            assessment.add_note("coverage", CheckStatus::Open, text);
             if file.remarks.as_of.is_some() {
                 let text = "its maker says that the file shows an earlier state, so its records can have changed since";
-                assessment.add_notice("coverage", CheckStatus::Open, text);
+                assessment.add_warning("coverage", CheckStatus::Open, text);
             }
         }
         (Completeness::NotClaimed, Some(_)) => {
             let text = "the records are proven, but the file has no completeness proof, so it does not show that they are all";
-            assessment.add_required("completeness", CheckStatus::Open, text);
+            assessment.add_requirement("completeness", CheckStatus::Open, text);
         }
         (Completeness::Unverified(reason), _) => {
             let text = format!("the file does not prove that no other record matches: {reason}");
             let add = if required_query.is_some() {
-                Assessment::add_required
+                Assessment::add_requirement
             } else {
-                Assessment::add_notice
+                Assessment::add_warning
             };
             add(&mut assessment, "completeness", CheckStatus::Open, text);
         }
@@ -174,9 +174,9 @@ fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheck
 pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
     match is_known {
         true => {
-            assessment.add_required("page", CheckStatus::Proven, "a browser shows these records")
+            assessment.add_requirement("page", CheckStatus::Proven, "a browser shows these records")
         }
-        false => assessment.add_required("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE),
+        false => assessment.add_requirement("page", CheckStatus::Open, UNKNOWN_PAGE_MESSAGE),
     }
 }
 

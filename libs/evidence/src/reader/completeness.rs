@@ -98,7 +98,7 @@ fn check_proof(
 ) -> Result<ValidProof> {
     let options = AnswerOptions { log: log_options, ..AnswerOptions::default() };
     let to_error = |error: Error| match error.code() {
-        Code::Unverified | Code::Unsupported => error.within("the completeness proof"),
+        Code::Unverified | Code::Unsupported => error.with_context("the completeness proof"),
         _ => invalid_completeness_error(error.detail()),
     };
     if period::is_period(answer) {

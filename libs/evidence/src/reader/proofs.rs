@@ -48,7 +48,7 @@ pub fn check_proofs<T>(
         move |error: Error| {
             let number = index + 1;
             let count = receipts.len();
-            error.within(format!("record {number} of {count}"))
+            error.with_context(format!("record {number} of {count}"))
         }
     };
     let mut proofs = Vec::with_capacity(receipts.len());
@@ -133,7 +133,7 @@ fn check_empty_result<T>(
 
 /// The fingerprints of those `keys` that have signed a checkpoint.
 pub fn fingerprints_of_signers(signed: &VerifiedCheckpoint, keys: &VerifierKeys) -> Vec<String> {
-    let log_keys = keys.logs(&signed.checkpoint().origin);
+    let log_keys = keys.log_keys_for(&signed.checkpoint().origin);
     log_keys
         .iter()
         .filter(|key| signed.log_key_ids().contains(&key.id()))

@@ -18,7 +18,7 @@ use crate::history::gaps::{ReplicationState, check_slot_owner};
 use crate::history::journal::{Journal, SourceState};
 use crate::history::merge::{RowRecordPair, merge_join};
 use crate::history::revision::{differing_columns, unsent_columns};
-use crate::history::{CHANGE_METADATA_FIELD, ENDED, target_collection};
+use crate::history::{CHANGE_METADATA_FIELD, SOFT_DELETE_FIELD, target_collection};
 use crate::lsn::Lsn;
 use crate::progress::{FollowerPhase, FollowerProgress};
 use crate::scoped_threads::sleep_ms;
@@ -499,7 +499,7 @@ impl HistoryAtSnapshot<'_> {
         let newest = if record.is_some() { record } else { self.collection.get(&key)? };
         let record = newest.map(|newest| self.revision_at_snapshot(newest)).transpose()?.flatten();
         let stored = match &record {
-            Some(record) if record.document.get(ENDED)?.is_none() => {
+            Some(record) if record.document.get(SOFT_DELETE_FIELD)?.is_none() => {
                 Some(record.document.try_to_object()?)
             }
             _ => None,

@@ -12,7 +12,7 @@ use blockdb::{Code, Db, Document, Object, Record, Result, Timestamp, Value};
 
 use super::copier::CopiedRange;
 use super::{FollowerContext, migration};
-use crate::history::ENDED;
+use crate::history::SOFT_DELETE_FIELD;
 use crate::history::followed_table::{FollowedTable, RowSyncState, TableCopy};
 use crate::history::former_keys::is_erased_under_former_key;
 use crate::history::journal::{CopyCursor, Journal, JournalEvent};
@@ -276,7 +276,8 @@ impl FolderCopyKind {
             // An update after the erasure stores the row again. The sweep after a new key only deletes.
             let is_stored_under_new_key = match record.as_ref().zip(followed.former_keys.last()) {
                 Some((record, former_key)) => {
-                    record.seq >= former_key.size && record.document.get(ENDED)?.is_none()
+                    record.seq >= former_key.size
+                        && record.document.get(SOFT_DELETE_FIELD)?.is_none()
                 }
                 None => false,
             };
@@ -291,7 +292,7 @@ impl FolderCopyKind {
                     completed
                 }
                 Some(_) if followed.has_other_rows && was_erased()? => None,
-                Some(record) if record.document.get(ENDED)?.is_some() => {
+                Some(record) if record.document.get(SOFT_DELETE_FIELD)?.is_some() => {
                     let has_reappeared = is_deletion_of_erased_row(&collection, &record)?;
                     self.reappeared_row_count += u64::from(has_reappeared);
                     (!has_reappeared && !was_erased()?).then(|| row.clone())

@@ -22,7 +22,7 @@ use super::reader::ItemChunk;
 use super::stream::SharedStreamState;
 use super::transaction::StreamItem;
 use super::watermark::CompletenessWatermark;
-use crate::history::ENDED;
+use crate::history::SOFT_DELETE_FIELD;
 use crate::history::followed_table::{FollowedTable, RowSyncState};
 use crate::history::journal::{
     Journal, JournalEvent, PartialTransaction, StreamPosition, string_array,
@@ -417,7 +417,7 @@ impl<'a, 'j> StreamWriter<'a, 'j> {
             .collect();
         for (key, last_revision) in &pending {
             // `ENDED` is the field that marks a soft-deleted record.
-            if last_revision.get(ENDED)?.is_none() {
+            if last_revision.get(SOFT_DELETE_FIELD)?.is_none() {
                 soft_delete(self, key.clone(), last_revision)?;
             }
         }

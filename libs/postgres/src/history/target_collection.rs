@@ -8,7 +8,7 @@ use blockdb::{
 
 use super::followed_table::FollowedTable;
 use super::journal::Journal;
-use super::{ENDED, TIME};
+use super::{COMMIT_TIME_FIELD, SOFT_DELETE_FIELD};
 
 const CANNOT_CONFIGURE_NOTE: &str = "the follower cannot configure its collections, because its token lacks the permission \
     configure or the server is of an earlier version. It stores all changes, but may not be able to set the event time, or to \
@@ -89,7 +89,7 @@ pub(crate) fn incompatible_settings(info: &CollectionInfo) -> Vec<String> {
 
 /// Whether `record` is the deletion of a row whose last values are erased. A copy must not bring them back.
 pub(crate) fn is_deletion_of_erased_row(collection: &Collection, record: &Record) -> Result<bool> {
-    if record.revision == 1 || record.document.get(ENDED)?.is_none() {
+    if record.revision == 1 || record.document.get(SOFT_DELETE_FIELD)?.is_none() {
         return Ok(false);
     }
     match collection.get_revision(&record.key, record.revision - 1) {
@@ -135,11 +135,12 @@ pub(crate) fn claim_collections(journal: &Journal<'_>) -> Result<Option<String>>
 /// Creates the collection, or adds the settings that it lacks. Returns a note if the follower cannot configure it.
 pub(crate) fn prepare_collection(db: &Db, followed: &mut FollowedTable) -> Result<Option<String>> {
     let mut note = None;
-    let options = CollectionOptions::new().revisions(true).set("ended_field", ENDED);
+    let options = CollectionOptions::new().revisions(true).set("ended_field", SOFT_DELETE_FIELD);
     let name = &followed.collection;
     let info = match describe_collection(db, name)? {
         Some(info)
-            if info.settings.revisions && info.settings.ended_field.as_deref() == Some(ENDED) =>
+            if info.settings.revisions
+                && info.settings.ended_field.as_deref() == Some(SOFT_DELETE_FIELD) =>
         {
             info
         }
@@ -148,7 +149,7 @@ pub(crate) fn prepare_collection(db: &Db, followed: &mut FollowedTable) -> Resul
             let options = options.set("personal_keys", followed.has_personal_keys);
             let collection = db.create_collection(name, options.if_not_exists(true))?;
             // Makes PostgreSQL's commit time the `time_field`, if the server supports this.
-            if !collection.offer_time_field(TIME)? {
+            if !collection.offer_time_field(COMMIT_TIME_FIELD)? {
                 note = Some(CANNOT_CONFIGURE_NOTE.to_owned());
             }
             collection.describe()?

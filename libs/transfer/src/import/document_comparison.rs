@@ -90,7 +90,7 @@ impl DocumentComparer {
             }
             Some(row) => match &row.conversion_error {
                 // `again` clones the error.
-                Some(conversion_error) => Err(conversion_error.again()),
+                Some(conversion_error) => Err(conversion_error.duplicate()),
                 None => Ok(item.document.clone()),
             },
             None => Ok(item.document.clone()),

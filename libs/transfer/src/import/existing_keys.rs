@@ -463,7 +463,7 @@ fn reject(
         return Err(error);
     }
     if writer.on_error == OnError::Stop {
-        return Err(error.within(line));
+        return Err(error.with_context(line));
     }
     skipped.add(Rejection::new(line, &error));
     Ok(())

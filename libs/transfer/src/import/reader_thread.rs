@@ -290,7 +290,7 @@ impl ReaderThread {
             let _ = self.sender.send(Ok(batch));
         }
         let error = match &line.name {
-            Some(name) => error.within(name),
+            Some(name) => error.with_context(name),
             None => error,
         };
         let error = if has_nothing_stored { error.note(NOTHING_STORED_NOTE) } else { error };

@@ -67,7 +67,9 @@ impl Rejection {
     /// The error of an import that stops at this line.
     pub fn to_error(&self) -> blockdb::Error {
         // `within` puts the line before the message.
-        blockdb::Error::new(self.code, &self.detail).with_reason(self.reason).within(&self.line)
+        blockdb::Error::new(self.code, &self.detail)
+            .with_reason(self.reason)
+            .with_context(&self.line)
     }
 }
 

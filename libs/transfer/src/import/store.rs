@@ -257,7 +257,8 @@ impl BatchWriter {
         // batch that has failed.
         if let Some(stop) = error.bulk_stop().filter(|_| processed_count > 0) {
             let item = stop.item.map(|item| item % batch_size as u64);
-            error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });
+            error =
+                error.without_bulk_stop().with_bulk_stop_and_remark(BulkStop { item, inserted: 0 });
         }
         let failed_batch_start = processed_count.min(lines.len() - batch_size);
         Err(add_line_range(
@@ -296,7 +297,7 @@ impl BatchWriter {
                     error
                 };
                 if self.on_error == OnError::Stop {
-                    return Err(error.within(item.line));
+                    return Err(error.with_context(item.line));
                 }
                 skipped.add(Rejection::new(item.line, &error));
                 Ok(false)
@@ -348,7 +349,7 @@ pub(super) fn add_line_range(error: Error, first: &InputLine, last: &InputLine) 
         None => error.without_bulk_stop(),
     };
     match is_item_error(error.code()) {
-        true => error.within(format!("in {}", first.describe_range_to(last))),
+        true => error.with_context(format!("in {}", first.describe_range_to(last))),
         false => error,
     }
 }
@@ -387,7 +388,7 @@ mod tests {
     fn a_full_disk_is_reported_with_its_file_and_without_the_count_of_one_call() {
         let line = |number| InputLine { number, ..InputLine::default() };
         let full = Error::storage("write", Path::new("log/wal_1"), ErrorKind::StorageFull.into());
-        let full = full.ending_bulk(blockdb::BulkStop { item: None, inserted: 0 });
+        let full = full.with_bulk_stop_and_remark(blockdb::BulkStop { item: None, inserted: 0 });
         let error = add_line_range(full, &line(1), &line(1000));
         assert_eq!(error.code(), Code::StorageFull);
         assert_eq!(error.detail_with_place(), "write failed: no storage space (log/wal_1)");

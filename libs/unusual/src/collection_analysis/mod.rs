@@ -255,7 +255,7 @@ fn count_per_hour(
     let warnings = blockdb::QueryWarnings::default();
     // The groups are ordered by their values, and then by their time. Values that the query cannot use are
     // counted in `warnings`.
-    for group in collection.aggregate_tallying(&query, &warnings)? {
+    for group in collection.aggregate_with_warnings(&query, &warnings)? {
         let Some(Value::Int(count)) = group.get("count")? else {
             return Err(Error::new(Code::Internal, "a group of the aggregation has no count"));
         };

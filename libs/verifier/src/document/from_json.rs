@@ -15,7 +15,7 @@ use super::encode::{
     check_depth, put_array_head, put_binary, put_bool, put_float, put_int, put_map_head, put_null,
     put_text, put_timestamp,
 };
-use super::mistake::explain;
+use super::mistake::explain_json_error;
 use super::number::{integer_too_large_message, lossy_numbers, may_lose_digits};
 use super::{
     // `$binary` and `$timestamp` are the reserved fields. An object with only one of them is such a value.
@@ -105,7 +105,7 @@ impl CborWriter {
             (Ok(()), None) => Ok(()),
             (_, Some(refusal)) => Err(refusal.into()),
             (Err(error), None) => {
-                Err(Error::invalid(format!("not JSON: {}", explain(text, &error))))
+                Err(Error::invalid(format!("not JSON: {}", explain_json_error(text, &error))))
             }
         }
     }

@@ -34,7 +34,7 @@ const QUOTES_ADVICE: &str =
 const COMMA_ADVICE: &str = "JSON allows no comma before a closing bracket: remove it";
 
 /// Describes why the parser refused `text`, with the cause if it is a common mistake.
-pub fn explain(text: &[u8], error: &serde_json::Error) -> String {
+pub fn explain_json_error(text: &[u8], error: &serde_json::Error) -> String {
     let (mistake, end) = find_mistake_and_end(text);
     let mistake = mistake.or_else(|| comment_after(text, end));
     let located_mistake = mistake.map(|mistake| (line_and_column(text, mistake.offset), mistake));
@@ -185,12 +185,16 @@ fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
     }
 }
 
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::explain_json_error as explain;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn explain_parse_error(text: &str) -> String {
-        explain(text.as_bytes(), &serde_json::from_str::<IgnoredAny>(text).unwrap_err())
+        explain_json_error(text.as_bytes(), &serde_json::from_str::<IgnoredAny>(text).unwrap_err())
     }
 
     #[test]

@@ -40,7 +40,11 @@ impl Error {
     pub fn with_unknown_outcome(mut self) -> Self {
         self.0.outcome = WriteOutcome::Unknown;
         // The detail of a server's error already has the remark.
-        if self.shows(UNKNOWN_OUTCOME_REMARK) { self } else { self.note(UNKNOWN_OUTCOME_REMARK) }
+        if self.detail_contains(UNKNOWN_OUTCOME_REMARK) {
+            self
+        } else {
+            self.note(UNKNOWN_OUTCOME_REMARK)
+        }
     }
 
     /// Undoes [`Error::with_unknown_outcome`], for a caller that knows that nothing is stored.
@@ -101,8 +105,9 @@ mod tests {
     #[test]
     fn the_outcome_survives_rewording_and_is_remarked_once() {
         let error = Error::new(Code::Timeout, "late").with_unknown_items(3..7);
-        let error = error.with_unknown_outcome().within("line 1").with_code(Code::Unavailable);
-        for error in [error.reduced_to("late"), error.again()] {
+        let error =
+            error.with_unknown_outcome().with_context("line 1").with_code(Code::Unavailable);
+        for error in [error.with_redacted_detail("late"), error.duplicate()] {
             assert_eq!((error.outcome_unknown(), error.unknown_items()), (true, Some(3..7)));
             assert_eq!(error.detail().matches("outcome unknown").count(), 1, "{error}");
         }
@@ -111,7 +116,8 @@ mod tests {
     #[test]
     fn a_bulk_insert_that_has_stored_items_is_not_retryable() {
         let full = |inserted| {
-            Error::new(Code::StorageFull, "full").ending_bulk(BulkStop { item: None, inserted })
+            Error::new(Code::StorageFull, "full")
+                .with_bulk_stop_and_remark(BulkStop { item: None, inserted })
         };
         assert_eq!([full(0).retryable(), full(1).retryable()], [true, false]);
     }

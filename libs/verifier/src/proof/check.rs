@@ -16,7 +16,7 @@
 use super::checkpoint::{Checkpoint, CheckpointRelation, ConsistencyProof, VerifiedCheckpoint};
 use super::cose::CoseReceipt;
 use super::header::{BlockHeader, HEADER_SALT};
-use super::history::{LogName, compare_in_history, second_history, succession};
+use super::history::{LogName, compare_in_history, forked_history_error, order_by_log_generation};
 use super::keys::VerifierKeys;
 use super::leaf::keyed_body::strip_key_from_body;
 use super::leaf::{Leaf, LeafKind, LeafRef, decode_leaf};
@@ -298,7 +298,7 @@ fn check_cose(
         return Err(integrity_error(detail));
     }
     // These are the keys that may sign COSE receipts of this origin.
-    let keys = keys.cose(&checkpoint.origin);
+    let keys = keys.cose_keys_for(&checkpoint.origin);
     if keys.is_empty() {
         return Ok(CoseStatus::PathHolds);
     }
@@ -356,8 +356,10 @@ pub(super) fn check_since(
     let trusted_checkpoint = VerifiedCheckpoint::verify(trusted_checkpoint, keys)
         .map_err(|error| part_error("the checkpoint you hold", error))?;
     let trusted_checkpoint = trusted_checkpoint.checkpoint();
-    if let Some((earlier, later)) = succession(trusted_checkpoint, checkpoint) {
-        if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
+    if let Some((earlier, later)) = order_by_log_generation(trusted_checkpoint, checkpoint) {
+        if keys
+            .accepts_as_separate_histories(LogName::of(&earlier.origin), LogName::of(&later.origin))
+        {
             let origin = &checkpoint.origin;
             let trusted_origin = &trusted_checkpoint.origin;
             let detail = format!(
@@ -369,7 +371,7 @@ pub(super) fn check_since(
         if earlier == trusted_checkpoint
             && replaces.is_some_and(|replacement| !replacement.may_contain(trusted_checkpoint.size))
         {
-            return Err(second_history(trusted_checkpoint, &checkpoint.origin));
+            return Err(forked_history_error(trusted_checkpoint, &checkpoint.origin));
         }
     }
     // Two checkpoints of one size are compared by their roots. The receipt may contain a proof for
@@ -402,7 +404,7 @@ pub(super) fn part_error(part: &str, error: Error) -> Error {
         Code::Unverified => Code::Unverified,
         _ => Code::IntegrityViolation,
     };
-    error.within(part).with_code(code)
+    error.with_context(part).with_code(code)
 }
 
 // Programs for version 0.1 use this name.

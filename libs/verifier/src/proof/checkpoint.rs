@@ -145,7 +145,7 @@ impl VerifiedCheckpoint {
         let parsed = Note::parse(note)?;
         let checkpoint = Checkpoint::parse_text(parsed.text())?;
         // These are the keys that may sign checkpoints of this origin.
-        let log_keys = keys.logs(&checkpoint.origin);
+        let log_keys = keys.log_keys_for(&checkpoint.origin);
         if log_keys.is_empty() {
             let detail = format!("no configured key covers the origin {:?}", checkpoint.origin);
             return Err(integrity_error(detail));
@@ -170,8 +170,8 @@ impl VerifiedCheckpoint {
                     counted_witness_keys.extend(key_lines_of_witness(key, keys));
                     witnesses.push(Cosigner { name: key.name().to_owned(), time_s });
                 }
-                None if key.until().is_some_and(|until| checkpoint.size > until) => {
-                    revoked_after = key.until();
+                None if key.trusted_until_size().is_some_and(|until| checkpoint.size > until) => {
+                    revoked_after = key.trusted_until_size();
                 }
                 None => log_key_ids.push(key.id()),
             }
@@ -245,7 +245,7 @@ fn key_lines_of_witness<'k>(key: &'k VerifierKey, keys: &'k VerifierKeys) -> Vec
 
 /// Whether any line of this key in the caller's file revokes it for a checkpoint of `size` leaves.
 fn is_revoked_witness(key: &VerifierKey, keys: &VerifierKeys, size: u64) -> bool {
-    let revokes = |line: &VerifierKey| line.until().is_some_and(|until| size > until);
+    let revokes = |line: &VerifierKey| line.trusted_until_size().is_some_and(|until| size > until);
     keys.witnesses().any(|line| line.as_bytes() == key.as_bytes() && revokes(line))
 }
 

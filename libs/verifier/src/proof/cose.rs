@@ -238,7 +238,7 @@ impl CoseReceipt {
     /// if they are still valid up to a size.
     pub fn verify_leaf(&self, leaf: &[u8], origin: &str, keys: &VerifierKeys) -> Result<Hash> {
         let root = self.compute_root_from_leaf(leaf, origin)?;
-        self.verify_root(&root, None, &keys.cose(origin), &[EDDSA, ED25519])?;
+        self.verify_root(&root, None, &keys.cose_keys_for(origin), &[EDDSA, ED25519])?;
         Ok(root)
     }
 
@@ -296,7 +296,7 @@ impl CoseReceipt {
             return Err(integrity_error("the COSE receipt is of another log"));
         }
         verify_consistency(old.0, old.1, new.0, new.1, path)?;
-        self.verify_root(new.1, Some(new.0), &keys.cose(origin), &[EDDSA, ED25519])
+        self.verify_root(new.1, Some(new.0), &keys.cose_keys_for(origin), &[EDDSA, ED25519])
     }
 
     /// Verifies that one of `keys` signed the root with one of `algorithms`. `size` is the size of
@@ -319,7 +319,9 @@ impl CoseReceipt {
         let is_signed = keys.iter().any(|key| {
             key.kind() == KeyKind::Cose
                 && kid.is_none_or(|kid| kid == key.id().to_be_bytes())
-                && key.until().is_none_or(|until| size.is_some_and(|size| size <= until))
+                && key
+                    .trusted_until_size()
+                    .is_none_or(|until| size.is_some_and(|size| size <= until))
                 && messages.iter().any(|message| key.verify(message, &self.signature).is_ok())
         });
         if is_signed {

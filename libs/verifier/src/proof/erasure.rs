@@ -124,7 +124,7 @@ impl Erasures {
     }
 
     /// The leaves that may name the record at `seq`, the newest first.
-    pub fn leaves_about(&self, seq: u64) -> impl Iterator<Item = u64> + '_ {
+    pub fn candidate_leaves_for(&self, seq: u64) -> impl Iterator<Item = u64> + '_ {
         let covering =
             self.leaves.iter().rev().filter(move |leaf| leaf.first <= seq && seq <= leaf.last);
         covering.map(|leaf| leaf.seq)

@@ -143,7 +143,7 @@ impl fmt::Display for Acceptance {
 }
 
 /// The earlier and the later of two checkpoints of different logs with one name. `None` for all other pairs.
-pub fn succession<'c>(
+pub fn order_by_log_generation<'c>(
     one: &'c Checkpoint,
     other: &'c Checkpoint,
 ) -> Option<(&'c Checkpoint, &'c Checkpoint)> {
@@ -155,8 +155,8 @@ pub fn succession<'c>(
 
 /// Whether [`compare_in_history`] needs a consistency proof to decide about these checkpoints.
 pub fn needs_proof(held: &Checkpoint, presented: &Checkpoint) -> bool {
-    let has_shrunk =
-        succession(held, presented).is_some_and(|(earlier, later)| earlier.size > later.size);
+    let has_shrunk = order_by_log_generation(held, presented)
+        .is_some_and(|(earlier, later)| earlier.size > later.size);
     held.size != presented.size && held.size.min(presented.size) > 0 && !has_shrunk
 }
 
@@ -167,9 +167,9 @@ pub fn compare_in_history(
     presented: &Checkpoint,
     proof: Option<&ConsistencyProof>,
 ) -> Result<CheckpointRelation> {
-    let ordered = succession(held, presented);
+    let ordered = order_by_log_generation(held, presented);
     if let Some((earlier, later)) = ordered.filter(|(earlier, later)| earlier.size > later.size) {
-        return Err(second_history(earlier, &later.origin));
+        return Err(forked_history_error(earlier, &later.origin));
     }
     // Every log extends the empty log, and there are no proofs for size 0.
     let is_one_history = ordered.is_some() || held.origin == presented.origin;
@@ -186,12 +186,13 @@ pub fn compare_in_history(
     // A missing proof is not evidence.
     let is_decided =
         proof.map_or(held.size == presented.size, |proof| proof.held_size == held.size);
-    compare(&held_with_presented_origin, presented, proof)
-        .map_err(|error| if is_decided { second_history(earlier, &later.origin) } else { error })
+    compare(&held_with_presented_origin, presented, proof).map_err(|error| {
+        if is_decided { forked_history_error(earlier, &later.origin) } else { error }
+    })
 }
 
 /// The error for the log `later`, which does not contain the checkpoint `earlier` of its predecessor.
-pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
+pub fn forked_history_error(earlier: &Checkpoint, later: &str) -> Error {
     let size = earlier.size;
     let origin = &earlier.origin;
     let acceptance = Acceptance::of(later);
@@ -206,7 +207,7 @@ pub fn second_history(earlier: &Checkpoint, later: &str) -> Error {
 }
 
 /// The error for the log `origin`, which is shown as the current one although `later` has replaced it.
-pub fn replaced_log(origin: &str, later: &str) -> Error {
+pub fn replaced_log_error(origin: &str, later: &str) -> Error {
     let acceptance =
         Acceptance { origin: origin.to_owned(), abandoned_origin: Some(later.to_owned()) };
     Error::because(
@@ -219,7 +220,14 @@ pub fn replaced_log(origin: &str, later: &str) -> Error {
 }
 
 /// The error for the log `origin`, which a line of the verifier keys has given up.
-pub fn given_up_log(origin: &str) -> Error {
+pub fn given_up_log_error(origin: &str) -> Error {
     let detail = format!("the log {origin} was given up: a line `accept … instead of` names it");
     Error::because(Reason::OtherHistory, detail)
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{
+    forked_history_error as second_history, given_up_log_error as given_up_log,
+    order_by_log_generation as succession, replaced_log_error as replaced_log,
+};

@@ -84,7 +84,7 @@ pub use keys::{
     KeptCheckpoint, KeyKind, Signer, SigningKey, VerifierKey, VerifierKeys, WitnessKey,
 };
 #[doc(hidden)]
-pub use leaf::keyed_body::{keyed_commitment, keyed_head, split_keyed};
+pub use leaf::keyed_body::{keyed_body_prefix, keyed_commitment, split_keyed_body};
 pub use leaf::{COMMITMENT_SHA256, Leaf, LeafKind, LeafRef, decode_leaf, encode_leaf};
 pub use merkle::{inclusion_root, verify_consistency, verify_inclusion};
 pub use note::{Note, NoteSignature};
@@ -132,10 +132,11 @@ fn integrity_error(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
 
-// Programs for version 0.1 use this name.
+// Programs for earlier versions use these names.
 #[doc(hidden)]
 pub use self::{
     CheckStatus as Standing, CheckpointRelation as Progress, CoseStatus as CoseStanding,
+    keyed_body_prefix as keyed_head, split_keyed_body as split_keyed,
 };
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ impl Note {
     }
 
     /// Adds a signature line, or replaces the one of the same key. Errors are those of [`Note::push`].
-    pub fn put(&mut self, signature: NoteSignature) -> Result<()> {
+    pub fn add_or_replace_signature(&mut self, signature: NoteSignature) -> Result<()> {
         let is_same =
             |line: &NoteSignature| line.key_id == signature.key_id && line.name == signature.name;
         match self.signatures.iter().position(is_same) {

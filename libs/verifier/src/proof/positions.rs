@@ -90,12 +90,12 @@ impl Positions {
     }
 
     /// Whether a position from `first` up to, but not including, `end` is in the set.
-    pub fn meets(&self, first: u64, end: u64) -> bool {
+    pub fn overlaps(&self, first: u64, end: u64) -> bool {
         self.first_from(first).is_some_and(|seq| seq < end)
     }
 
     /// The positions from `first` up to, but not including, `end`.
-    pub fn within(&self, first: u64, end: u64) -> Positions {
+    pub fn restricted_to(&self, first: u64, end: u64) -> Positions {
         let Some(last) = end.checked_sub(1) else { return Positions::default() };
         let start = self.runs.partition_point(|run| run.1 < first);
         let stop = self.runs.partition_point(|run| run.0 <= last);
@@ -181,8 +181,8 @@ mod tests {
                 assert_eq!(set.contains(seq), a.contains(&seq), "{seq}");
                 assert_eq!(set.first_from(seq), a.range(seq..).next().copied());
                 for end in seq..42 {
-                    assert_eq!(set.meets(seq, end), a.range(seq..end).next().is_some());
-                    assert!(set.within(seq, end).iter().eq(a.range(seq..end).copied()));
+                    assert_eq!(set.overlaps(seq, end), a.range(seq..end).next().is_some());
+                    assert!(set.restricted_to(seq, end).iter().eq(a.range(seq..end).copied()));
                 }
             }
             let mut union_set = set.clone();
@@ -202,6 +202,6 @@ mod tests {
         assert_eq!(set.count(), u64::MAX);
         set.remove(&[u64::MAX].into_iter().collect());
         assert_eq!(set.runs(), [(0, u64::MAX - 1)]);
-        assert!(set.within(3, 0).is_empty());
+        assert!(set.restricted_to(3, 0).is_empty());
     }
 }

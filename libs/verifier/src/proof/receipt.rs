@@ -355,20 +355,40 @@ struct JsonReceipt {
     v: u64,
     leaf: String,
     proof: String,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     body: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     salt: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     cose: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     block: Option<(String, String, String)>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     since: Option<(u64, Vec<String>)>,
 }
 
 /// Refuses `null`, which would be a second way to omit a part.
-fn given<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
+fn deserialize_non_null<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,

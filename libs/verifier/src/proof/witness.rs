@@ -159,7 +159,7 @@ impl Submission {
             return Err(Refusal::UnknownLog(origin.clone()));
         }
         // A revoked key is trusted up to a size.
-        keys.retain(|key| key.until().is_none_or(|until| checkpoint.size <= until));
+        keys.retain(|key| key.trusted_until_size().is_none_or(|until| checkpoint.size <= until));
         let (note, signer_indexes) = note.signed_by(&keys).map_err(Refusal::Unsigned)?;
         if signer_indexes.is_empty() {
             let detail = format!("no trusted key has signed this checkpoint of {origin:?}");
@@ -204,7 +204,11 @@ impl Submission {
 
 /// Reads the response of a witness with the status 200: signature lines. Returns the valid cosignature of `witness`
 /// for the checkpoint with the text `text`. Signatures of other keys are ignored.
-pub fn cosignature_in(response: &str, text: &str, witness: &VerifierKey) -> Result<NoteSignature> {
+pub fn parse_cosignature_reply(
+    response: &str,
+    text: &str,
+    witness: &VerifierKey,
+) -> Result<NoteSignature> {
     let note = Note::parse(&format!("{text}\n{response}"))?;
     let signers = note.signers(std::slice::from_ref(witness))?;
     let is_from_witness =
@@ -226,10 +230,14 @@ pub fn cosignature_in(response: &str, text: &str, witness: &VerifierKey) -> Resu
 }
 
 /// Reads the response of a witness with the status 409: the size of the last checkpoint that it has cosigned.
-pub fn size_in(response: &str) -> Result<u64> {
+pub fn parse_size_reply(response: &str) -> Result<u64> {
     parse_decimal(
         response.strip_suffix('\n').unwrap_or(response),
         "the size in the response of a witness",
     )
     .map_err(|error| Error::new(Code::Unavailable, error.detail()))
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{parse_cosignature_reply as cosignature_in, parse_size_reply as size_in};

@@ -140,7 +140,7 @@ fn read_options(body: &Object) -> Result<(String, CollectionOptions)> {
 
 fn read_index(index: &Value) -> Result<IndexDeclaration> {
     let declaration = Document::from_serialize(index).and_then(|index| index.deserialize());
-    declaration.map_err(|error| error.within("indexes"))
+    declaration.map_err(|error| error.with_context("indexes"))
 }
 
 fn expected_type(field: &str) -> &'static str {

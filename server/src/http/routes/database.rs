@@ -84,9 +84,10 @@ async fn get_verifier_key(call: HttpCall) -> HttpResult {
         let all_keys = app.db.verifier_key()?;
         let Some(name) = collection else { return Ok(all_keys) };
         // `logs` selects the keys that may sign checkpoints of this origin.
-        let keys = VerifierKeys::parse(&all_keys)?.logs(&app.db.collection(&name).origin()?);
+        let keys =
+            VerifierKeys::parse(&all_keys)?.log_keys_for(&app.db.collection(&name).origin()?);
         // `until` is the largest checkpoint size for which a revoked key is still trusted.
-        let lines = keys.iter().map(|key| match key.until() {
+        let lines = keys.iter().map(|key| match key.trusted_until_size() {
             Some(size) => format!("{key} until {size}\n"),
             None => format!("{key}\n"),
         });

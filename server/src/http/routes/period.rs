@@ -104,7 +104,7 @@ impl RequestedPeriod {
         let name = call.path_param("collection");
         call.run(move |app| {
             let left_out = QueryWarnings::default();
-            app.db.collection(&name).find(filter.clone())?.tallying(&left_out).count()?;
+            app.db.collection(&name).find(filter.clone())?.with_warnings(&left_out).count()?;
             Ok((filter, warnings.and(HeaderWarnings(left_out.take()))))
         })
         .await

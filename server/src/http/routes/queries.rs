@@ -130,7 +130,7 @@ pub fn parse_filter(raw: Option<&RawValue>) -> Result<Object> {
     let Some(raw) = raw else { return Ok(Object::new()) };
     let parsed =
         Document::from_json(raw.get()).and_then(|filter| Filter::decode_within_limits(&filter));
-    parsed.map_err(|error| error.within("filter"))
+    parsed.map_err(|error| error.with_context("filter"))
 }
 
 async fn find_records(call: HttpCall) -> HttpResult {
@@ -193,7 +193,7 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let read_page = move |app: &App| {
         // `tallying` collects in `warnings` the values that the query cannot compare or sort.
         let warnings = QueryWarnings::default();
-        let mut page = build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?;
+        let mut page = build_query(app)?.with_warnings(&warnings).page(limit, cursor.as_deref())?;
         page.next_cursor = page.next_cursor.map(|cursor| period.client_cursor(cursor));
         Ok(add_skipped_field(records_page_json(&page), &warnings))
     };
@@ -236,7 +236,8 @@ async fn count_records(mut call: HttpCall) -> HttpResult {
         let (filter, period_warnings) = period.restrict(&collection, parse_filter(filter)?)?;
         let find = collection.find(filter)?;
         let warnings = QueryWarnings::default();
-        let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&warnings).count()?;
+        let count =
+            find.as_of(as_of).all_revisions(all_revisions).with_warnings(&warnings).count()?;
         Ok((add_skipped_field(json!({ "count": count }).to_string(), &warnings), period_warnings))
     };
     let (body, period_warnings) = call.run(count).await?;

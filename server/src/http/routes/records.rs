@@ -334,7 +334,9 @@ async fn scan_records(call: HttpCall) -> HttpResult {
             let query_warnings = blockdb::QueryWarnings::default();
             Ok(add_skipped_field(
                 // `tallying` counts in `query_warnings` the records whose values the query could not compare or sort.
-                records_page_json(&find.tallying(&query_warnings).page(limit, cursor.as_deref())?),
+                records_page_json(
+                    &find.with_warnings(&query_warnings).page(limit, cursor.as_deref())?,
+                ),
                 &query_warnings,
             ))
         })

@@ -216,7 +216,7 @@ async fn cosign_with_witness(witnesses: Arc<WitnessSet>, cosign_request: CosignR
     let cosigned = response.and_then(|line| {
         let mut note = note.lock();
         // `put` adds the signature line, or replaces the one of the same key.
-        note.put(line)?;
+        note.add_or_replace_signature(line)?;
         Ok(note.to_string())
     });
     let name = witness.name();

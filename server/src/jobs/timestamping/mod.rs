@@ -241,7 +241,7 @@ async fn stamp_newest(
         db.database().timestamps().store(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
         // `put` adds the signature line, or replaces the one of the same key.
-        note.put(line)?;
+        note.add_or_replace_signature(line)?;
         store_cosignatures(&db.collection(&name), &note.to_string(), &[], witnesses_min)
             .map(|_| Some(size))
     })

@@ -20,7 +20,7 @@ const UNKNOWN_ADDRESS: &str = "unknown";
 
 fn hmac_key(identity: ReplicaIdentity) -> hmac::Key {
     // The id of the Raft group is random and never shown, so it serves as the secret of the cluster.
-    hmac::Key::new(hmac::HMAC_SHA256, &identity.group_id)
+    hmac::Key::new(hmac::HMAC_SHA256, &identity.cluster_id)
 }
 
 /// Writes the address of the client into a request that this node forwards.
@@ -58,7 +58,7 @@ pub fn extract_signed_client_address(identity: ReplicaIdentity, request: &mut Re
 mod tests {
     use super::*;
 
-    const IDENTITY: ReplicaIdentity = ReplicaIdentity { group_id: [7; 16], node_id: 1 };
+    const IDENTITY: ReplicaIdentity = ReplicaIdentity { cluster_id: [7; 16], node_id: 1 };
 
     fn forwarded_request(identity: ReplicaIdentity) -> Request<Body> {
         let (mut parts, body) = Request::new(Body::empty()).into_parts();
@@ -91,7 +91,7 @@ mod tests {
         assert!(request.headers().is_empty(), "{request:?}");
 
         // A client knows neither the id of the cluster nor a signature of this address.
-        let mut other = forwarded_request(ReplicaIdentity { group_id: [8; 16], node_id: 1 });
+        let mut other = forwarded_request(ReplicaIdentity { cluster_id: [8; 16], node_id: 1 });
         let mut changed = forwarded_request(IDENTITY);
         changed.headers_mut().insert(FORWARDED_HEADER, HeaderValue::from_static("192.0.2.8"));
         let mut unsigned = forwarded_request(IDENTITY);

@@ -47,7 +47,7 @@ impl ClusterNode {
             match self.catch_up_with_leader().await {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() > deadline => {
-                    return Err(error.within("the new leader is not ready"));
+                    return Err(error.with_context("the new leader is not ready"));
                 }
                 Err(_) => sleep(POLL_INTERVAL).await,
             }

@@ -75,7 +75,7 @@ impl GroupManager {
             policy.is_balancing = is_on;
             if is_on {
                 // `leaving` lists the nodes that are being decommissioned.
-                policy.leaving.clear();
+                policy.draining_nodes.clear();
             }
         };
         self.apply_admin_change(None, move |router| router.update_placement_policy(change)).await
@@ -192,17 +192,19 @@ fn group_status(survey: &ClusterSurvey, group_id: u32) -> GroupStatus {
         leader: leader.map_or(0, |leader| replica_node_id(leader.id)),
         voters,
         joining,
-        leaving: group_record.map(|group| nodes(&mut group.leaving.iter())).unwrap_or_default(),
+        leaving: group_record
+            .map(|group| nodes(&mut group.leaving_replicas.iter()))
+            .unwrap_or_default(),
         is_complete: silent.is_empty()
             && !is_recovering
             // A group `is_founded` once its first replica has become a leader.
             && group_record.map_or(leader.is_some(), |group| {
-                group.is_founded && group.leaving.is_empty() && survey.has_desired_members(group_id)
+                group.is_bootstrapped && group.leaving_replicas.is_empty() && survey.has_desired_members(group_id)
             }),
         collections: leader.map_or(0, |leader| leader.collection_count),
         bytes: leader.map_or(0, |leader| leader.document_bytes),
         // `lead_in` is the region in which the group should have its leader.
-        lead_in: group_record.and_then(|group| group.lead_in.clone()),
+        lead_in: group_record.and_then(|group| group.leader_region.clone()),
         silent,
         is_recovering,
     }
@@ -210,12 +212,12 @@ fn group_status(survey: &ClusterSurvey, group_id: u32) -> GroupStatus {
 
 fn placement_status(survey: &ClusterSurvey, name: &str) -> PlaceStatus {
     let placement = survey.directory.placements.get(name);
-    let moving = placement.and_then(|placement| placement.moving);
+    let moving = placement.and_then(|placement| placement.active_move);
     let phase = moving.map_or("", |moving| match moving.phase {
         MovePhase::Copying => "copying",
         MovePhase::Switching => "switching",
         MovePhase::Cleaning => "cleaning",
-        MovePhase::Cancelling | MovePhase::Withdrawing => "cancelling",
+        MovePhase::Cancelling | MovePhase::CancellingCopy => "cancelling",
     });
     PlaceStatus {
         collection: name.to_owned(),

@@ -93,7 +93,8 @@ impl Authenticator {
     ) -> Error {
         let event = AuditEvent::new(user, operation, AuditOutcome::Refused);
         let detail = Some(error.detail());
-        match self.audit.record_deduplicated(&AuditEvent { from, detail, ..event }) {
+        match self.audit.record_deduplicated(&AuditEvent { client_address: from, detail, ..event })
+        {
             Ok(true) => {
                 tracing::warn!(user, operation, from, detail, "a client was refused");
                 error
@@ -126,7 +127,7 @@ impl Authenticator {
             let event = AuditEvent::new(Some(&principal.name), "login", AuditOutcome::Done);
             let tenant = principal.tenant.as_ref().map(|tenant| tenant.name.as_str());
             authenticator.audit.record(&AuditEvent {
-                from: client_address.as_deref(),
+                client_address: client_address.as_deref(),
                 tenant,
                 ..event
             })

@@ -42,7 +42,7 @@ impl Authenticator {
         if has_certificate {
             let event = AuditEvent::new(None, JOIN_OPERATION, AuditOutcome::Begun);
             // `from` is the address of the sender.
-            let event = AuditEvent { from: Some(&address), ..event };
+            let event = AuditEvent { client_address: Some(&address), ..event };
             return if is_leader { self.audit.record(&event) } else { Ok(()) };
         }
         let missing_token_error = || {

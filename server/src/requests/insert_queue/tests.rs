@@ -159,7 +159,7 @@ fn one_sync_serves_all_writes_that_arrive_during_the_previous_one() {
     }
     db.database().shard.seal_all().unwrap();
     // Wait for background work, whose syncs would be counted.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     // More puts wait than calls may run.
     // The numbers are the limits of running calls and of waiting calls.
     let app = App::new(db.clone(), 2, 100);

@@ -75,7 +75,7 @@ impl RequestClient {
     pub fn check_may_continue(&self, cancel_on_disconnect: bool) -> Result<()> {
         if let Some(refusal) = self.revocation.get() {
             // `Error::again` clones an error.
-            return Err(refusal.again());
+            return Err(refusal.duplicate());
         }
         let is_gone = cancel_on_disconnect && self.is_gone.load(Ordering::Acquire);
         if is_gone { Err(client_gone_error()) } else { self.check_writes_not_cancelled() }
@@ -118,7 +118,7 @@ impl RequestClient {
             let refusal = self.check_token_valid().err();
             if let Some(error) = refusal.filter(|error| error.code() == Code::Unauthenticated) {
                 // Only one task checks the token at a time, so this is the first reason.
-                let _ = self.revocation.set(error.again());
+                let _ = self.revocation.set(error.duplicate());
                 self.changed.notify_waiters();
                 return error;
             }

@@ -372,7 +372,7 @@ pub fn error_response(protocol: Protocol, error: &Error) -> Response<Body> {
     }
     let is_unauthenticated = error.code() == Code::Unauthenticated;
     // `Error::again` clones an error.
-    let mut response = HttpProblem::from(error.again()).into_response();
+    let mut response = HttpProblem::from(error.duplicate()).into_response();
     if is_unauthenticated {
         // RFC 9110 section 11.6.1
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

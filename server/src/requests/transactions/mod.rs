@@ -307,7 +307,7 @@ impl OpenTransactions {
     /// has priority now.
     pub fn restart(&self, id: &str) -> Result<Transaction> {
         // `Transaction::again` begins the next attempt.
-        let next = self.acquire(id)?.again()?;
+        let next = self.acquire(id)?.begin_next_attempt()?;
         self.registry.open.lock().remove(id);
         Ok(next)
     }

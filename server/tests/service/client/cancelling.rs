@@ -44,10 +44,10 @@ fn a_transaction_commits_nothing_after_a_cancelled_write() {
         let notes = tx.collection("notes");
         // `commit_now` commits without consuming the transaction.
         let refusals = [
-            tx.commit_now().map(drop),
+            tx.commit_by_ref().map(drop),
             notes.put("later", doc! {}, None).map(drop),
             notes.get("early").map(drop),
-            tx.commit_now().map(drop),
+            tx.commit_by_ref().map(drop),
         ];
         for error in refusals.map(Result::unwrap_err) {
             assert_eq!(error.code(), Code::InvalidArgument, "{error}");
@@ -73,5 +73,5 @@ fn a_transaction_continues_after_a_cancelled_read_and_a_refused_write() {
 
     let error = tx.collection("notes").insert(("early", doc! {})).unwrap_err();
     assert_eq!(error.code(), Code::DuplicateKey);
-    assert_eq!(tx.commit_now().unwrap().records.len(), 1);
+    assert_eq!(tx.commit_by_ref().unwrap().records.len(), 1);
 }

@@ -235,7 +235,7 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
     let token = tsa_request
         .verify_response(&tsa.respond(&tsa_request.encode().unwrap()), &authority)
         .unwrap();
-    note.put(timestamp_line("tsa.example", token).unwrap()).unwrap();
+    note.add_or_replace_signature(timestamp_line("tsa.example", token).unwrap()).unwrap();
     store_cosignatures(&events, &note.to_string(), &[], 0).unwrap();
     let first_stamp_time = proven_time(&db, "e-1", &authority).unwrap();
     events.insert(("e-2", doc! {})).unwrap();

@@ -188,10 +188,10 @@ fn measure_proofs(records: u64, examples_dir: Option<&Path>) -> Result<()> {
         (0..records).map(|it| (key(KeyOrder::Ascending, 2 * it), doc! { "n": it as i64 })),
     )?;
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     let peak_before_kib = peak_memory_kib();
     let ((), build_seconds) = measure_cpu_ms(|| {
-        events.configure(&[("provable".into(), true.into())]).and_then(|_| db.settle())
+        events.configure(&[("provable".into(), true.into())]).and_then(|_| db.wait_until_idle())
     })?;
     let bytes: u64 = events.describe()?.maps.iter().map(|map| map.bytes).sum();
     println!(

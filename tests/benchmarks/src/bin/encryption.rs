@@ -126,7 +126,7 @@ fn populate_database(options: &Options, path: &Path, record_count: u64) -> Resul
         db.create_collection(name, Default::default())?.insert_many(all)?;
     }
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     Ok(db)
 }
 

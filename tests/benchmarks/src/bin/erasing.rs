@@ -48,7 +48,7 @@ fn main() -> Result<()> {
     events.create_index("by_n", &["n"], IndexOptions::default())?;
     events.insert_many((0..records).map(record))?;
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     let singly_erased_count = erase_single_records(&events, records, erase_count)?;
 
     let (phase, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));

@@ -48,7 +48,7 @@ fn populate_database(
     let items = (0..record_count).map(|number| (format!("{number:016x}"), document(number)));
     collection.insert_many(items)?;
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     Ok((collection, started.elapsed().as_secs_f64()))
 }
 

@@ -277,7 +277,7 @@ fn main() -> Result<()> {
     let started = Instant::now();
     records.insert_many((0..count).map(|number| (key(number), document(number))))?;
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     println!("{count} records of 256 bytes, loaded in {:.1} s", started.elapsed().as_secs_f64());
     let started = Instant::now();
     let signed_checkpoint = records.checkpoint()?;
@@ -300,7 +300,7 @@ fn main() -> Result<()> {
     let other_db = Db::open(folder.path().join("other"))?;
     let other_records = other_db.create_collection("records", Default::default())?;
     other_records.insert_many((0..count).map(|number| (key(number), document(number))))?;
-    other_db.settle()?;
+    other_db.wait_until_idle()?;
     other_records.checkpoint()?;
     insert_and_measure_latency(&db, &records, &other_records, count)?;
     db.close()?;

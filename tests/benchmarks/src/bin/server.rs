@@ -122,7 +122,7 @@ fn preload_read_keys(db: &Db) -> Result<()> {
     records.insert_many((0..RECORDS).map(|number| (format!("r-{number:08}"), document(number))))?;
     db.create_collection("written", Default::default())?;
     // `settle` waits until all writes are sealed and no background work is left.
-    db.settle()?;
+    db.wait_until_idle()?;
     Ok(())
 }
 

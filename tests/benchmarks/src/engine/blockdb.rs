@@ -99,7 +99,7 @@ impl Engine for Blockdb {
 
     fn wait_for_background_work(&self) -> Result<()> {
         // `settle` waits until all writes are sealed and no background work is left.
-        Ok(self.db.settle()?)
+        Ok(self.db.wait_until_idle()?)
     }
 
     fn close(self: Box<Self>) -> Result<()> {

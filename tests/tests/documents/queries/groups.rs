@@ -196,7 +196,7 @@ fn groups_are_those_of_sqlite_with_columns() {
         .expect("a setting");
     super::put_random_revisions(&packages, seed);
     // Waits until no background work is left, which includes writing the column files.
-    db.settle().expect("the columns are made");
+    db.wait_until_idle().expect("the columns are made");
     let generate_query = |rng: &mut SplitMix64| GeneratedQuery::generate(rng, &values, 1);
     compare_groups(&packages, &load_into_sqlite(&packages), seed, "with columns", &generate_query);
 }

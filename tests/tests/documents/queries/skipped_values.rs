@@ -29,7 +29,7 @@ fn keys_and_skipped_count(records: &Collection, filter: &str, sort: &str) -> (St
     let warnings = QueryWarnings::default();
     // `tallying` makes the query count the records that it skips in `warnings`.
     let find =
-        records.find(parse_document(filter)).unwrap().sort(sort).unwrap().tallying(&warnings);
+        records.find(parse_document(filter)).unwrap().sort(sort).unwrap().with_warnings(&warnings);
     let keys = find.all().unwrap().into_iter().map(|record| record.key).collect();
     (keys, warnings.take().iter().inspect(|it| assert!(it.is_exact)).map(|it| it.count).sum())
 }
@@ -92,7 +92,7 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
         );
         records.create_index("v", &["v"], Default::default()).unwrap();
         let warnings = QueryWarnings::default();
-        records.find(parse_document(filter)).unwrap().tallying(&warnings).count().unwrap();
+        records.find(parse_document(filter)).unwrap().with_warnings(&warnings).count().unwrap();
         assert_eq!(
             warnings.take().iter().map(|it| it.count).sum::<u64>(),
             skipped_count,
@@ -151,7 +151,7 @@ fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
             .unwrap()
             .sort(sort)
             .unwrap()
-            .tallying(&warnings)
+            .with_warnings(&warnings)
             .all()
             .unwrap();
         take_messages()
@@ -171,7 +171,7 @@ fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
         (r#"{"item.prices":1}"#, "item.prices", "items.price"),
     ] {
         assert_eq!(find_warnings(filter, "$seq"), expected_warning(field, suggestion));
-        events.find(parse_document(filter)).unwrap().tallying(&warnings).count().unwrap();
+        events.find(parse_document(filter)).unwrap().with_warnings(&warnings).count().unwrap();
         assert_eq!(take_messages(), expected_warning(field, suggestion));
     }
     for filter in [
@@ -190,7 +190,7 @@ fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
         Aggregate::new().by("eventName").sum("Amount"),
         Aggregate::new().filter(doc! { "Amount": 5 }.to_object()),
     ] {
-        events.aggregate_tallying(&query, &warnings).unwrap();
+        events.aggregate_with_warnings(&query, &warnings).unwrap();
         assert_eq!(take_messages(), expected_warning("Amount", "amount"), "{query:?}");
     }
 }
@@ -202,7 +202,7 @@ fn a_query_with_an_index_gives_a_lower_bound_instead_of_reading_a_large_collecti
     records.insert_many((0..25_000).map(|_| doc! { "v": "NA" })).unwrap();
     let first_warning = || {
         let warnings = QueryWarnings::default();
-        records.find(doc! { "v": { "$gt": 0 } }).unwrap().tallying(&warnings).count().unwrap();
+        records.find(doc! { "v": { "$gt": 0 } }).unwrap().with_warnings(&warnings).count().unwrap();
         warnings.take().remove(0)
     };
     assert_eq!((first_warning().count, first_warning().is_exact), (25_000, true));
@@ -224,7 +224,7 @@ fn sorts_and_functions_count_the_values_that_they_cannot_use() {
     assert_eq!(keys_and_skipped_count(&records, "{}", "-$number(v)"), ("1032".into(), 1));
     for query in [Aggregate::new().sum("$number(v)"), Aggregate::new().max("v")] {
         let warnings = QueryWarnings::default();
-        records.aggregate_tallying(&query, &warnings).unwrap();
+        records.aggregate_with_warnings(&query, &warnings).unwrap();
         let skipped = warnings.take();
         assert!(skipped[0].count == 1 && skipped[0].message.contains("\"NA\""), "{skipped:?}");
     }
@@ -358,7 +358,7 @@ fn hours_count_the_event_times_that_are_only_days() {
     );
     for (period, skipped_count) in [(Period::Hour, 2), (Period::Day, 0)] {
         let warnings = QueryWarnings::default();
-        records.aggregate_tallying(&Aggregate::new().per(period), &warnings).unwrap();
+        records.aggregate_with_warnings(&Aggregate::new().per(period), &warnings).unwrap();
         assert_eq!(
             warnings.take().iter().map(|it| it.count).sum::<u64>(),
             skipped_count,

@@ -163,8 +163,8 @@ fn a_full_disk_postpones_the_rebuild() -> Result<()> {
     assert!(erase(&events, "e-20")? && !is_tag_in_index_files());
     events.insert(("e-40", doc! { "scores": [{ "type": "late" }] }))?;
     // Freezes the memtable, and waits until it is flushed and no background work is left.
-    db.rotate("events")?;
-    db.settle()?;
+    db.rotate_memtable("events")?;
+    db.wait_until_idle()?;
     assert!(!check_nested_indexes(&db)?);
     db.close()?;
     assert!(!check_nested_indexes(&options(&disk).read_only(true).open("/db")?)?);
@@ -186,7 +186,7 @@ fn old_records_may_share_a_unique_value_and_new_ones_may_not() -> Result<()> {
             surviving_disk.write_file(file, disk.read_file(file));
         }
         let db = options(&surviving_disk).open("/db")?;
-        db.settle()?;
+        db.wait_until_idle()?;
         assert!(check_nested_indexes(&db)?);
         let events = db.collection("events");
         let insert = || events.insert(doc! { "contacts": [{ "mail": "both@x" }] }).map(drop);
@@ -225,7 +225,7 @@ fn an_index_without_names_with_dots_is_rebuilt_and_keeps_its_old_records() -> Re
     let disk = golden_disk("dotted-names");
     assert!(!check_dotted_names(&options(&disk).read_only(true).open("/db")?)?);
     let db = options(&disk).open("/db")?;
-    db.settle()?;
+    db.wait_until_idle()?;
     assert!(check_dotted_names(&db)?);
     let events = db.collection("events");
     assert!(events.indexes()?.iter().all(|index| index.state == "ready"));

@@ -88,9 +88,9 @@ fn searches_give_the_results_of_sqlite_with_and_without_word_indexes() {
         packages.insert_many(documents.iter().map(|(_, it)| it.clone())).expect("inserted");
         if name == "all_texts" {
             // The planner overestimates rare words in tables, so the smaller indexes would rarely be used.
-            db.rotate(name).expect("the memtables are frozen");
+            db.rotate_memtable(name).expect("the memtables are frozen");
             // `settle` waits until all background work is done.
-            db.settle().expect("they are written");
+            db.wait_until_idle().expect("they are written");
         }
         // These revisions hide records that the index lists.
         for _ in 0..DOCUMENT_COUNT / 10 {

@@ -89,7 +89,7 @@ fn a_lost_or_shortened_file_fails_the_next_backup_and_costs_a_restore_only_its_o
         cut_bytes.into_iter().for_each(|cut| disk.write_file(path, &bytes[..bytes.len() - cut]));
         let error = fixture.open().backup(BACKUP_DIR).unwrap_err();
         // `place` is the file and the byte offset of the damage.
-        assert_eq!(error.place().unwrap().0, path, "{error}");
+        assert_eq!(error.file_and_offset().unwrap().0, path, "{error}");
 
         let error = fixture.options().restore(BACKUP_DIR, "/restored", &[]).unwrap_err();
         let restored_db = fixture.options().open("/restored").unwrap();

@@ -47,7 +47,7 @@ fn writes_and_new_records_work_while_the_archive_is_away() {
 
     fixture.end_outage();
     move_due_segments(&db);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(db.database().shard.archive_failure(), None);
     let found = things.find(doc! { "n": 17 }).unwrap().explain().unwrap();
     assert_eq!((found.index.as_deref(), found.records_found), (Some("by_n"), 1));

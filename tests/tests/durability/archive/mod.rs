@@ -215,7 +215,7 @@ fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
         create_things_collection(&db);
         put_records(&db, 0..300);
         // Waits until all records are in the ledger and no background work is left.
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         let before = read_results(&db);
         let local_bytes = db.collection("things").stats().unwrap().ledger_bytes;
         assert_eq!(archive_info(&db), None);

@@ -8,10 +8,10 @@
 
 use std::ops::Range;
 
-use blockdb::proof::answer::hashes::{chain, chain_end, hash};
+use blockdb::proof::answer::hashes::{chain, chain_end_message, hash};
 use blockdb::proof::answer::{
     Answer, Bound, DisclosedEntry, DisclosedRun, EntryContent, MapDefinition, Page, ProvenQuery,
-    ResultForm, RunningTotals, ValueKinds, after, key_bound,
+    ResultForm, RunningTotals, ValueKinds, bound_after_prefix, key_bound,
 };
 use blockdb::proof::{Checkpoint, ConsistencyProof, LeafKind, consistency_path};
 use blockdb::{Document, Timestamp, doc};
@@ -477,7 +477,7 @@ fn entry_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
 fn truncate_entry(entry: &mut DisclosedEntry, length: usize) {
     let (bytes, rest) = match &entry.content {
         EntryContent::Whole { value, seq, by, blind } => {
-            (value, hash(&chain_end(blind, *seq, *by)))
+            (value, hash(&chain_end_message(blind, *seq, *by)))
         }
         EntryContent::Cut { bytes, rest } => (bytes, *rest),
     };
@@ -489,9 +489,13 @@ fn neighbour_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
     let k01_bound = key_bound("k01");
     let k07_seqs = &fixture.k07_seqs;
     // `after` returns the bound that follows all values which begin with these bytes.
-    let page_after_k01 = fixture.history_page(after(&k01_bound.bytes)..key_bound("k015"));
     let page_after_k01 =
-        Page { from: k01_bound.clone(), to: after(&k01_bound.bytes), ..page_after_k01 };
+        fixture.history_page(bound_after_prefix(&k01_bound.bytes)..key_bound("k015"));
+    let page_after_k01 = Page {
+        from: k01_bound.clone(),
+        to: bound_after_prefix(&k01_bound.bytes),
+        ..page_after_k01
+    };
     vec![
         fixture.edited_case(
             "5 neighbours that are not adjacent",
@@ -610,7 +614,7 @@ fn page_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
                 let rest = Page {
                     leaves: newest.leaves,
                     path: newest.path,
-                    ..fixture.history_page(middle.clone()..after(&low.bytes))
+                    ..fixture.history_page(middle.clone()..bound_after_prefix(&low.bytes))
                 };
                 it.pages = vec![fixture.history_page(low.clone()..middle.clone()), rest];
             },
@@ -626,7 +630,7 @@ fn page_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
                 let rest = fixture.log.proof_page(
                     &fixture.committed.runs[KEY_MAP],
                     &as_of_query,
-                    after(&partial_bound.bytes)..to,
+                    bound_after_prefix(&partial_bound.bytes)..to,
                     100,
                 );
                 it.pages = vec![fixture.history_page(from..partial_bound), rest];
@@ -702,7 +706,7 @@ fn query_forgeries(fixture: &OrdersFixture) -> Vec<ProofCase> {
             let first = &mut it.pages[0].runs[0].entries[0];
             if let RunningTotals::Open(mask, before) = first.running {
                 first.running = RunningTotals::Hidden(hash(
-                    &blockdb::proof::answer::hashes::totals(&mask, &before),
+                    &blockdb::proof::answer::hashes::masked_totals_message(&mask, &before),
                 ));
             }
         }),

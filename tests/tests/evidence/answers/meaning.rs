@@ -50,7 +50,7 @@ fn an_idle_collection_answers_up_to_the_present_and_grows_only_when_it_is_asked(
     assert_eq!(prove_and_check(&db).claim, first);
     machine.clock.advance_us(90 * DAY_US);
     // Waits until all writes are sealed and no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(log_size(&db), size_before);
 
     let fresh = prove_and_check(&db).claim;
@@ -128,7 +128,7 @@ fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_change
         // The leaf with the facts and its proof travel as a signature line of the checkpoint's note.
         let mut signature_line = LogFacts::line(&leaves, &path);
         edit(&mut signature_line.signature);
-        note.put(signature_line).unwrap();
+        note.add_or_replace_signature(signature_line).unwrap();
         let proof = Answer { head: AnswerHeader { checkpoint: note.to_string(), ..head }, pages };
         check_answer(&proof.encode(), &keys, Default::default()).err().map(|it| it.code())
     };
@@ -196,7 +196,7 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
             since: None,
         };
         let period =
-            Period::of(&period::decode(&period::encode(&head))?, &log.checkpoint(log.size()))?;
+            Period::verify(&period::decode(&period::encode(&head))?, &log.checkpoint(log.size()))?;
         Ok::<_, blockdb::Error>((
             Vec::from_iter(period.records),
             period.is_closed,

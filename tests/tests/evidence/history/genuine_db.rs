@@ -100,7 +100,7 @@ impl GenuineDb {
         let records = db.collection("c");
         records.put(TARGET_KEY, doc! { "n": 130 }, Some(1)).expect("revisions are on");
         // Switches to a new memtable, so that the old one is flushed to a table.
-        db.rotate("c").expect("rotates");
+        db.rotate_memtable("c").expect("rotates");
         db.run_background().expect("works");
         let receipts = [TARGET_KEY, "k29"].map(|key| records.prove(key).expect("proven"));
         let latest_checkpoint = records.checkpoint().expect("signed");

@@ -47,8 +47,8 @@ fn fixture() -> (SimDisk, SimDisk, Records) {
             db.collection("events").insert((format!("e-{number:03}"), doc! { "t": text })).unwrap();
         }
         // Switches to a new memtable, and waits until the old one is flushed and no background work is left.
-        db.rotate("events").unwrap();
-        db.settle().unwrap();
+        db.rotate_memtable("events").unwrap();
+        db.wait_until_idle().unwrap();
         expected = read_all_records(&db).unwrap();
         db.close().unwrap();
         copies.push(disk.process_crash_image());

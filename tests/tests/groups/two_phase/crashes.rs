@@ -96,7 +96,7 @@ impl ShardScenario {
             }
             Step::Acknowledge(n) => node.participant().acknowledge_all_resolved(params(n).txn),
             Step::RestartPoint => node.db().make_restart_point(),
-            Step::WaitForBackgroundWork => node.db().settle(),
+            Step::WaitForBackgroundWork => node.db().wait_until_idle(),
         }
     }
 

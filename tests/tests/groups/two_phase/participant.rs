@@ -58,7 +58,7 @@ fn a_prepared_transaction_outlives_the_log_segment_that_held_it() {
         node.db().run_background().expect("it works");
     }
     // Waits until all writes are sealed and no background work is left.
-    node.db().settle().expect("it settles");
+    node.db().wait_until_idle().expect("it settles");
     assert!(before.iter().all(|old| !segments(&node).contains(old)), "the log was not recycled");
     for power_loss in [None, Some(CrashMode::LostDirEntries)] {
         node.crash(SimCrash { power_loss, seed: 3 }).expect("it opens");
@@ -201,7 +201,7 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
     node.prepare(&params, &legs).expect("evaluated without the index's locks");
     let index_state = || transfers.indexes().expect("listed")[0].state.clone();
     for _ in 0..3 {
-        node.db().settle().expect("it settles");
+        node.db().wait_until_idle().expect("it settles");
         assert_eq!(index_state(), "building");
     }
     let digest = node.participant().prepared_txns()[0].digest;
@@ -210,7 +210,7 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
         .decide(params.txn, TxnVerdict::Commit, 1, votes_with_digest(digest))
         .expect("complete");
     node.participant().resolve(params.txn, verdict, time_us).expect("decided");
-    node.db().settle().expect("it settles");
+    node.db().wait_until_idle().expect("it settles");
     assert_eq!(index_state(), "failed");
 }
 

@@ -212,13 +212,13 @@ impl CheckCommand {
             |options| {
                 // A `Reader` is the party that checks. With `has_state`, a stored checkpoint is compared afterwards.
                 Reader { has_state, ..verifier_trust }
-                    .answer(bytes, options)
+                    .check_answer(bytes, options)
                     .map_err(to_command_failure)
             },
         )?;
         let mut checkpoint_relation = None;
         if let Some(state) = state.filter(|_| assessment.is_proven()) {
-            let stored_checkpoint = state.trust.held(&verdict.checkpoint.origin);
+            let stored_checkpoint = state.trust.remembered_checkpoint(&verdict.checkpoint.origin);
             let consistency_proof = head.since.as_ref();
             let replaced_log = verdict.replaces.as_ref();
             checkpoint_relation = state.compare_and_store(
@@ -235,7 +235,7 @@ impl CheckCommand {
             {
                 // `add_required` adds a finding that counts for the verdict. `CheckStatus::Open` is neither proven nor
                 // refuted.
-                assessment.add_required("time", CheckStatus::Open, stale_error.detail());
+                assessment.add_requirement("time", CheckStatus::Open, stale_error.detail());
             }
         }
         request.remember_checkpoint(&head.checkpoint, &assessment, output);

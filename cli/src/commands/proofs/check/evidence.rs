@@ -5,8 +5,8 @@
 use blockdb::proof::Receipt;
 use blockdb::proof::answer::AnswerVerdict;
 use blockdb::proof::answer::followed::{
-    ColumnAuthor, ColumnChange, changed_columns, column_author, committed, revision_author,
-    unknown_columns,
+    ColumnAuthor, ColumnChange, changed_columns, column_author, revision_author,
+    source_commit_time, unknown_columns,
 };
 use blockdb::proof::period::{Period, PeriodVerdict};
 use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
@@ -162,7 +162,7 @@ fn change_rows(
     let row = record.document.try_to_object()?;
     let previous_row = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
     // `committed` is the time of PostgreSQL's commit, and `author` the user whom the application has named.
-    let time = committed(&record.document)?.unwrap_or(record.timestamp);
+    let time = source_commit_time(&record.document)?.unwrap_or(record.timestamp);
     let make_row = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
         let before: blockdb::Object =
             columns.iter().filter_map(|it| Some((it.name, it.before?.clone()))).collect();

@@ -26,7 +26,13 @@ fn a_verifier_key_is_a_line_or_a_file_of_lines() {
         assert!(ORDERS_LOG.present_checkpoint(&trust, 7).is_ok());
     }
     assert_eq!(
-        trust_from_config(&disk, Some(&revoked)).unwrap().keys().iter().next().unwrap().until(),
+        trust_from_config(&disk, Some(&revoked))
+            .unwrap()
+            .keys()
+            .iter()
+            .next()
+            .unwrap()
+            .trusted_until_size(),
         Some(7)
     );
     assert_eq!(

@@ -17,7 +17,11 @@ fn verified_checkpoints_are_remembered_after_a_restart() {
     assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(9));
     assert_eq!(trusted_tree_size(&trust, EVENTS_ORIGIN), Some(2));
     let observed = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(9), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(9),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(observed.progress, Some(CheckpointRelation::Same));
     assert_refused(ORDERS_LOG.present_checkpoint(&trust, 8), Code::IntegrityViolation);
@@ -32,10 +36,10 @@ fn the_written_file_matches_the_documented_example() {
     let disk = new_disk();
     disk.write_file(STATE_PATH, example);
     let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();
-    let note = trust.held(ORDERS_ORIGIN).unwrap().note().to_owned();
+    let note = trust.remembered_checkpoint(ORDERS_ORIGIN).unwrap().note().to_owned();
     let disk = new_disk();
     let trust = trust_with_keys(&disk, verifier_keys([shop_key.verifier()])).unwrap();
-    trust.observe(ORDERS_ORIGIN, &note, no_proof_expected).unwrap();
+    trust.verify_and_remember(ORDERS_ORIGIN, &note, no_proof_expected).unwrap();
     assert_eq!(state_text(&disk), example);
     assert_eq!(state_format::rendered_bytes([note.as_str()].into_iter()), example.len() as u64);
     for limit in ["10,000 notes", "33,554,432 bytes", "from 1 to 100", "sixteen times"] {
@@ -53,7 +57,7 @@ fn three_log_state() -> (SimDisk, VerifierKeys) {
     let all = [database_key().verifier(), other_key.verifier(), witness_key(7).verifier()];
     let trust = trust_with_keys(&disk, verifier_keys(all)).unwrap();
     trust
-        .observe(
+        .verify_and_remember(
             ORDERS_ORIGIN,
             &ORDERS_LOG.cosigned_note(11, &[witness_key(7), witness_key(8)]),
             no_proof_expected,
@@ -61,7 +65,7 @@ fn three_log_state() -> (SimDisk, VerifierKeys) {
         .unwrap();
     FakeLog::with_origin(EVENTS_ORIGIN).present_checkpoint(&trust, 2).unwrap();
     let note = FakeLog::with_origin("other.example/x").note_signed_by(4, &[&other_key]);
-    trust.observe("other.example/x", &note, no_proof_expected).unwrap();
+    trust.verify_and_remember("other.example/x", &note, no_proof_expected).unwrap();
     (disk, verifier_keys([database_key().verifier(), witness_key(7).verifier()]))
 }
 
@@ -72,7 +76,7 @@ fn every_changed_byte_is_refused_or_changes_nothing() {
     let intact = trust_with_keys(&disk, keys.clone()).unwrap();
     let held_checkpoints = |trust: &Trust| {
         [ORDERS_ORIGIN, EVENTS_ORIGIN]
-            .map(|origin| trust.held(origin).map(|held| held.checkpoint().clone()))
+            .map(|origin| trust.remembered_checkpoint(origin).map(|held| held.checkpoint().clone()))
     };
     assert!(held_checkpoints(&intact).iter().all(Option::is_some));
     let mut refused_count = 0;
@@ -183,9 +187,11 @@ fn logs_without_a_configured_key_are_kept_unchanged_and_not_trusted() {
     let (disk, keys) = three_log_state();
     let other_key = log_key("other.example", 3);
     let trust = trust_with_keys(&disk, keys).unwrap();
-    assert!(trust.held("other.example/x").is_none());
+    assert!(trust.remembered_checkpoint("other.example/x").is_none());
     let fetch_proof = |from, to| ORDERS_LOG.consistency_proof(20, from, to);
-    trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(20), fetch_proof).unwrap();
+    trust
+        .verify_and_remember(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(20), fetch_proof)
+        .unwrap();
     let other_trust = trust_with_keys(&disk, verifier_keys([other_key.verifier()])).unwrap();
     assert_eq!(trusted_tree_size(&other_trust, "other.example/x"), Some(4));
     assert_eq!(trusted_tree_size(&other_trust, ORDERS_ORIGIN), None);

@@ -151,8 +151,10 @@ fn a_file_that_keeps_changing_is_reported_as_unavailable() {
     ORDERS_LOG.present_checkpoint(&trust, 1).unwrap();
     let size = Cell::new(1);
     // The closure supplies a consistency proof between two sizes.
-    let outcome =
-        trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(900), |from, to| {
+    let outcome = trust.verify_and_remember(
+        ORDERS_ORIGIN,
+        &ORDERS_LOG.signed_checkpoint_note(900),
+        |from, to| {
             size.set(size.get() + 1);
             let note = ORDERS_LOG.signed_checkpoint_note(size.get());
             disk.write_file(
@@ -160,7 +162,8 @@ fn a_file_that_keeps_changing_is_reported_as_unavailable() {
                 state_format::render(state_format::STATE_MAGIC, [note.as_str()].into_iter()),
             );
             ORDERS_LOG.consistency_proof(1000, from, to)
-        });
+        },
+    );
     assert_refused(outcome, Code::Unavailable);
     ORDERS_LOG.present_checkpoint_of_longer_log(&trust, 900).unwrap();
 }

@@ -107,14 +107,14 @@ impl FakeLog {
 
     /// Shows the checkpoint of `size` leaves, from a log that has no more leaves.
     pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+        trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(size, from, to)
         })
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has many more leaves.
     pub fn present_checkpoint_of_longer_log(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+        trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(1 << 40, from, to)
         })
     }
@@ -141,7 +141,7 @@ pub fn new_disk() -> SimDisk {
 }
 
 pub fn trusted_tree_size(trust: &Trust, origin: &str) -> Option<u64> {
-    trust.held(origin).map(|held| held.checkpoint().size)
+    trust.remembered_checkpoint(origin).map(|held| held.checkpoint().size)
 }
 
 pub fn state_text(disk: &SimDisk) -> String {

@@ -9,9 +9,13 @@ fn some<T>(value: T) -> Option<T> {
 #[test]
 fn the_first_checkpoint_of_a_log_is_held() {
     let trust = trust_in_memory();
-    assert!(trust.held(ORDERS_ORIGIN).is_none());
+    assert!(trust.remembered_checkpoint(ORDERS_ORIGIN).is_none());
     let observed = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(7), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(7),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(
         (observed.checkpoint.checkpoint(), observed.progress),
@@ -41,7 +45,7 @@ fn without_a_key_nothing_is_verified_and_the_advice_names_the_setting() {
             "{error}"
         );
     }
-    assert!(trust.held(ORDERS_ORIGIN).is_none());
+    assert!(trust.remembered_checkpoint(ORDERS_ORIGIN).is_none());
     trust_in_memory().require_key().unwrap();
 }
 
@@ -75,21 +79,37 @@ fn the_empty_log_is_the_beginning_of_every_log_and_no_path_is_asked_for() {
     let trust = trust_in_memory();
     assert_eq!(
         trust
-            .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(0), no_proof_expected)
+            .verify_and_remember(
+                ORDERS_ORIGIN,
+                &ORDERS_LOG.signed_checkpoint_note(0),
+                no_proof_expected
+            )
             .unwrap()
             .progress,
         None
     );
     let repeated = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(0), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(0),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(repeated.progress, some(CheckpointRelation::Same));
     let ahead = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(5), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(5),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(ahead.progress, some(CheckpointRelation::Ahead));
     let behind = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(0), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(0),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(
         (behind.progress, trusted_tree_size(&trust, ORDERS_ORIGIN)),
@@ -123,7 +143,7 @@ fn a_rollback_is_refused() {
 fn two_roots_of_one_size_are_a_fork_without_asking_for_a_path() {
     let trust = trust_in_memory();
     ORDERS_LOG.present_checkpoint(&trust, 50).unwrap();
-    let outcome = trust.observe(
+    let outcome = trust.verify_and_remember(
         ORDERS_ORIGIN,
         &ORDERS_LOG.forked_at(49).signed_checkpoint_note(50),
         no_proof_expected,
@@ -146,10 +166,11 @@ fn a_fork_that_is_larger_or_smaller_is_refused_whatever_path_it_gives() {
             vec![[0; 32]; 64],
         ];
         for path in paths {
-            let outcome =
-                trust.observe(ORDERS_ORIGIN, &fork.signed_checkpoint_note(size), |_, _| {
-                    Ok(path.clone())
-                });
+            let outcome = trust.verify_and_remember(
+                ORDERS_ORIGIN,
+                &fork.signed_checkpoint_note(size),
+                |_, _| Ok(path.clone()),
+            );
             assert_refused(outcome, Code::IntegrityViolation);
         }
         assert_eq!(trusted_tree_size(&trust, ORDERS_ORIGIN), Some(50));
@@ -162,10 +183,11 @@ fn a_failed_request_for_a_proof_is_not_evidence_of_a_fork() {
     let trust = trust_on_disk(&disk).unwrap();
     ORDERS_LOG.present_checkpoint(&trust, 10).unwrap();
     for code in [Code::Unavailable, Code::Timeout, Code::Corrupt, Code::StorageFailed] {
-        let outcome =
-            trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(20), |_, _| {
-                Err(Error::new(code, "down"))
-            });
+        let outcome = trust.verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(20),
+            |_, _| Err(Error::new(code, "down")),
+        );
         assert_refused(outcome, code);
     }
     assert_eq!(
@@ -180,14 +202,19 @@ fn a_known_note_is_recognised_without_a_signature_being_verified() {
     let trust = trust_in_memory();
     ORDERS_LOG.present_checkpoint(&trust, 10).unwrap();
     ORDERS_LOG.present_checkpoint(&trust, 20).unwrap();
-    let trusted = trust.held(ORDERS_ORIGIN).unwrap();
-    let repeated = trust.observe(ORDERS_ORIGIN, trusted.note(), no_proof_expected).unwrap();
+    let trusted = trust.remembered_checkpoint(ORDERS_ORIGIN).unwrap();
+    let repeated =
+        trust.verify_and_remember(ORDERS_ORIGIN, trusted.note(), no_proof_expected).unwrap();
     assert!(Arc::ptr_eq(&repeated.checkpoint, &trusted), "the same object");
     // The previously held checkpoint is recognized, and so is the last one shown besides the held one.
     for size in [10, 15] {
         let first = ORDERS_LOG.present_checkpoint_of_longer_log(&trust, size).unwrap();
         let repeated = trust
-            .observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(size), no_proof_expected)
+            .verify_and_remember(
+                ORDERS_ORIGIN,
+                &ORDERS_LOG.signed_checkpoint_note(size),
+                no_proof_expected,
+            )
             .unwrap();
         assert!(Arc::ptr_eq(&first.checkpoint, &repeated.checkpoint));
         assert_eq!(repeated.progress, some(CheckpointRelation::Behind));
@@ -210,15 +237,15 @@ fn a_note_of_another_log_or_of_a_stranger_is_refused() {
     ];
     for note in notes {
         assert_refused(
-            trust.observe(ORDERS_ORIGIN, &note, no_proof_expected),
+            trust.verify_and_remember(ORDERS_ORIGIN, &note, no_proof_expected),
             Code::IntegrityViolation,
         );
     }
     assert_refused(
-        trust.observe("other.example/x", &foreign_note, no_proof_expected),
+        trust.verify_and_remember("other.example/x", &foreign_note, no_proof_expected),
         Code::IntegrityViolation,
     );
-    assert!(trust.held(ORDERS_ORIGIN).is_none());
+    assert!(trust.remembered_checkpoint(ORDERS_ORIGIN).is_none());
 }
 
 #[test]
@@ -227,14 +254,17 @@ fn a_path_is_asked_for_once_with_the_sizes_in_their_order() {
     ORDERS_LOG.present_checkpoint(&trust, 12).unwrap();
     let requests = Cell::new(Vec::new());
     let observe_size = |size| {
-        let outcome =
-            trust.observe(ORDERS_ORIGIN, &ORDERS_LOG.signed_checkpoint_note(size), |from, to| {
+        let outcome = trust.verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.signed_checkpoint_note(size),
+            |from, to| {
                 let mut all = requests.take();
                 all.push((from, to));
                 requests.set(all);
                 // The first argument is the size of the whole log.
                 ORDERS_LOG.consistency_proof(100, from, to)
-            });
+            },
+        );
         outcome.unwrap();
     };
     observe_size(30);
@@ -250,11 +280,15 @@ fn a_rotation_is_followed_while_both_keys_are_configured() {
     let both_keys = || verifier_keys([new_key.verifier(), old_key.verifier()]);
     let trust = trust_with_keys(&disk, both_keys()).unwrap();
     trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.note_signed_by(5, &[&old_key]), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.note_signed_by(5, &[&old_key]),
+            no_proof_expected,
+        )
         .unwrap();
     // The log has not grown, and both keys have signed it again. This note replaces the held one.
     let observed = trust
-        .observe(
+        .verify_and_remember(
             ORDERS_ORIGIN,
             &ORDERS_LOG.note_signed_by(5, &[&new_key, &old_key]),
             no_proof_expected,
@@ -266,12 +300,16 @@ fn a_rotation_is_followed_while_both_keys_are_configured() {
     // A note with fewer signatures for the same leaves is accepted, but not stored.
     let text_before = state_text(&disk);
     trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.note_signed_by(5, &[&new_key]), no_proof_expected)
+        .verify_and_remember(
+            ORDERS_ORIGIN,
+            &ORDERS_LOG.note_signed_by(5, &[&new_key]),
+            no_proof_expected,
+        )
         .unwrap();
     assert_eq!(state_text(&disk), text_before);
     let fetch_proof = |from, to| ORDERS_LOG.consistency_proof(9, from, to);
     let observed = trust
-        .observe(ORDERS_ORIGIN, &ORDERS_LOG.note_signed_by(9, &[&new_key]), fetch_proof)
+        .verify_and_remember(ORDERS_ORIGIN, &ORDERS_LOG.note_signed_by(9, &[&new_key]), fetch_proof)
         .unwrap();
     assert_eq!(observed.progress, some(CheckpointRelation::Ahead));
 }
@@ -295,7 +333,7 @@ fn a_key_that_was_rotated_and_removed_causes_an_error_with_advice() {
     disk.write_file(STATE_PATH, remaining_lines.join("\n") + "\n");
     let trust =
         trust_with_keys(&disk, verifier_keys([log_key(DATABASE_KEY_NAME, 2).verifier()])).unwrap();
-    assert!(trust.held(ORDERS_ORIGIN).is_none());
+    assert!(trust.remembered_checkpoint(ORDERS_ORIGIN).is_none());
 }
 
 #[test]
@@ -331,17 +369,32 @@ fn later_cosignatures_are_stored_and_every_exchange_ends() {
     let first_witness = std::slice::from_ref(&first_witness);
     let second_witness = std::slice::from_ref(&second_witness);
     let note_cosigned_by = |witnesses: &[SigningKey]| ORDERS_LOG.cosigned_note(4, witnesses);
-    trust.observe(ORDERS_ORIGIN, &note_cosigned_by(&[]), no_proof_expected).unwrap();
-    trust.observe(ORDERS_ORIGIN, &note_cosigned_by(first_witness), no_proof_expected).unwrap();
-    assert_eq!(trust.held(ORDERS_ORIGIN).unwrap().witnesses().len(), 1);
+    trust.verify_and_remember(ORDERS_ORIGIN, &note_cosigned_by(&[]), no_proof_expected).unwrap();
+    trust
+        .verify_and_remember(ORDERS_ORIGIN, &note_cosigned_by(first_witness), no_proof_expected)
+        .unwrap();
+    assert_eq!(trust.remembered_checkpoint(ORDERS_ORIGIN).unwrap().witnesses().len(), 1);
     let ops_before = disk.op_count();
     for _ in 0..3 {
-        trust.observe(ORDERS_ORIGIN, &note_cosigned_by(second_witness), no_proof_expected).unwrap();
-        trust.observe(ORDERS_ORIGIN, &note_cosigned_by(first_witness), no_proof_expected).unwrap();
-        trust.observe(ORDERS_ORIGIN, &note_cosigned_by(&[]), no_proof_expected).unwrap();
+        trust
+            .verify_and_remember(
+                ORDERS_ORIGIN,
+                &note_cosigned_by(second_witness),
+                no_proof_expected,
+            )
+            .unwrap();
+        trust
+            .verify_and_remember(ORDERS_ORIGIN, &note_cosigned_by(first_witness), no_proof_expected)
+            .unwrap();
+        trust
+            .verify_and_remember(ORDERS_ORIGIN, &note_cosigned_by(&[]), no_proof_expected)
+            .unwrap();
     }
     assert_eq!(disk.op_count(), ops_before, "nothing more was stored");
-    assert_eq!(trust.held(ORDERS_ORIGIN).unwrap().note(), note_cosigned_by(first_witness));
+    assert_eq!(
+        trust.remembered_checkpoint(ORDERS_ORIGIN).unwrap().note(),
+        note_cosigned_by(first_witness)
+    );
 }
 
 #[test]

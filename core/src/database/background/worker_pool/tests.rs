@@ -65,7 +65,7 @@ fn ten_databases_stay_within_one_budget_and_use_three_threads() {
         assert!(peak_bytes <= MEMORY_BYTES, "{peak_bytes}");
     });
     for db in databases {
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(db.collection("events").count().unwrap(), 1000);
         db.close().unwrap();
     }
@@ -126,7 +126,7 @@ fn a_database_with_a_failure_does_not_stop_the_others() {
     // Its memory is never freed.
     shard.env.memtable_memory.add(MEMORY_BYTES);
     fill_collection(&other, "events", 2000);
-    other.settle().unwrap();
+    other.wait_until_idle().unwrap();
     other.close().unwrap();
     shard.env.memtable_memory.remove(MEMORY_BYTES);
     assert!(failed.close().is_err());

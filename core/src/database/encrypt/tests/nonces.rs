@@ -152,7 +152,7 @@ fn no_nonce_repeats_in_a_database_that_crashes_again_and_again() {
         let db = Options::new().host(host).master_key(key.clone()).open("db").unwrap();
         let first_key = run as u32 * 100;
         insert_records(&db, first_key..first_key + 30);
-        db.rotate("default").unwrap();
+        db.rotate_memtable("default").unwrap();
         db.run_background().unwrap();
         insert_records(&db, first_key + 30..first_key + 40);
         db.make_restart_point().unwrap();

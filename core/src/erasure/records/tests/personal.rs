@@ -53,8 +53,8 @@ fn an_erased_personal_key_is_in_no_file_and_can_be_used_again() {
         people.put(key, numbered_document(number), None).unwrap();
     }
     // The key is in tables, in the ledger, in a backup, and in the log.
-    db.rotate("people").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("people").unwrap();
+    db.wait_until_idle().unwrap();
     db.backup("backup").unwrap();
     people.put(SECRET_TEXT, numbered_document(7), None).unwrap();
     let files = files_with_secret_part(&disk);
@@ -100,8 +100,8 @@ fn a_crash_during_an_erasure_leaves_a_personal_key_that_can_be_erased_or_none() 
     for key in ["a", SECRET_TEXT, "b", "z"] {
         people.insert((key, numbered_document(1))).unwrap();
     }
-    db.rotate("people").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("people").unwrap();
+    db.wait_until_idle().unwrap();
     let observer_clock = clock.clone();
     disk.set_observer(Some(Arc::new(move |disk, op| {
         if !should_run_case(7, op.index) {
@@ -145,7 +145,7 @@ fn a_personal_key_is_free_before_its_old_entries_have_left_the_tables() {
                 assert_eq!(people.put("a", numbered_document(round), None).unwrap().revision, 2);
             }
             if round % 2 == 0 {
-                db.rotate("people").unwrap();
+                db.rotate_memtable("people").unwrap();
             }
             let record = people.get("a").unwrap().unwrap();
             assert_eq!(record.document, numbered_document(round));
@@ -158,7 +158,7 @@ fn a_personal_key_is_free_before_its_old_entries_have_left_the_tables() {
         people.insert(("a", numbered_document(9))).unwrap();
         for is_settled in [false, true] {
             if is_settled {
-                db.settle().unwrap();
+                db.wait_until_idle().unwrap();
             }
             assert_eq!(people.history("a").unwrap().len(), 1);
             assert_eq!(people.scan(..).all().unwrap().len(), 1);
@@ -216,8 +216,8 @@ fn a_hold_for_a_damaged_record_protects_all_records_until_it_is_released() {
     let document_end = disk.read_file(&ledger).len() as u64;
     people.hold("case 7", &["a"], None).unwrap();
     people.insert(("b", numbered_document(2))).unwrap();
-    db.rotate("people").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("people").unwrap();
+    db.wait_until_idle().unwrap();
     let disk = disk.process_crash_image();
     disk.flip_bits(&ledger, document_end - 1, 1);
 
@@ -264,7 +264,7 @@ fn a_restore_of_an_earlier_block_does_not_bring_a_personal_key_back() {
     let people = db.create_collection("people", personal_keys_options().block_records(4)).unwrap();
     people.insert_many(["a", SECRET_TEXT, "z"].map(|key| (key, numbered_document(1)))).unwrap();
     people.hold("case 7", &["a"], None).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     people.insert(("later", numbered_document(2))).unwrap();
     people.hold("case 8", &["later"], None).unwrap();
     erase(&db, "people", &[SECRET_TEXT], ErasedRevisions::Only).unwrap();
@@ -312,7 +312,7 @@ fn verify_finds_a_leaf_that_shows_a_personal_key() {
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
     batch.add_record(&NewRecord { key: Some(b"b"), ..record });
     let written = shard.commit(CommitWork::Write(batch.finish())).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let faults = db.verify(&Default::default(), &|_, _| ()).unwrap().faults;
     let fault_seqs: Vec<_> = faults.iter().map(|fault| fault.seq).collect();
     assert_eq!(fault_seqs, [written.first_seqs.first().copied()], "{faults:?}");

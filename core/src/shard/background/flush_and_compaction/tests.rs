@@ -32,7 +32,7 @@ fn fill_memtables(db: &Db, name: &str, count: usize) {
         for number in 0..2i64 {
             records.insert((format!("{number}-{memtable}"), doc! { "number": number })).unwrap();
         }
-        db.rotate(name).unwrap();
+        db.rotate_memtable(name).unwrap();
     }
     // The flushes then need no further restart point.
     db.make_restart_point().unwrap();
@@ -158,7 +158,7 @@ fn a_flush_in_the_middle_of_an_erasure_writes_no_entry_of_the_record() {
     let people = db.create_collection("people", options).unwrap();
     people.insert(("a", doc! {})).unwrap();
     let seq = people.insert(("ada", doc! {})).unwrap().seq;
-    db.rotate("people").unwrap();
+    db.rotate_memtable("people").unwrap();
     let shard = &db.database().shard;
     let collection = collection(&db, "people");
     let positions = Positions::from_runs([(seq, seq)]);

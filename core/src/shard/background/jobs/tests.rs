@@ -80,7 +80,7 @@ fn a_failed_flush_disables_writes_unless_the_disk_is_full() {
         let db = options.open("/db").unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert(doc! {}).unwrap();
-        db.rotate("events").unwrap();
+        db.rotate_memtable("events").unwrap();
         db.make_restart_point().unwrap();
         disk.fail_at_op(disk.op_count(), fault);
         db.run_background().unwrap_err();

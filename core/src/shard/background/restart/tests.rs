@@ -163,8 +163,8 @@ fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_l
     let collection_of = |name: &str| state.by_name(name).unwrap().collection.clone();
     let last_name = (0..COLLECTIONS).map(name).max_by_key(|name| collection_of(name).id).unwrap();
     let dir = collection_of(&last_name).dir.clone();
-    db.rotate(&last_name).unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable(&last_name).unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
 
     let clock = SimClock::new(0);

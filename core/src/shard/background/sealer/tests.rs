@@ -72,7 +72,7 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let shard = &db.database().shard;
     shard.wait_for_background_work().unwrap();
     records.insert(("a", doc! {})).unwrap();
-    db.rotate("c").unwrap();
+    db.rotate_memtable("c").unwrap();
     let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
     shard.sealer.early_sync_queue.lock().insert(collection.id);
     let sync_guard = shard.sealer.early_sync_lock.lock();

@@ -266,7 +266,7 @@ pub(super) fn query_results(records: &Collection, seed: u64) -> Vec<(String, Res
         .map(|all| all.iter().map(Document::to_json).collect::<Vec<_>>());
     let type_mismatch_counts = || {
         let warnings = crate::QueryWarnings::default();
-        find()?.tallying(&warnings).count()?;
+        find()?.with_warnings(&warnings).count()?;
         Ok(warnings.take().into_iter().map(|entry| (entry.field, entry.count)).collect::<Vec<_>>())
     };
     vec![
@@ -313,7 +313,7 @@ fn compare_with_and_without_columns(
         }
     };
     write(0..900);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert!(seeds.end - seeds.start > 80, "the writes must end before the middle");
     let mut non_empty_count = 0;
     for seed in seeds.clone() {
@@ -337,7 +337,7 @@ fn compare_with_and_without_columns(
             collections[0].create_index("by_stamp", &["stamp"], Default::default()).unwrap();
         }
         if seed % 16 == 15 {
-            db.settle().unwrap();
+            db.wait_until_idle().unwrap();
         }
         for ((query, actual), (_, expected)) in query_results(&collections[0], seed)
             .into_iter()

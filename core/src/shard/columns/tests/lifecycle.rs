@@ -32,7 +32,7 @@ fn create_filled_collection(db: &Db, columns: &str) -> Collection {
     let events =
         db.create_collection("e", CollectionOptions::new().set("columns", columns)).unwrap();
     insert_events(&events, 0..RECORD_COUNT).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events
 }
 
@@ -59,10 +59,10 @@ fn a_field_gets_columns_after_two_long_scans_and_keeps_them_over_restarts() {
         assert!(events.find(doc! { "n": { "$gte": 0 } }).unwrap().first().unwrap().is_some());
     }
     assert!(used_columns_and_read_count(&events, doc! { "kind": 7 }).1 >= RECORD_COUNT as u64);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(column_files(&disk).len(), 0);
     used_columns_and_read_count(&events, doc! { "kind": 7 });
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(
         used_columns_and_read_count(&events, doc! { "kind": 7 }),
         (vec!["kind".to_owned()], 12)
@@ -72,7 +72,7 @@ fn a_field_gets_columns_after_two_long_scans_and_keeps_them_over_restarts() {
 
     let db = open_db(&disk);
     insert_events(&db.collection("e"), RECORD_COUNT..2 * RECORD_COUNT).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
     let reader = test_options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
     assert_eq!(used_columns_and_read_count(&reader.collection("e"), doc! { "kind": 7 }).1, 24);
@@ -84,7 +84,9 @@ fn the_last_stripe_is_made_again_when_queries_have_lost_as_much_time() {
     let events = create_filled_collection(&db, "kind");
     insert_events(&events, RECORD_COUNT..RECORD_COUNT + 10).unwrap();
     let settle_and_count_reads = || {
-        db.settle().map(|()| used_columns_and_read_count(&events, doc! { "kind": -1 }).1).unwrap()
+        db.wait_until_idle()
+            .map(|()| used_columns_and_read_count(&events, doc! { "kind": -1 }).1)
+            .unwrap()
     };
     let scan_count = std::iter::repeat_with(settle_and_count_reads)
         .take(100)
@@ -100,7 +102,7 @@ fn a_field_that_exceeds_the_budget_gets_columns_only_if_it_is_named() {
     let events = create_filled_collection(&db, "");
     let query = || {
         let columns = used_columns_and_read_count(&events, doc! { "text": "", "kind": 7 }).0;
-        db.settle().map(|()| columns).unwrap()
+        db.wait_until_idle().map(|()| columns).unwrap()
     };
     assert_eq!(std::iter::repeat_with(query).nth(5).unwrap(), ["kind"]);
     assert_eq!(column_files(&disk).len(), 3);
@@ -118,7 +120,7 @@ fn an_import_of_most_records_leaves_columns_for_its_fields() {
         let db = open_db(&disk);
         let events = db.create_collection(name, CollectionOptions::new()).unwrap();
         insert_events(&events, 0..existing_count).unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         // Announces an import. The usual fields of a large one get columns without any query.
         events.note_import();
         insert_events(&events, existing_count..RECORD_COUNT).unwrap();
@@ -184,13 +186,13 @@ fn the_name_of_a_queried_field_goes_with_its_last_record() {
         let query = || {
             let columns =
                 used_columns_and_read_count(&events, Document::from_json(&filter).unwrap()).0;
-            db.settle().map(|()| columns).unwrap()
+            db.wait_until_idle().map(|()| columns).unwrap()
         };
         assert_eq!(std::iter::repeat_with(query).nth(2).unwrap(), [path.as_str()]);
         let erase_some = |numbers: Range<i64>| {
             let keys = Vec::from_iter(numbers.map(|n| format!("s{n}")));
             erase(&events, &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
-            db.settle().map(|()| has_secret(&disk)).unwrap()
+            db.wait_until_idle().map(|()| has_secret(&disk)).unwrap()
         };
         // One value is too rare for the sample of an import.
         assert!(erase_some(0..29));
@@ -212,7 +214,7 @@ fn the_name_of_a_field_is_stored_only_with_a_value_or_a_setting() {
         let secret_document =
             |n: i64| Document::from_json(&format!(r#"{{"{SECRET}": {n}}}"#)).unwrap();
         let query = |events: &Collection| used_columns_and_read_count(events, secret_document(7));
-        let settle_and_query = || db.settle().map(|()| query(&events)).unwrap();
+        let settle_and_query = || db.wait_until_idle().map(|()| query(&events)).unwrap();
         let (columns, records_read) = std::iter::repeat_with(settle_and_query).nth(3).unwrap();
         assert!(
             columns == [SECRET] && records_read < STRIPE_ROWS / 4,
@@ -225,7 +227,7 @@ fn the_name_of_a_field_is_stored_only_with_a_value_or_a_setting() {
             events.insert(("first", secret_document(8))).unwrap();
             insert_events(&events, RECORD_COUNT..RECORD_COUNT + STRIPE_ROWS as i64).unwrap();
         }
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         db.close().unwrap();
         let reader = test_options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
         let (columns, records_read) = query(&reader.collection("e"));
@@ -242,7 +244,7 @@ fn columns_return_after_their_folder_was_deleted() {
     files.iter().for_each(|file| disk.unlink(file).unwrap());
     disk.remove_dir(files[0].parent().unwrap()).unwrap();
     used_columns_and_read_count(&events, doc! { "kind": 7 });
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(column_files(&disk).len(), files.len());
 }
 
@@ -252,7 +254,7 @@ fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
     let events = create_filled_collection(&db, "late,$time(at)");
     let time_text = |n: i64| if n == 300 { "noon" } else { "2026-01-31T12:00:00Z" };
     events.insert_many((0..RECORD_COUNT).map(|n| doc! { "late": n, "at": time_text(n) })).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let highest = events.aggregate(&Aggregate::new().max("late")).unwrap();
     assert_eq!(highest[0].get("max.late").unwrap(), Some((RECORD_COUNT - 1).into()));
     // The second query knows the ranges of the files.
@@ -260,7 +262,7 @@ fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
         let warnings = crate::QueryWarnings::default();
         let early = crate::Timestamp::from_micros(0);
         let find = events.find(doc! { "$time(at)": { "$lt": early } }).unwrap();
-        assert_eq!((find.tallying(&warnings).count().unwrap(), warnings.take().len()), (0, 1));
+        assert_eq!((find.with_warnings(&warnings).count().unwrap(), warnings.take().len()), (0, 1));
     }
 }
 
@@ -277,7 +279,7 @@ fn a_file_of_the_first_version_is_used() {
     }
     let db = open_db(&disk);
     let files = column_files(&disk);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(
         used_columns_and_read_count(&db.collection("e"), doc! { "kind": 7 }),
         (vec!["kind".to_owned()], 12)
@@ -302,7 +304,7 @@ fn a_worker_that_runs_before_a_setting_is_published_does_not_miss_it() {
         };
         *shard.committer.before_publish_hook.lock() = Some(Box::new(run_worker));
         events.configure(&[("columns".into(), columns.into())]).unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(column_files(&disk).len(), expected_file_count);
     }
 }
@@ -312,9 +314,9 @@ fn a_named_field_gets_columns_before_the_first_stripe_is_full() {
     let db = open_db(&SimDisk::new());
     let events =
         db.create_collection("e", CollectionOptions::new().set("columns", "kind")).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     insert_events(&events, 0..STRIPE_ROWS as i64 / 8).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(
         used_columns_and_read_count(&events, doc! { "kind": 7 }),
         (vec!["kind".to_owned()], 1)
@@ -351,7 +353,7 @@ fn a_crash_at_any_step_leaves_right_answers_and_no_erased_text() {
             erase(&db.collection("e"), &["k123"])?;
             is_erased = true;
             insert_events(&db.collection("e"), RECORD_COUNT..RECORD_COUNT + STRIPE_ROWS as i64)?;
-            db.settle()
+            db.wait_until_idle()
         };
         let is_done = work().is_ok();
         let image = disk.crash_image(
@@ -366,7 +368,7 @@ fn a_crash_at_any_step_leaves_right_answers_and_no_erased_text() {
         let expected =
             doc! { "count": numbers.len() as i64, "sum": { "n": numbers.iter().sum::<i64>() } };
         assert_eq!(sum_of_n(&events), expected.to_json(), "step {step}");
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(has_secret(&image), numbers.contains(&123), "step {step}");
         assert!(column_files(&image).iter().all(|file| file.extension().unwrap() == "col"));
         assert_eq!(fault_messages(&db), [""; 0], "step {step}");
@@ -400,7 +402,7 @@ fn a_purge_deletes_the_columns() {
     let db = open_db(&disk);
     create_filled_collection(&db, "name");
     db.drop_collection("e", true).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(column_files(&disk).len(), 0);
 }
 
@@ -436,7 +438,7 @@ fn a_damaged_file_is_reported_and_replaced_and_changes_no_answer() {
         );
         let db = open_db(&disk);
         assert_eq!(sum_of_n(&db.collection("e")), expected);
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         let damages = db.database().shard.env.file_pool.damage_registry().list();
         assert!(damages.len() == 1 && damages[0].is_repaired, "{damages:?}");
         assert_eq!(disk.read_file(&file), template.read_file(&file));

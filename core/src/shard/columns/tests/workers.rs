@@ -63,7 +63,7 @@ fn filled_disk(columns: &str) -> SimDisk {
     }
     erase(&records, &["k7", "k1500"]).unwrap();
     // Waits until all records are in blocks and no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
     disk
 }

@@ -58,8 +58,8 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     for key in ["a", "z"] {
         events.insert((key, doc! {})).unwrap();
     }
-    db.rotate("events").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("events").unwrap();
+    db.wait_until_idle().unwrap();
 
     // Every later table overlaps this one. While it is marked as busy, none of them can be merged.
     let shard = &db.database().shard;
@@ -106,7 +106,7 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
         });
         should_stop.store(true, SeqCst);
     });
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let stats = db.stats().unwrap();
     assert!(stats.stalls.count > 0 && stats.level0_tables_max < 6, "{stats:?}");
     assert_eq!(events.count().unwrap(), written_count.load(SeqCst) + 2);
@@ -124,7 +124,7 @@ fn a_writer_that_waits_for_memory_ends_the_blocks_of_other_writes() {
     let create = |name, options| db.create_collection(name, options).unwrap();
     let small = create("small", CollectionOptions::new().block_records(1));
     let large = create("large", CollectionOptions::new().seal_interval_ms(0));
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
 
     // No block is written while this lock is held, so the one of this record waits.
     let sealer_guard = db.database().shard.sealer.lock();
@@ -161,8 +161,8 @@ fn a_batch_with_an_existing_key_is_slowed_once() {
     let db = options.open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(("a", doc! {})).unwrap();
-    db.rotate("events").unwrap();
-    db.settle().unwrap();
+    db.rotate_memtable("events").unwrap();
+    db.wait_until_idle().unwrap();
 
     let slowdowns = || db.stats().unwrap().slowdowns.count;
     let before = slowdowns();

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::collection::CollectionId;
-use crate::proof::split_keyed;
+use crate::proof::split_keyed_body;
 use crate::shard::entry::{BatchBuilder, LogEntry, WriteBatch, decode};
 use crate::shard::epoch::EpochWritePermit;
 
@@ -74,7 +74,7 @@ fn a_body_with_its_key_is_in_one_piece() {
             );
             let leaf = slot.pending_leaf(&payload, 5, None, Hash::default());
             assert_eq!((leaf.key, leaf.actor), (None, Some("ada")));
-            assert_eq!(split_keyed(leaf.body), Some((&key[..], record.body)));
+            assert_eq!(split_keyed_body(leaf.body), Some((&key[..], record.body)));
             assert_eq!(leaf.body.len(), slot.body_len());
         }
         let key_prefix_offset = payload.len() - record.body.len() - key_len - 1;

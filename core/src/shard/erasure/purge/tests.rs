@@ -27,7 +27,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
         let other = create("other");
         dropped.insert(("a", doc! { "n": 1 })).unwrap();
         // Waits until all records are in blocks and no background work is left.
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         let shard = &db.database().shard;
         let dir = shard.snapshot().by_name("dropped").unwrap().collection.dir.clone();
         // A purge cannot pass over a damaged file header.
@@ -45,7 +45,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
             (_, result) => panic!("{result:?}"),
         }
         other.insert(("b", doc! {})).unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
 
         let reopened = open(disk.process_crash_image(), 2);
         assert!(reopened.collection("other").get("b").unwrap().is_some());
@@ -137,7 +137,7 @@ fn populate_collections(db: &Db) {
             kept.insert((format!("k-{round}-{number}"), doc! { "n": number as i64 })).unwrap();
         }
         // Freezes the memtables, so that background work flushes them to tables.
-        db.rotate("erased").unwrap();
+        db.rotate_memtable("erased").unwrap();
         db.run_background().unwrap();
     }
     erased.insert(("newest", sentinel_document(0))).unwrap();

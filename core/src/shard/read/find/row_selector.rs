@@ -216,7 +216,7 @@ impl RowSelector {
         };
         stripe.mark_rows_without_values(value_targets, &mut selection);
         let erasures = &self.view.collection.erasures;
-        let erased = erasures.load().positions.within(span.seqs.start, span.seqs.end);
+        let erased = erasures.load().positions.restricted_to(span.seqs.start, span.seqs.end);
         if !erased.is_empty() && !seeded_bug!("column_counts_erased") {
             selection.matched.retain(|row| !erased.contains(stripe.seq(*row)));
         }

@@ -43,7 +43,7 @@ fn populate_collections(disk: &SimDisk, clock: &SimClock) -> PathBuf {
             let items = (first..first + 100).map(|n| (scattered_key(n), doc! { "n": n as i64 }));
             collection.insert_many(items).unwrap();
             // Freezes the memtables, so that background work flushes them to tables.
-            db.rotate(name).unwrap();
+            db.rotate_memtable(name).unwrap();
             db.run_background().unwrap();
         }
         collection.checkpoint().unwrap();
@@ -65,7 +65,7 @@ fn assert_other_collection_works(db: &Db, clock: &SimClock, round: u64) {
     );
     clock.advance_us(SIGN_INTERVAL_US);
     // Waits until no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     other.prove(&scattered_key(7)).unwrap();
 }
 
@@ -112,7 +112,7 @@ fn a_flipped_bit_in_any_file_of_a_collection_is_reported_and_leaves_the_others_i
         let is_generated_toml = file.ends_with("metadata.toml");
         let is_reported = damages.iter().any(|damage| damage.file == *file);
         assert!(is_reported || is_generated_toml, "{location}: {damages:?}");
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         assert_other_collection_works(&db, &clock, 3);
 
         // The ledger is evidence, so it is not changed while the collection can be used. Everything else is rebuilt.
@@ -156,7 +156,7 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
         records.insert_many(items).unwrap();
     };
     (0..10).for_each(|round| insert(round * 1_000..(round + 1) * 1_000));
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
 
     let db = options.open(folder.path()).unwrap();
@@ -191,7 +191,7 @@ fn damaged_tables_are_rebuilt_while_their_collection_is_written_to() {
         let _ =
             (0..10_000).step_by(97).find(|number| records.get(&scattered_key(*number)).is_err());
     }
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     for number in 0..10_000 {
         assert!(records.get(&scattered_key(number)).unwrap().is_some());
     }
@@ -264,12 +264,12 @@ fn rebuilt_tables_keep_the_entries_of_records_between_the_last_flush_and_a_new_i
     let records = db.collection("damaged");
     records.insert(("new", doc! { "m": 1 })).unwrap();
     records.create_index("by_m", &["m"], IndexOptions::default()).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let shard = &db.database().shard;
     shard
         .repair_queue
         .queue_table_rebuild(&shard.env, &shard.snapshot().by_name("damaged").unwrap().collection);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let explanation = records.find(doc! { "m": 1 }).unwrap().explain().unwrap();
     assert_eq!((explanation.index.as_deref(), explanation.records_found), (Some("by_m"), 1));
     assert!(db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap().is_clean());

@@ -84,7 +84,7 @@ fn alarm_finding(alarm: &Alarm) -> Option<Finding> {
 
 /// The removals that wait for an acknowledgement without an open alarm.
 fn suspicious_removals(state: &MonitorState) -> Option<Finding> {
-    let mut removals = state.watches.values().flat_map(|watch| &watch.waiting);
+    let mut removals = state.watches.values().flat_map(|watch| &watch.deferred_removals);
     let has_alarm = state.alarms.iter().any(|it| it.is_open && it.kind == AlarmKind::Retention);
     (removals.any(|it| it.has_alarm) && !has_alarm).then(|| {
         let detail = "an earlier round has reported a suspicious removal";

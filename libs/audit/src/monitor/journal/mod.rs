@@ -270,7 +270,10 @@ impl Journal {
     pub fn add_followed_logs(&self, keys: &mut VerifierKeys) -> Result<()> {
         for origin in self.followed_logs() {
             let log = LogName::of(origin);
-            if !keys.separates(LogName { number: log.number.saturating_sub(1), ..log }, log) {
+            if !keys.accepts_as_separate_histories(
+                LogName { number: log.number.saturating_sub(1), ..log },
+                log,
+            ) {
                 keys.accept(Acceptance::of(origin))?;
             }
         }

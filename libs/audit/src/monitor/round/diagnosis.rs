@@ -102,7 +102,8 @@ impl RoundWorker<'_> {
             return Ok(error);
         }
         // The next round tries again if the new log cannot be read.
-        self.report_replacement(&server_checkpoint).or_else(|cause| Ok(cause.within("its new log")))
+        self.report_replacement(&server_checkpoint)
+            .or_else(|cause| Ok(cause.with_context("its new log")))
     }
 
     /// Whether `server_checkpoint` does not continue the checkpoint of the same log in the auditor's folder, although it is not
@@ -113,7 +114,7 @@ impl RoundWorker<'_> {
         };
         let keys = folder.trusted_keys()?;
         let trusted_checkpoint =
-            keys.checkpoint_for(&server_checkpoint.origin).map(|it| &it.checkpoint);
+            keys.kept_checkpoint_for(&server_checkpoint.origin).map(|it| &it.checkpoint);
         let Some(trusted_checkpoint) =
             trusted_checkpoint.filter(|it| it.origin == server_checkpoint.origin && it.size > 0)
         else {

@@ -169,7 +169,7 @@ impl RoundWorker<'_> {
         earlier_notes: &[String],
     ) -> Result<Option<CheckpointRelation>> {
         let mut keys = self.task.options.keys.without_requirements().into_owned();
-        earlier_notes.iter().try_for_each(|it| keys.keep(it))?;
+        earlier_notes.iter().try_for_each(|it| keys.keep_checkpoint(it))?;
         let db = self.db.trusting(Arc::new(Trust::new(keys, None)?));
         Ok(SignedLog::from_note(&db, name, note)?.observed.progress)
     }

@@ -129,7 +129,7 @@ fn a_read_of_a_time_during_the_first_copy_has_a_warning() {
         let query_warnings = QueryWarnings::default();
         let find = fixture.db.collection("t").find(doc! {}).unwrap();
         // `tallying` collects the warnings of the query in `query_warnings`.
-        assert_eq!(find.as_of(time_during_copy).tallying(&query_warnings).count().unwrap(), 0);
+        assert_eq!(find.as_of(time_during_copy).with_warnings(&query_warnings).count().unwrap(), 0);
         let warnings = query_warnings.take();
         assert_eq!(Vec::from_iter(warnings.iter().map(|it| &it.code)), ["before_history"]);
         assert_contains_all(&warnings[0].message, &[text]);

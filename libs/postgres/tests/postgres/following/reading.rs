@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 // An answer is a completeness proof. `followed` has what it states about rows captured from PostgreSQL.
 use blockdb::proof::answer::check_answer;
-use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use blockdb::proof::answer::followed::{GAPS_KEY, Gap, source_commit_time};
 use blockdb::proof::{Assessment, VerifierKeys};
 use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
@@ -92,12 +92,13 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     {
         // `tallying` and `aggregate_tallying` collect the warnings of a query in one of these.
         let query_warnings: [QueryWarnings; 4] = Default::default();
-        let find =
-            |index: usize| t.find(doc! {}).unwrap().as_of(time).tallying(&query_warnings[index]);
+        let find = |index: usize| {
+            t.find(doc! {}).unwrap().as_of(time).with_warnings(&query_warnings[index])
+        };
         find(0).all().unwrap();
         find(1).count().unwrap();
         find(2).page(1, None).unwrap();
-        t.aggregate_tallying(&Aggregate::new().as_of(time), &query_warnings[3]).unwrap();
+        t.aggregate_with_warnings(&Aggregate::new().as_of(time), &query_warnings[3]).unwrap();
         for entries in query_warnings.iter().map(QueryWarnings::take) {
             assert_eq!(entries.len(), usize::from(!expected.is_empty()), "{entries:?}");
             entries.iter().for_each(|entry| assert_contains_all(&entry.message, &[expected]));
@@ -269,8 +270,9 @@ fn a_migration_after_a_look_at_the_catalog_does_not_get_an_edit_from_before_it()
     // If the next catalog check is faster than the stream, the order is unknown, and the migration's warning
     // must cover the edit.
     let edit = fixture.db.collection("t").get_revision("1", 2).unwrap().unwrap();
-    let has_migration_warning =
-        fixture.warning_codes("t", committed(&edit.document).unwrap().unwrap()) == ["migration"];
+    let has_migration_warning = fixture
+        .warning_codes("t", source_commit_time(&edit.document).unwrap().unwrap())
+        == ["migration"];
     let edit = super::document_json(&edit);
     assert_eq!(edit["n"], 5);
     assert!(edit["_change"]["migrated"].is_null() || has_migration_warning, "{edit}");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use blockdb::internals::host::simulated::SeededRng;
 // `committed` returns the time at which PostgreSQL committed a captured revision.
-use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
+use blockdb::proof::answer::followed::{GAPS_KEY, Gap, source_commit_time};
 use blockdb::{Code, EraseOptions, ErasedRevisions, Timestamp};
 use blockdb_postgres::client::Connection;
 use blockdb_test_support::postgres::PostgresServer;
@@ -216,7 +216,7 @@ impl RandomizedTest {
             {
                 assert!(stored.insert(n), "{n} is stored twice");
                 if unmatched.remove(&n).is_none() {
-                    unmatched.insert(n, committed(&record.document).unwrap().unwrap());
+                    unmatched.insert(n, source_commit_time(&record.document).unwrap().unwrap());
                 }
             }
         }

@@ -6,7 +6,7 @@ pub mod mongodb;
 
 use std::collections::BTreeMap;
 
-use blockdb::document::mistake::explain;
+use blockdb::document::mistake::explain_json_error;
 use blockdb::{Error, Object, Result, Value as Field};
 use serde::Deserialize;
 use serde_json::Value;
@@ -227,7 +227,10 @@ pub fn unwrap_document(
     text: &[u8],
 ) -> Result<(Option<String>, &RawValue)> {
     let wrapped: WrappedDocument<'_> = serde_json::from_slice(text).map_err(|error| {
-        Error::invalid(format!("expected a document like the first one: {}", explain(text, &error)))
+        Error::invalid(format!(
+            "expected a document like the first one: {}",
+            explain_json_error(text, &error)
+        ))
     })?;
     match wrapped.doc.filter(|doc| doc.get() != "null") {
         Some(document) => Ok((Some(wrapped.id), document)),
@@ -249,7 +252,10 @@ fn is_empty_bundle(fields: &RawFields<'_>) -> bool {
 /// `None` for a bundle without entries.
 pub fn unwrap_fhir_resource(text: &[u8]) -> Result<Option<(Option<String>, &RawValue)>> {
     let fields: RawFields<'_> = serde_json::from_slice(text).map_err(|error| {
-        Error::invalid(format!("expected a document like the first one: {}", explain(text, &error)))
+        Error::invalid(format!(
+            "expected a document like the first one: {}",
+            explain_json_error(text, &error)
+        ))
     })?;
     match fields.get("resource") {
         Some(resource) => Ok(Some((resource_key(resource).flatten(), *resource))),

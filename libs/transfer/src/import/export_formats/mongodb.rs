@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::document::mistake::explain;
+use blockdb::document::mistake::explain_json_error;
 use blockdb::hosting::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::hosting::text::hex;
 use blockdb::{Error, Result, Timestamp};
@@ -35,7 +35,9 @@ pub fn convert(text: &[u8]) -> Result<Option<String>> {
         Ok(text) => text,
         // The conversion to a document reports it.
         Err(_) if std::str::from_utf8(text).is_err() => return Ok(None),
-        Err(error) => return Err(Error::invalid(format!("not JSON: {}", explain(text, &error)))),
+        Err(error) => {
+            return Err(Error::invalid(format!("not JSON: {}", explain_json_error(text, &error))));
+        }
     };
     let mut converter =
         Converter { out: String::with_capacity(text.get().len()), is_changed: false };

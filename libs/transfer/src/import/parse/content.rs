@@ -1,6 +1,6 @@
 //! Converts one text of an input to a document. This changes no state, so workers can do it ahead of the reader.
 
-use blockdb::document::mistake::explain;
+use blockdb::document::mistake::explain_json_error;
 use blockdb::{Document, Error, Result, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -84,7 +84,7 @@ impl InputParser {
 
     fn parse_exported_record(&self, text: &[u8]) -> Result<ParsedContent> {
         let record: RecordLine<'_> = serde_json::from_slice(text).map_err(|error| {
-            let cause = explain(text, &error);
+            let cause = explain_json_error(text, &error);
             Error::invalid(format!("this is not a record as export writes it: {cause}"))
         })?;
         let (document, rounded_count) = self.parse_document(record.document.get().as_bytes())?;

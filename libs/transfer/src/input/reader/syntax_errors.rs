@@ -12,13 +12,13 @@ use crate::input::table::not_utf8_error;
 pub(super) fn describe_syntax_error(text: &[u8], error: &serde_json::Error) -> String {
     let invalid = text.utf8_chunks().next().filter(|chunk| !chunk.invalid().is_empty());
     let Some(valid) = invalid.map(|chunk| chunk.valid().as_bytes()) else {
-        return mistake::explain(text, error);
+        return mistake::explain_json_error(text, error);
     };
     let line = 1 + memchr::memchr_iter(b'\n', valid).count();
     let column = 1 + valid.len() - memchr::memrchr(b'\n', valid).map_or(0, |end| end + 1);
     match (line, column) <= (error.line(), error.column()) {
         true => not_utf8_error().detail().to_owned(),
-        false => mistake::explain(text, error),
+        false => mistake::explain_json_error(text, error),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::limits::DECIMAL_TEXT_BYTES_MAX;
 
 /// Every decimal text and every time as text is at least the first of these texts, and below the second.
 #[doc(hidden)]
-pub const TEXTS: (&str, &str) = ("+", ":");
+pub const NUMBER_AND_TIME_TEXT_BOUNDS: (&str, &str) = ("+", ":");
 
 /// A buffer for the text of a number.
 #[doc(hidden)]
@@ -186,3 +186,7 @@ fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
 // Programs for version 0.1 use this name.
 #[doc(hidden)]
 pub use self::NumberBuffer as Printed;
+
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::NUMBER_AND_TIME_TEXT_BOUNDS as TEXTS;

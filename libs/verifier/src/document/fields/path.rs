@@ -43,15 +43,16 @@ impl FieldPath {
     pub fn parse(text: &str) -> Result<Self> {
         check_limit("the length of a field path in bytes", text.len(), FIELD_PATH_BYTES_MAX)?;
         let readings = [("$number", Coercion::Number), ("$time", Coercion::Time)];
-        let parse_reading =
-            |(name, reading): (&str, Coercion)| Some((argument(name, text)?, Some(reading)));
+        let parse_reading = |(name, reading): (&str, Coercion)| {
+            Some((function_argument(name, text)?, Some(reading)))
+        };
         let (names, reading) = readings.into_iter().find_map(parse_reading).unwrap_or((text, None));
         if names.is_empty() {
             return Err(Error::invalid(format!(
                 "invalid field path {text:?}: use field names separated by dots, or {EMPTY_NAME} for the empty name"
             )));
         }
-        if argument("$each", names).is_some() {
+        if function_argument("$each", names).is_some() {
             return Err(Error::invalid(format!(
                 "invalid field path {text:?}: $each(…) works only around a whole field in `by` of groups"
             )));
@@ -213,7 +214,7 @@ impl FieldPath {
 
 /// The text between the parentheses, if `text` is `function(…)`.
 #[doc(hidden)]
-pub fn argument<'t>(function: &str, text: &'t str) -> Option<&'t str> {
+pub fn function_argument<'t>(function: &str, text: &'t str) -> Option<&'t str> {
     text.strip_prefix(function)?.strip_prefix('(')?.strip_suffix(')')
 }
 
@@ -290,6 +291,10 @@ impl fmt::Display for Target {
         f.write_str(self.as_str())
     }
 }
+
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::function_argument as argument;
 
 #[cfg(test)]
 mod tests {

@@ -40,7 +40,8 @@ impl Coercion {
                 .unwrap_or_default(),
             (Coercion::Number, _) => Value::Null,
             (Coercion::Time, _) => {
-                let nanos = nanos(value).or_else(|| nanos(&Coercion::Number.coerce(value)));
+                let nanos =
+                    to_unix_nanos(value).or_else(|| to_unix_nanos(&Coercion::Number.coerce(value)));
                 nanos.and_then(Timestamp::from_nanos).into()
             }
         }
@@ -49,7 +50,7 @@ impl Coercion {
 
 /// The moment of a timestamp, of a time as text with an offset, or of a number since 1970, in nanoseconds since 1970.
 #[doc(hidden)]
-pub fn nanos(value: &Value) -> Option<i128> {
+pub fn to_unix_nanos(value: &Value) -> Option<i128> {
     let units_per_second = |integer_part: i64| {
         EPOCH_UNITS
             .into_iter()
@@ -71,3 +72,7 @@ pub fn nanos(value: &Value) -> Option<i128> {
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
 pub use self::Coercion as Reading;
+
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::to_unix_nanos as nanos;

@@ -27,7 +27,7 @@ pub struct AuditedCommitment {
 
 impl AuditedCommitment {
     /// Whether this covers the map of an answer.
-    pub fn vouches_for(&self, claim: &CompletenessClaim) -> bool {
+    pub fn covers_map_of(&self, claim: &CompletenessClaim) -> bool {
         let CompletenessClaim { statement: commitment, map: map_index, .. } = *claim;
         AuditedCommitment { map: None, ..*self } == commitment
             && self.map.is_none_or(|it| it == map_index)

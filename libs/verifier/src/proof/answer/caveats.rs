@@ -61,12 +61,12 @@ impl CompletenessClaim {
         if self.facts.coverage.as_ref().is_some_and(|it| it.is_lagging_at(commitment_time)) {
             let text =
                 CoverageWarning::Behind(self.facts.followed_until).message_for("the collection");
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         } else if let Some(time) = self.facts.followed_until {
             let text = format!(
                 "the collection follows PostgreSQL, and has its commits up to {time}; later ones may not be stored yet"
             );
-            assessment.add_caveat("coverage", CheckStatus::Open, text);
+            assessment.add_note("coverage", CheckStatus::Open, text);
         }
     }
 
@@ -80,20 +80,20 @@ impl CompletenessClaim {
                 "the field {field:?} has marked soft-deleted records of this collection earlier, and the result counts such records; \
                  to leave them out, request a proof whose filter has {{{field:?}: null}}"
             );
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         self.assess_coverage(assessment);
         for (field, other_type) in &self.other_types {
             let text = format!(
                 "the field {field:?} also has values of the type {other_type}, which this filter cannot match; ask for them too"
             );
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         // The map of the keys has only texts, so only an index can have values of other types.
         if !self.definition.is_key_map() {
             let text = "a value of another type than in the filter does not match, and the operator could hide that there are any; a schema \
                         excludes them";
-            assessment.add_caveat("types", CheckStatus::Open, text);
+            assessment.add_note("types", CheckStatus::Open, text);
         }
         if let Some(sum_field) = self
             .definition
@@ -103,14 +103,14 @@ impl CompletenessClaim {
             let text = format!(
                 "{sum_field} counts a value that it cannot read, such as \"1,000.00\", as 0; ask for the records to see such values"
             );
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         let expired_count = self.facts.expired.map_or(0, |(records, newest_commit_time)| {
  let text = format!(
                 "{records} records of the collection have expired, all committed up to {newest_commit_time}; indexes and personal keys leave \
                  them out"
             );
-            assessment.add_caveat("erasures", CheckStatus::Open, text);
+            assessment.add_note("erasures", CheckStatus::Open, text);
             records
         });
         if self.erased > expired_count {
@@ -120,7 +120,7 @@ impl CompletenessClaim {
             let text = format!(
                 "the collection has {records}{other_qualifier} erased {noun}; indexes and personal keys leave {pronoun} out"
             );
-            assessment.add_caveat("erasures", CheckStatus::Open, text);
+            assessment.add_note("erasures", CheckStatus::Open, text);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::page::{SignedTree, check_runs, encode_map_value};
 use super::{
     AnswerDecoder, AnswerHeader, AuditedCommitment, Auditor, Bound, CommittedMap, Entry,
     FoundRecord, LogFacts, MapCommitment, MapDefinition, Page, ProvenQuery, ResultForm, Totals,
-    after, is_answer, key_bound, results,
+    bound_after_prefix, is_answer, key_bound, select_result_entries,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result};
@@ -421,7 +421,7 @@ impl Checker {
         let definition = &self.map.definition;
         let (entries, totals) = check_runs(page, &self.map, question.form)?;
         let next_page_start = self.check_page_bounds(page, &entries)?;
-        let result_entries = results(question, definition, &entries)?;
+        let result_entries = select_result_entries(question, definition, &entries)?;
         let records =
             self.signed_tree.verify_records(page, &result_entries, definition, self.collection)?;
         if let Some(ExpectedEntry { bound, .. }) = &self.expected_entry {
@@ -463,7 +463,7 @@ impl Checker {
         // No other key begins with the value of a whole key.
         let is_whole_key = to.bytes.last() == key_bound("").bytes.last();
         if is_whole_key && *as_of_seq == Some(to.seq - 1) {
-            Ok(after(&to.bytes))
+            Ok(bound_after_prefix(&to.bytes))
         } else {
             Err(integrity_error("it ends between the revisions of a key"))
         }

@@ -5,7 +5,7 @@ use minicbor::Encoder;
 
 use super::Amount;
 use crate::document::fields::decimal::Decimal;
-use crate::document::fields::reading::nanos;
+use crate::document::fields::reading::to_unix_nanos;
 use crate::document::fields::{FieldPath, PathValues, Target, order};
 use crate::document::{DocumentRef, Value};
 use crate::error::{Error, Result, check_limit};
@@ -142,7 +142,7 @@ impl ValueKinds {
     pub fn add(field_kinds: &mut [ValueKinds], mut encoded_values: &[u8]) {
         for ValueKinds(kinds) in field_kinds {
             let Some(value) = order::decode(&mut encoded_values, false) else { return };
-            let bit_if_time = |bit: u8| if nanos(&value).is_some() { bit } else { 0 };
+            let bit_if_time = |bit: u8| if to_unix_nanos(&value).is_some() { bit } else { 0 };
             *kinds |= match &value {
                 Value::String(text) if Decimal::parse(text).is_some() => {
                     Self::TEXT | Self::DECIMAL_TEXT

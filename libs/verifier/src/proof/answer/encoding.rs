@@ -339,7 +339,7 @@ fn write_entry(entry: &DisclosedEntry, out: &mut CborEncoder) -> EncodeResult {
         RunningTotals::Absent => out.bytes(&[])?.ok(),
         RunningTotals::Hidden(hash) => out.bytes(hash)?.ok(),
         RunningTotals::Open(mask, totals) => {
-            out.bytes(&super::hashes::totals(mask, totals)[1..])?.ok()
+            out.bytes(&super::hashes::masked_totals_message(mask, totals)[1..])?.ok()
         }
     }
 }

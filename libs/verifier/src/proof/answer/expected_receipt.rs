@@ -35,10 +35,10 @@ impl ReceiptOutcome {
                     "the record of your receipt is not in the result: a later revision with seq {seq} has replaced it, and only \
                      the history of its key shows both"
                 );
-                return assessment.add_notice("receipt", CheckStatus::Open, text);
+                return assessment.add_warning("receipt", CheckStatus::Open, text);
             }
         };
-        assessment.add_required("receipt", CheckStatus::Proven, text);
+        assessment.add_requirement("receipt", CheckStatus::Proven, text);
     }
 }
 
@@ -133,7 +133,8 @@ impl ExpectedReceipt<'_> {
              collection was dropped and created again",
             self.receipt.leaf.seq
         );
-        if self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
+        if self.keys.accepts_as_separate_histories(LogName::of(receipt_log), LogName::of(proof_log))
+        {
             Error::new(Code::Unverified, detail)
         } else {
             Error::because(Reason::OtherHistory, detail)

@@ -33,11 +33,11 @@ pub const JOURNAL_POSITION_KEY: &str = "position";
 /// The key of the journal's record that describes the followed tables.
 pub const JOURNAL_SOURCE_KEY: &str = "source";
 /// The `ended_field` by which such a collection is known.
-pub const ENDED: &str = "_change.ended";
+pub const SOFT_DELETE_FIELD: &str = "_change.ended";
 /// The field with the time of PostgreSQL's commit.
-pub const TIME: &str = "_change.time";
+pub const COMMIT_TIME_FIELD: &str = "_change.time";
 /// The field with all gaps so far.
-pub const GAPS: &str = "_change.gaps";
+pub const GAPS_FIELD: &str = "_change.gaps";
 /// The key of the record with this field. A row has this prefix only before a hash.
 pub const GAPS_KEY: &str = "sha256:gaps";
 
@@ -52,8 +52,8 @@ pub fn coverage_key(collection_id: &str) -> String {
 }
 
 /// When PostgreSQL committed a revision. `None` if no follower has written it.
-pub fn committed(revision: &Document) -> Result<Option<Timestamp>> {
-    Ok(revision.get(TIME)?.and_then(|time| time.as_timestamp()))
+pub fn source_commit_time(revision: &Document) -> Result<Option<Timestamp>> {
+    Ok(revision.get(COMMIT_TIME_FIELD)?.and_then(|time| time.as_timestamp()))
 }
 
 /// A period whose changes can be missing.
@@ -77,7 +77,7 @@ impl Gap {
 
     /// The gaps in the record with [`GAPS_KEY`].
     pub fn list_from_record(record: &Document) -> Result<Vec<Gap>> {
-        Ok(Gap::list_from_value(record.get(GAPS)?.as_ref()))
+        Ok(Gap::list_from_value(record.get(GAPS_FIELD)?.as_ref()))
     }
 
     /// The gaps as the value of a field.
@@ -102,8 +102,8 @@ impl Gap {
     pub fn assess(&self, assessment: &mut Assessment, is_relevant: bool) {
         let text = format!("the collection has {self}");
         match is_relevant {
-            true => assessment.add_notice("completeness", CheckStatus::Open, text),
-            false => assessment.add_caveat("coverage", CheckStatus::Open, text),
+            true => assessment.add_warning("completeness", CheckStatus::Open, text),
+            false => assessment.add_note("coverage", CheckStatus::Open, text),
         }
     }
 }
@@ -116,3 +116,10 @@ impl std::fmt::Display for Gap {
         f.write_str(" can be missing")
     }
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{
+    COMMIT_TIME_FIELD as TIME, GAPS_FIELD as GAPS, SOFT_DELETE_FIELD as ENDED,
+    source_commit_time as committed,
+};

@@ -41,7 +41,7 @@ fn prefixed_message<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
 }
 
 /// The first half of a hash.
-pub fn secret_of(hash: &Hash) -> Secret {
+pub fn truncate_to_secret(hash: &Hash) -> Secret {
     hash.as_chunks().0[0]
 }
 
@@ -60,36 +60,38 @@ pub fn hash(message: &[u8]) -> Hash {
 
 /// The key of a map. No answer contains it, or the salt of the log's first leaf.
 pub fn map_key(genesis_salt: &[u8; 16], definition: &MapDefinition) -> Secret {
-    secret_of(&hash(&[b"blockdb/map-key/v1\n", &genesis_salt[..], &definition.encode()].concat()))
+    truncate_to_secret(&hash(
+        &[b"blockdb/map-key/v1\n", &genesis_salt[..], &definition.encode()].concat(),
+    ))
 }
 
 /// The message whose hash begins with the blind of an entry.
-pub fn blind(key: &Secret, salt: &[u8; 16], seq: u64, superseded_by: u64) -> [u8; 49] {
+pub fn blinding_message(key: &Secret, salt: &[u8; 16], seq: u64, superseded_by: u64) -> [u8; 49] {
     prefixed_message(BLIND_PREFIX, &[key, salt, &seq.to_be_bytes(), &superseded_by.to_be_bytes()])
 }
 
 /// The message of the chain's hash after the last byte of the value.
-pub fn chain_end(blind: &Secret, seq: u64, superseded_by: u64) -> [u8; 33] {
+pub fn chain_end_message(blind: &Secret, seq: u64, superseded_by: u64) -> [u8; 33] {
     prefixed_message(CHAIN_END_PREFIX, &[blind, &seq.to_be_bytes(), &superseded_by.to_be_bytes()])
 }
 
 /// The message of the chain's hash at `byte`, if `rest` is the one after it.
-pub fn chain_link(byte: u8, rest: &Hash) -> [u8; 34] {
+pub fn chain_link_message(byte: u8, rest: &Hash) -> [u8; 34] {
     prefixed_message(CHAIN_LINK_PREFIX, &[&[byte], rest])
 }
 
 /// The chain's hash before `bytes`, if `rest` is the one after them.
 pub fn chain(bytes: &[u8], rest: Hash) -> Hash {
-    bytes.iter().rev().fold(rest, |rest, byte| hash(&chain_link(*byte, &rest)))
+    bytes.iter().rev().fold(rest, |rest, byte| hash(&chain_link_message(*byte, &rest)))
 }
 
 /// The message whose hash hides the running totals of an entry. The secret `mask` is its salt.
-pub fn totals(mask: &Secret, totals: &Totals) -> [u8; 57] {
+pub fn masked_totals_message(mask: &Secret, totals: &Totals) -> [u8; 57] {
     prefixed_message(TOTALS_PREFIX, &[mask, &totals.count.to_be_bytes(), &totals.sum.to_bytes()])
 }
 
 /// The message of an entry's hash in an index map.
-pub fn counted(chain: &Hash, totals: &Hash) -> [u8; 65] {
+pub fn index_entry_message(chain: &Hash, totals: &Hash) -> [u8; 65] {
     prefixed_message(INDEX_ENTRY_PREFIX, &[chain, totals])
 }
 
@@ -130,3 +132,11 @@ pub fn map_root(runs: impl IntoIterator<Item = (u64, u64, Hash)>) -> Hash {
     }
     hasher.finalize().into()
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{
+    blinding_message as blind, chain_end_message as chain_end, chain_link_message as chain_link,
+    index_entry_message as counted, masked_totals_message as totals,
+    truncate_to_secret as secret_of,
+};

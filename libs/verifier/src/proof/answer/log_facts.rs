@@ -16,7 +16,7 @@ use super::page::SignedTree;
 use super::{DisclosedLeaf, ProvenQuery};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::assessment::removals::expiry_days;
+use crate::proof::assessment::removals::days_in_expiry_reason;
 use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, integrity_error};
 
 /// The field that marks the leaf, and the name in its line.
@@ -102,7 +102,7 @@ impl LogFacts {
 
     /// Whether an erasure whose leaf has this `actor` counts as expiry.
     pub fn is_expiry(erasure: &Erasure, actor: Option<&str>) -> bool {
-        actor.is_none() && expiry_days(&erasure.reason).is_some()
+        actor.is_none() && days_in_expiry_reason(&erasure.reason).is_some()
     }
 
     /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.

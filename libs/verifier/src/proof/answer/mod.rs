@@ -55,8 +55,8 @@ pub(crate) use erasure_proof::verify_erasure_line;
 pub use expected_receipt::ReceiptOutcome;
 pub use log_facts::LogFacts;
 pub use map_commitment::{CommittedMap, MapCommitment, RUNS_MAX};
-pub use page::{Entry, FoundRecord, results};
-pub use query::{Bound, ProvenQuery, ResultForm, after, key_bound};
+pub use page::{Entry, FoundRecord, select_result_entries};
+pub use query::{Bound, ProvenQuery, ResultForm, bound_after_prefix, key_bound};
 
 // Programs for earlier versions use these names.
 #[doc(hidden)]
@@ -66,4 +66,5 @@ pub use self::{
     DisclosedLeaf as ShownLeaf, DisclosedRun as ShownRun, EntryContent as Content,
     MapCommitment as Statement, MapDefinition as Definition, ProvenQuery as Question,
     ReceiptOutcome as Fate, ResultForm as Form, RunningTotals as Running, ValueKinds as Kinds,
+    bound_after_prefix as after, select_result_entries as results,
 };

@@ -50,7 +50,7 @@ pub struct FoundRecord {
 }
 
 /// The entries among the sorted `entries` whose records answer a query.
-pub fn results<'a>(
+pub fn select_result_entries<'a>(
     query: &ProvenQuery,
     definition: &MapDefinition,
     entries: &[Entry<'a>],
@@ -161,7 +161,10 @@ fn run_root(run: &DisclosedRun, form: ResultForm, is_key_map: bool) -> Result<Ha
             EntryContent::Whole { value, seq, by: superseded_by, blind: blinding }
                 if !value.is_empty() =>
             {
-                hashes::chain(value, hash(&hashes::chain_end(blinding, *seq, *superseded_by)))
+                hashes::chain(
+                    value,
+                    hash(&hashes::chain_end_message(blinding, *seq, *superseded_by)),
+                )
             }
             EntryContent::Cut { bytes: prefix, rest: rest_hash } if !prefix.is_empty() => {
                 hashes::chain(prefix, *rest_hash)
@@ -176,10 +179,13 @@ fn run_root(run: &DisclosedRun, form: ResultForm, is_key_map: bool) -> Result<Ha
             match (&entry.running, is_key_map, discloses_totals) {
                 (RunningTotals::Absent, true, _) => value_chain_hash,
                 (RunningTotals::Hidden(totals), false, false) => {
-                    hash(&hashes::counted(&value_chain_hash, totals))
+                    hash(&hashes::index_entry_message(&value_chain_hash, totals))
                 }
                 (RunningTotals::Open(mask, totals), false, true) => {
-                    hash(&hashes::counted(&value_chain_hash, &hash(&hashes::totals(mask, totals))))
+                    hash(&hashes::index_entry_message(
+                        &value_chain_hash,
+                        &hash(&hashes::masked_totals_message(mask, totals)),
+                    ))
                 }
                 _ => return Err(integrity_error("an entry has totals of the wrong form")),
             },

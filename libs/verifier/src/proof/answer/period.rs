@@ -65,7 +65,7 @@ pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
 
 /// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
 pub fn source_time_range(filter: &Document) -> Option<RangeInclusive<i64>> {
-    [followed::TIME, "$time(_change.time)"]
+    [followed::COMMIT_TIME_FIELD, "$time(_change.time)"]
         .into_iter()
         .find_map(|field| time_range(filter, field, |_| None))
 }
@@ -182,7 +182,8 @@ pub fn check_period(
         VerifiedCheckpoint::verify(&header.checkpoint, keys).map_err(checkpoint_error)?;
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(checkpoint_error)?;
-    let period = Period::of(&header, checkpoint).map_err(|error| part_error("period", error))?;
+    let period =
+        Period::verify(&header, checkpoint).map_err(|error| part_error("period", error))?;
     period.check_matches_query(options)?;
     options
         .expect
@@ -201,7 +202,7 @@ pub fn check_period(
 
 impl Period {
     /// Checks the leaves of `header` against `checkpoint`, which the caller has verified.
-    pub fn of(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
+    pub fn verify(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
         let question = &header.question;
         let mut accumulator = PeriodAccumulator::new(question)?;
         let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
@@ -246,7 +247,8 @@ impl Period {
         let ProvenQuery { filter, as_of_seq, .. } = &self.question;
         let has_expectation = options.filter.is_some() || options.as_of_seq.is_some();
         let source_time_range = |it| {
-            time_range(it, followed::TIME, parse_time_or_day).filter(|_| self.uses_source_times())
+            time_range(it, followed::COMMIT_TIME_FIELD, parse_time_or_day)
+                .filter(|_| self.uses_source_times())
         };
         let expected_times = options
             .filter
@@ -372,16 +374,16 @@ impl Period {
             if !self.erased.0.is_empty() {
                 text += ", except the erased ones";
             }
-            assessment.add_required("completeness", CheckStatus::Proven, text);
+            assessment.add_requirement("completeness", CheckStatus::Proven, text);
         }
         if self.is_unfinished() || self.time_us < *self.times().start() {
-            assessment.add_notice("completeness", CheckStatus::Open, self.early_end_warning());
+            assessment.add_warning("completeness", CheckStatus::Open, self.early_end_warning());
         } else if !self.is_closed && self.question.as_of_seq.is_some() {
             let text =
                 format!("the file shows the earlier state of {time}, and ignores later records");
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         } else if !self.is_closed {
-            assessment.add_caveat(
+            assessment.add_note(
                 "coverage",
                 CheckStatus::Open,
                 format!("the file ends at {time}, and says nothing about later records"),
@@ -397,11 +399,11 @@ impl Period {
             None => self.gaps.iter().for_each(|gap| gap.assess(assessment, true)),
         }
         if source_coverage.is_none() && self.coverage.is_some() {
-            assessment.add_notice("completeness", CheckStatus::Open, STORED_LATER_WARNING);
+            assessment.add_warning("completeness", CheckStatus::Open, STORED_LATER_WARNING);
         }
         // Add the records that were skipped or erased.
         if self.replaced > 0 {
-            assessment.add_notice("completeness", CheckStatus::Open, self.skipped_warning());
+            assessment.add_warning("completeness", CheckStatus::Open, self.skipped_warning());
         }
         for removal in &self.erased.0 {
             let caveat = match removal.kind {
@@ -410,7 +412,7 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.add_notice(
+            assessment.add_warning(
                 "erasures",
                 CheckStatus::Open,
                 format!("the period lacks the content of {removal}{caveat}"),
@@ -423,7 +425,7 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.add_caveat(
+            assessment.add_note(
                 "erasures",
                 CheckStatus::Proven,
                 format!("from before the period, {removal}{caveat}"),
@@ -434,7 +436,7 @@ impl Period {
                 "the file does not describe {} made in the period",
                 count_with_noun(self.unopened_erasures, "erasure")
             );
-            assessment.add_caveat("erasures", CheckStatus::Open, text);
+            assessment.add_note("erasures", CheckStatus::Open, text);
         }
     }
 
@@ -442,11 +444,11 @@ impl Period {
     pub fn add_unmet_requirements(&self, assessment: &mut Assessment, options: AnswerOptions<'_>) {
         let ends_early = self.is_unfinished() || self.time_us < *self.times().start();
         if options.filter.is_some() && options.as_of_seq.is_none() && ends_early {
-            assessment.demand("completeness", self.early_end_warning());
+            assessment.add_unmet_requirement("completeness", self.early_end_warning());
         }
         if let Some(coverage) = self.coverage.as_ref().filter(|_| options.filter.is_some()) {
             if !self.uses_source_times() {
-                assessment.demand("completeness", STORED_LATER_WARNING.to_owned());
+                assessment.add_unmet_requirement("completeness", STORED_LATER_WARNING.to_owned());
             } else if let Some(early @ CoverageWarning::Early(_)) = coverage
                 .warnings_between(
                     self.start_time(),
@@ -454,11 +456,12 @@ impl Period {
                 )
                 .first()
             {
-                assessment.demand("completeness", early.message_for("the collection"));
+                assessment
+                    .add_unmet_requirement("completeness", early.message_for("the collection"));
             }
         }
         if options.form == Some(ResultForm::History) && self.replaced > 0 {
-            assessment.demand("completeness", self.skipped_warning());
+            assessment.add_unmet_requirement("completeness", self.skipped_warning());
         }
     }
 

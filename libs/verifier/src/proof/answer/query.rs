@@ -90,7 +90,7 @@ pub fn key_bound(key: &str) -> Bound {
 }
 
 /// The bound after all values that begin with `bytes`.
-pub fn after(bytes: &[u8]) -> Bound {
+pub fn bound_after_prefix(bytes: &[u8]) -> Bound {
     let Some(index) = bytes.iter().rposition(|byte| *byte < 0xff) else {
         return Bound::before(vec![0xff]);
     };
@@ -157,7 +157,7 @@ impl ProvenQuery {
                 }
             }
         }
-        let high = after(&prefix);
+        let high = bound_after_prefix(&prefix);
         Ok(Bound::before(if prefix.is_empty() { vec![0x01] } else { prefix })..high)
     }
 }
@@ -236,7 +236,7 @@ impl MapField<'_> {
                 .as_str()
                 .ok_or_else(|| self.unprovable_error("$prefix takes a text"))?;
             let low = [prefix, &order::encode_prefix(start)].concat();
-            return Ok(Bound::before(low.clone())..after(&low));
+            return Ok(Bound::before(low.clone())..bound_after_prefix(&low));
         }
         let unsupported_error = || {
             self.unprovable_error(
@@ -267,14 +267,14 @@ impl MapField<'_> {
                 return Err(self.unprovable_error("the two ends of its range have different types"));
             }
             if bound_slot
-                .replace(if is_after { after(&bytes) } else { Bound::before(bytes) })
+                .replace(if is_after { bound_after_prefix(&bytes) } else { Bound::before(bytes) })
                 .is_some()
             {
                 return Err(unsupported_error());
             }
         }
         let type_prefix = type_prefix.ok_or_else(unsupported_error)?;
-        let high = high.unwrap_or_else(|| after(&type_prefix));
+        let high = high.unwrap_or_else(|| bound_after_prefix(&type_prefix));
         let low = low.unwrap_or(Bound::before(type_prefix));
         if low < high { Ok(low..high) } else { Err(self.unprovable_error("its range is empty")) }
     }

@@ -11,7 +11,7 @@
 
 use super::query::equality_operand;
 use super::{MapDefinition, ProvenQuery, ValueKinds};
-use crate::document::fields::path::argument;
+use crate::document::fields::path::function_argument;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 
@@ -133,7 +133,7 @@ impl ProvenQuery {
         let mut filter = self.filter.to_object();
         let mut has_range = false;
         for (index, field) in definition.fields().enumerate() {
-            let asked_field = match argument("$time", field) {
+            let asked_field = match function_argument("$time", field) {
                 Some(plain_field) if !filter.contains(field) => plain_field,
                 _ => field,
             };
@@ -157,7 +157,7 @@ impl ProvenQuery {
     pub fn check_time_operands(&self) -> Result<()> {
         let filter = self.filter.to_object();
         let unreadable = filter.iter().find(|(field, condition)| {
-            argument("$time", field).is_some()
+            function_argument("$time", field).is_some()
                 && equality_operand(condition) != Some(&Value::Null)
                 && TimeRange::read(condition).is_none()
         });

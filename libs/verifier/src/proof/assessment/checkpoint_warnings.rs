@@ -9,22 +9,22 @@ impl Assessment {
     /// its line `until`. A witness excludes this, and so does a kept checkpoint that covers these leaves. The caller
     /// reports an invalid note.
     pub fn warn_if_signers_revoked(&mut self, keys: &VerifierKeys, note: &str) {
-        if keys.iter().all(|key| key.until().is_none()) {
+        if keys.iter().all(|key| key.trusted_until_size().is_none()) {
             return;
         }
         let Ok(verified) = VerifiedCheckpoint::verify(note, keys) else { return };
         let Checkpoint { origin, size, .. } = verified.checkpoint();
-        let has_current_key_signed = keys
-            .logs(origin)
-            .iter()
-            .any(|key| key.until().is_none() && verified.log_key_ids().contains(&key.id()));
-        let is_pinned = keys.checkpoint_for(origin).is_some_and(|it| it.checkpoint.size >= *size);
+        let has_current_key_signed = keys.log_keys_for(origin).iter().any(|key| {
+            key.trusted_until_size().is_none() && verified.log_key_ids().contains(&key.id())
+        });
+        let is_pinned =
+            keys.kept_checkpoint_for(origin).is_some_and(|it| it.checkpoint.size >= *size);
         if !has_current_key_signed && !is_pinned && verified.witnesses().is_empty() {
             let text = format!(
                 "only a revoked key has signed {origin}, so a thief of this key can have written it; the current key \
                  signs this log after its next write"
             );
-            self.add_notice("revocation", CheckStatus::Open, text);
+            self.add_warning("revocation", CheckStatus::Open, text);
         }
     }
 
@@ -37,16 +37,18 @@ impl Assessment {
         let earlier_log_text = match Replacement::from_note(note, &checkpoint) {
             Ok(Some(replacement @ Replacement::Created { .. })) => replacement.to_string(),
             // Only the checkpoints in receipts and answers state how a log began.
-            Ok(Some(Replacement::Unknown)) if keys.checkpoint_for(&checkpoint.origin).is_none() => {
+            Ok(Some(Replacement::Unknown))
+                if keys.kept_checkpoint_for(&checkpoint.origin).is_none() =>
+            {
                 format!("one of {:?}, after a drop or a restore", log.collection())
             }
             _ => return,
         };
-        if !keys.separates(LogName { number: 1, ..log }, log) {
+        if !keys.accepts_as_separate_histories(LogName { number: 1, ..log }, log) {
             let text = format!(
                 "further records can be in an earlier log, because this one replaces {earlier_log_text}"
             );
-            self.add_notice("completeness", CheckStatus::Open, text);
+            self.add_warning("completeness", CheckStatus::Open, text);
         }
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Code, Error, Reason, Result};
 
 pub use display::{Line, Rank, count_with_noun};
-pub use reader::{PresentedCheckpoint, Reader, relation, require_collection};
+pub use reader::{PresentedCheckpoint, Reader, describe_relation, require_collection};
 pub use verified_history::{HistoryMatch, VerifiedHistory};
 
 /// How far a signed time may be ahead of the reader's clock.
@@ -93,25 +93,25 @@ impl From<Written> for Assessment {
 
 impl Assessment {
     /// Adds something that the reader has asked for.
-    pub fn add_required(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+    pub fn add_requirement(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
         self.add(topic, standing, text.into()).is_required = true;
     }
 
     /// Adds something that the reader has not asked for, but must know. Unless it is proven, it is a warning.
-    pub fn add_notice(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+    pub fn add_warning(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
         self.add(topic, standing, text.into()).is_warning = standing != CheckStatus::Proven;
     }
 
     /// Adds a limit that every check of this kind has, such as that no receipt shows a later revision. It is not a warning.
-    pub fn add_caveat(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
+    pub fn add_note(&mut self, topic: &str, standing: CheckStatus, text: impl Into<String>) {
         self.add(topic, standing, text.into());
     }
 
     /// Adds something that the reader has asked for and that is not proven. It replaces a warning with the same text.
     // The requirement is added with the status `Open`, so the verdict cannot be a success.
-    pub fn demand(&mut self, topic: &str, text: String) {
+    pub fn add_unmet_requirement(&mut self, topic: &str, text: String) {
         self.requirements.retain(|it| it.text != text);
-        self.add_required(topic, CheckStatus::Open, text);
+        self.add_requirement(topic, CheckStatus::Open, text);
     }
 
     /// The verdict about a file for another query, collection or key than the reader's. `None` for all other errors.
@@ -122,7 +122,7 @@ impl Assessment {
                 "{}; this is not a sign of forgery, so ask for the right file",
                 error.detail().trim_start_matches("leaf: ")
             );
-            assessment.add_required("query", CheckStatus::Open, text);
+            assessment.add_requirement("query", CheckStatus::Open, text);
             assessment
         })
     }
@@ -222,6 +222,10 @@ impl CheckStatus {
 #[doc(hidden)]
 pub use self::{CheckStatus as Standing, PresentedCheckpoint as Shown};
 
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::describe_relation as relation;
+
 #[cfg(test)]
 mod tests {
     use super::CheckStatus::{Claimed, Failed, Open, Proven};
@@ -232,10 +236,10 @@ mod tests {
         assert_eq!(Assessment::default().standing(), Open);
         for standing in [Proven, Claimed, Open, Failed] {
             let mut required = Assessment::default();
-            required.add_required("signature", Proven, "signed");
+            required.add_requirement("signature", Proven, "signed");
             let mut optional = required.clone();
-            required.add_required("witnesses", standing, "asked for");
-            optional.add_notice("witnesses", standing, "not asked for");
+            required.add_requirement("witnesses", standing, "asked for");
+            optional.add_warning("witnesses", standing, "not asked for");
 
             assert_eq!(required.standing(), standing);
             assert_eq!(optional.is_proven(), standing != Failed);

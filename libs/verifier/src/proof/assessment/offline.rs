@@ -30,7 +30,7 @@ impl<'a> CheckOptions<'a> {
 impl Reader<'_> {
     /// Checks a receipt. Errors are those of [`check()`] for an invalid one. Only the assessment says whether it is
     /// proven.
-    pub fn receipt(
+    pub fn check_receipt(
         &self,
         bytes: &[u8],
         options: CheckOptions<'_>,
@@ -53,12 +53,12 @@ impl Reader<'_> {
         match verify_erasure_line(&note, checkpoint, verdict.leaf.seq)? {
             Some(erasure_description) => {
                 let time = Timestamp::from_micros(verdict.leaf.time_us);
-                assessment.add_required(
+                assessment.add_requirement(
                     "records",
                     CheckStatus::Proven,
                     format!("the record was stored at {time}"),
                 );
-                assessment.add_caveat("erasures", CheckStatus::Proven, erasure_description);
+                assessment.add_note("erasures", CheckStatus::Proven, erasure_description);
             }
             None => assessment.add_proven_records(std::slice::from_ref(&verdict)),
         }
@@ -67,8 +67,8 @@ impl Reader<'_> {
         Ok((Verdict { since, ..verdict }, assessment))
     }
 
-    /// Checks an answer, as [`Reader::receipt`] does.
-    pub fn answer(
+    /// Checks an answer, as [`Reader::check_receipt`] does.
+    pub fn check_answer(
         &self,
         bytes: &[u8],
         options: AnswerOptions<'_>,
@@ -116,13 +116,13 @@ impl Reader<'_> {
             let text = format!(
                 "the file shows an earlier state, that of {end_text}, so it lacks matching records that were stored between then and {time}"
             );
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         let until_us = claim.complete_until_us().filter(|_| claim.earlier_position().is_none());
         if self.assess_time(assessment, until_us) {
             let text =
                 format!("the operator has signed that the result is complete up to {end_text}");
-            assessment.add_required("completeness", CheckStatus::Proven, text);
+            assessment.add_requirement("completeness", CheckStatus::Proven, text);
         }
         // Compare this end with the reader's checkpoint.
         if let Some(note) =
@@ -146,10 +146,10 @@ impl Reader<'_> {
                     let text = format!(
                         "the result is of {time}, and your checkpoint is newer, so later records can be missing"
                     );
-                    assessment.add_notice("time", CheckStatus::Open, text);
+                    assessment.add_warning("time", CheckStatus::Open, text);
                 }
                 (Err(stale_error), Some(_)) => {
-                    assessment.add_required("time", CheckStatus::Open, stale_error.detail())
+                    assessment.add_requirement("time", CheckStatus::Open, stale_error.detail())
                 }
             }
         }
@@ -158,11 +158,11 @@ impl Reader<'_> {
         match &verdict.auditor {
             Some(name) => {
                 let text = format!("{name} has audited the index behind this result");
-                assessment.add_required("audit", CheckStatus::Proven, text);
+                assessment.add_requirement("audit", CheckStatus::Proven, text);
             }
             None => {
                 let text = "completeness is the operator's signed word until `verify --expect` or `monitor --copy` audits it";
-                assessment.add_caveat("audit", CheckStatus::Claimed, text);
+                assessment.add_note("audit", CheckStatus::Claimed, text);
             }
         }
         if let Some(replacement) = &verdict.replaces {
@@ -172,10 +172,10 @@ impl Reader<'_> {
                 // The warning takes the place of the note about the restore.
                 assessment.requirements.retain(|it| it.text != cause);
                 let text = format!("{cause}, so matching records can be lost");
-                assessment.add_notice("completeness", CheckStatus::Open, text);
-            } else if !self.keys.separates(LogName { number: 1, ..log }, log) {
+                assessment.add_warning("completeness", CheckStatus::Open, text);
+            } else if !self.keys.accepts_as_separate_histories(LogName { number: 1, ..log }, log) {
                 let text = format!("further records can be in an earlier log, because {cause}");
-                assessment.add_notice("completeness", CheckStatus::Open, text);
+                assessment.add_warning("completeness", CheckStatus::Open, text);
             }
         }
         claim.assess(assessment);
@@ -186,10 +186,10 @@ impl Reader<'_> {
         let expired_count = claim.facts.expired.map_or(0, |(records, _)| records);
         if verdict.records.iter().any(|it| it.content.is_err()) {
             let text = "the result lacks the content of matching records, because they were erased";
-            assessment.add_notice("erasures", CheckStatus::Open, text);
+            assessment.add_warning("erasures", CheckStatus::Open, text);
         } else if claim.erased > expired_count && !shows_erased {
             let text = "an erased record can have matched, and is then missing in this result";
-            assessment.add_notice("erasures", CheckStatus::Open, text);
+            assessment.add_warning("erasures", CheckStatus::Open, text);
         }
         verdict.expected.iter().for_each(|outcome| outcome.assess(assessment));
         Ok(())
@@ -217,10 +217,10 @@ impl Reader<'_> {
             let text = format!(
                 "the collection was restored or recovered at {time}, so records of the period can be lost"
             );
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         }
         let held_size =
-            self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
+            self.keys.kept_checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
         // A period is closed if the log continues after it, so that no record can be added to it.
         let is_open_ended = !period.is_closed && period.question.as_of_seq.is_none();
         if is_open_ended
@@ -228,7 +228,8 @@ impl Reader<'_> {
             && held_size.is_some_and(|held_size| period.seqs.end < held_size)
         {
             let text = "your checkpoint is newer than the end of the file, so later records can be missing; ask for a new file, or for a period with an end";
-            let add = if is_requested { Assessment::add_required } else { Assessment::add_notice };
+            let add =
+                if is_requested { Assessment::add_requirement } else { Assessment::add_warning };
             add(assessment, "time", CheckStatus::Open, text);
         }
     }
@@ -245,7 +246,7 @@ impl Reader<'_> {
                 time(until_us),
                 time(now_us)
             );
-            assessment.add_required("completeness", CheckStatus::Open, text);
+            assessment.add_requirement("completeness", CheckStatus::Open, text);
             return false;
         }
         if let Some(required_us) = self.complete_until_us.filter(|it| Some(*it) > until_us) {
@@ -253,7 +254,7 @@ impl Reader<'_> {
             let text = format!(
                 "you need a result that is complete up to {required_time}; request a new one"
             );
-            assessment.add_required("time", CheckStatus::Open, text);
+            assessment.add_requirement("time", CheckStatus::Open, text);
         }
         true
     }
@@ -276,7 +277,7 @@ impl Assessment {
                 let text = format!(
                     "{cause}, so records of the period before {log_start_time} can be lost"
                 );
-                return self.add_notice("completeness", CheckStatus::Open, text);
+                return self.add_warning("completeness", CheckStatus::Open, text);
             }
             Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. }
                 if LogName::of(earlier).number == 1 =>
@@ -292,7 +293,7 @@ impl Assessment {
         let text = format!(
             "records of the period can be in an earlier log, because this one began at {log_start_time}, and {caveat}"
         );
-        self.add_required("completeness", CheckStatus::Open, text);
+        self.add_requirement("completeness", CheckStatus::Open, text);
     }
 
     /// Adds the records that receipts have proven.
@@ -306,7 +307,7 @@ impl Assessment {
                 "the content is erased or withheld for seq {}, and the file does not show which",
                 missing_bodies.join(", ")
             );
-            self.add_notice("documents", CheckStatus::Open, text);
+            self.add_warning("documents", CheckStatus::Open, text);
         }
     }
 
@@ -317,18 +318,18 @@ impl Assessment {
             1 => "the record is genuine and unchanged".to_owned(),
             _ => format!("all {count} records are genuine and unchanged"),
         };
-        self.add_required("records", CheckStatus::Proven, text);
+        self.add_requirement("records", CheckStatus::Proven, text);
     }
 
     /// Adds that receipts alone do not prove completeness.
     pub fn incomplete(&mut self) {
         let text = "other records may match, and later revisions may exist";
-        self.add_caveat("completeness", CheckStatus::Open, text);
+        self.add_note("completeness", CheckStatus::Open, text);
     }
 
     /// Adds the caveat that the times in a log come from the operator's clock.
     pub fn add_clock_caveat(&mut self) {
-        self.add_caveat(
+        self.add_note(
             "clock",
             CheckStatus::Claimed,
             "all times come from the clock of the database",
@@ -338,7 +339,7 @@ impl Assessment {
     /// Adds the time stamp of an `authority`, which the caller has verified.
     pub fn add_time_stamp(&mut self, time: Timestamp, authority: &str) {
         let text = format!("each record existed before {time}, confirmed by {authority}");
-        self.add_required("time", CheckStatus::Proven, text);
+        self.add_requirement("time", CheckStatus::Proven, text);
     }
 
     /// Compares the commit times of records with their verified time stamps, and warns of the first pair that does not
@@ -353,7 +354,7 @@ impl Assessment {
             let text = format!(
                 "a record is dated {commit_time}, but its time stamp is of {authority_time}, {text}"
             );
-            return self.add_notice("time", CheckStatus::Open, text);
+            return self.add_warning("time", CheckStatus::Open, text);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{Assessment, CheckStatus, HistoryMatch, VerifiedHistory};
 use crate::error::{Reason, Result};
 use crate::proof::check::{check_origin, check_since, part_error};
-use crate::proof::history::{needs_proof, succession};
+use crate::proof::history::{needs_proof, order_by_log_generation};
 use crate::proof::{
     CheckOptions, Checkpoint, CheckpointRelation, ConsistencyProof, Cosigner, KeyKind, LogName,
     Replacement, VerifiedCheckpoint, VerifierKeys, integrity_error,
@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
         let mut assessment = Assessment::default();
         let text =
             format!("the collection {:?} is signed with the key that you trust", log.collection());
-        assessment.add_required("signature", CheckStatus::Proven, text);
+        assessment.add_requirement("signature", CheckStatus::Proven, text);
         let is_other_database = |name: &str| {
             name.contains('/') && !origin.starts_with(name) && !name.starts_with(log.database())
         };
@@ -96,17 +96,17 @@ impl<'a> Reader<'a> {
                 "you trust the keys of several databases, and this file is of {}",
                 log.database().trim_end_matches('/')
             );
-            assessment.add_notice("database", CheckStatus::Open, text);
+            assessment.add_warning("database", CheckStatus::Open, text);
         }
         if let Some(replacement) = presented.replaces {
-            assessment.add_caveat(
+            assessment.add_note(
                 "restores",
                 CheckStatus::Open,
                 replacement.description_for_reader(),
             );
         }
         if self.keys.successor(log).is_some() {
-            assessment.add_notice("restores", CheckStatus::Open, BEFORE_ACCEPTED_LOSS_WARNING);
+            assessment.add_warning("restores", CheckStatus::Open, BEFORE_ACCEPTED_LOSS_WARNING);
         }
         assessment.assess_witnesses(self.keys, options.witnesses_min, cosigner_count);
         self.append_witness_names(&mut assessment, presented.witnesses, cosigner_count);
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
             self.assess_history(&mut assessment, presented, options.since, detects_forks)?;
         if let Some(memory) = self.memory {
             for text in memory.warnings(origin)? {
-                assessment.add_notice("alarms", CheckStatus::Open, text);
+                assessment.add_warning("alarms", CheckStatus::Open, text);
             }
         }
         let is_continued =
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
                 "expected the log {expected}, which {origin} has replaced; give a checkpoint of the earlier log, or require only \
                  the collection"
             );
-            assessment.add_required("history", CheckStatus::Open, text);
+            assessment.add_requirement("history", CheckStatus::Open, text);
         }
         Ok((assessment, comparison.map(|(_, checkpoint_relation)| checkpoint_relation)))
     }
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
         detects_forks: bool,
     ) -> Result<Option<(Checkpoint, CheckpointRelation)>> {
         let origin = &presented.checkpoint.origin;
-        let newest = self.keys.checkpoint_for(origin);
+        let newest = self.keys.kept_checkpoint_for(origin);
         // Compare with each checkpoint in the reader's file.
         let mut is_connected = false;
         let mut is_contained = self.keys.lists_as_earlier_state(presented.checkpoint);
@@ -189,10 +189,10 @@ impl<'a> Reader<'a> {
             match memory.recall(presented.checkpoint, !is_connected && !is_contained)? {
                 HistoryMatch::Same => is_contained = true,
                 HistoryMatch::Continues if since.is_none() => {
-                    assessment.add_required(
+                    assessment.add_requirement(
                         "history",
                         CheckStatus::Proven,
-                        relation(CheckpointRelation::Ahead, "your"),
+                        describe_relation(CheckpointRelation::Ahead, "your"),
                     );
                     return Ok(None);
                 }
@@ -206,14 +206,14 @@ impl<'a> Reader<'a> {
                 HistoryMatch::Unknown(text) => advice = Some(text),
                 HistoryMatch::First => {
                     let text = "this is your first file of this collection, so only later ones can be compared with it";
-                    assessment.add_caveat("coverage", CheckStatus::Open, text);
+                    assessment.add_note("coverage", CheckStatus::Open, text);
                 }
             }
         }
         // A file that only continues an earlier checkpoint can have left the history before the newest one, so it does
         // not count.
         if is_contained && !is_connected && since.is_none() {
-            assessment.add_required(
+            assessment.add_requirement(
                 "history",
                 CheckStatus::Proven,
                 "the file is a part of the history that you have verified",
@@ -223,10 +223,10 @@ impl<'a> Reader<'a> {
         let Some(note) = self.trusted_checkpoint_note(origin, since) else {
             if let Some(advice) = advice.filter(|_| !detects_forks) {
                 let text = format!("you have never verified this collection: {advice}");
-                assessment.add_required("history", CheckStatus::Open, text);
+                assessment.add_requirement("history", CheckStatus::Open, text);
             } else if self.memory.is_none() && presented.witnesses.is_empty() && !self.has_state {
                 let text = "nothing is remembered of this collection, so a file from an older or a rewritten copy would pass too (`blockdb auditor init` begins to remember)";
-                assessment.add_caveat("history", CheckStatus::Open, text);
+                assessment.add_note("history", CheckStatus::Open, text);
             }
             return Ok(None);
         };
@@ -234,10 +234,10 @@ impl<'a> Reader<'a> {
         let (verified, checkpoint_relation) = self.compare_with_trusted(note, presented)?;
         let held = verified.checkpoint();
         if let Some(checkpoint_relation) = checkpoint_relation {
-            assessment.add_required(
+            assessment.add_requirement(
                 "history",
                 CheckStatus::Proven,
-                relation(checkpoint_relation, "your"),
+                describe_relation(checkpoint_relation, "your"),
             );
             return Ok(Some((held.clone(), checkpoint_relation)));
         }
@@ -249,10 +249,10 @@ impl<'a> Reader<'a> {
             (None, Some(Cosigner { name, .. })) => {
                 let text =
                     format!("the witness {name} has signed both this log and your checkpoint");
-                assessment.add_required("history", CheckStatus::Proven, text);
+                assessment.add_requirement("history", CheckStatus::Proven, text);
             }
             (None, None) if detects_forks => {
-                assessment.add_notice("history", CheckStatus::Open, text)
+                assessment.add_warning("history", CheckStatus::Open, text)
             }
             _ => {
                 let default_advice = match since {
@@ -262,7 +262,7 @@ impl<'a> Reader<'a> {
                 };
                 let advice = advice.as_deref().unwrap_or(default_advice);
                 let text = format!("{text}; {advice}");
-                assessment.add_required("history", CheckStatus::Open, text);
+                assessment.add_requirement("history", CheckStatus::Open, text);
             }
         }
         Ok(None)
@@ -274,7 +274,7 @@ impl<'a> Reader<'a> {
         origin: &str,
         since: Option<&'n str>,
     ) -> Option<&'n str> {
-        since.or_else(|| self.keys.checkpoint_for(origin).map(|pinned| &pinned.note[..]))
+        since.or_else(|| self.keys.kept_checkpoint_for(origin).map(|pinned| &pinned.note[..]))
     }
 
     /// Verifies the reader's checkpoint `note`, and relates `presented` to it. There is no relation if only the
@@ -291,12 +291,15 @@ impl<'a> Reader<'a> {
         let proof = presented.proof.filter(|proof| proof.held_size == held.size);
         let held_log = LogName::of(&held.origin);
         let log = LogName::of(&checkpoint.origin);
-        let lacks_held_checkpoint = succession(held, checkpoint)
+        let lacks_held_checkpoint = order_by_log_generation(held, checkpoint)
             .is_some_and(|(earlier, _)| earlier == held)
             && replaces.is_some_and(|replacement| !replacement.may_contain(held.size));
         let is_undecided =
             held_log.name == log.name && needs_proof(held, checkpoint) && !lacks_held_checkpoint;
-        if proof.is_none() && is_undecided && !self.keys.separates(held_log, log) {
+        if proof.is_none()
+            && is_undecided
+            && !self.keys.accepts_as_separate_histories(held_log, log)
+        {
             return Ok((verified, None));
         }
         let options = CheckOptions { since: Some(note), ..CheckOptions::default() };
@@ -313,7 +316,7 @@ pub fn require_collection(expected: Option<&str>, found: &str) -> Result<()> {
 }
 
 /// The sentence about a compared checkpoint. `whose` is `your` or `the stored`.
-pub fn relation(checkpoint_relation: CheckpointRelation, whose: &str) -> String {
+pub fn describe_relation(checkpoint_relation: CheckpointRelation, whose: &str) -> String {
     match checkpoint_relation {
         CheckpointRelation::Ahead => format!("the log only grew since {whose} checkpoint"),
         CheckpointRelation::Behind => {
@@ -345,13 +348,13 @@ impl Assessment {
                 "{cosigner_count} of the configured witnesses cosigned it, but {required_count} {verb} required; witnesses sign new records \
                  within seconds, so ask again; if their signatures stay missing, they are not asked or they refuse this history"
             );
-            self.add_required("witnesses", CheckStatus::Open, text);
+            self.add_requirement("witnesses", CheckStatus::Open, text);
         } else if required_count > 0 {
-            self.add_required("witnesses", CheckStatus::Proven, count_text);
+            self.add_requirement("witnesses", CheckStatus::Proven, count_text);
         } else if configured_count == 0 {
-            self.add_caveat("witnesses", CheckStatus::Open, "no witness confirms the history");
+            self.add_note("witnesses", CheckStatus::Open, "no witness confirms the history");
         } else if cosigner_count == configured_count {
-            self.add_notice("witnesses", CheckStatus::Proven, count_text);
+            self.add_warning("witnesses", CheckStatus::Proven, count_text);
         } else {
             let subject = match (configured_count, keys.witnesses().next()) {
                 (1, Some(key)) => format!("the witness {} has", key.name()),
@@ -361,7 +364,7 @@ impl Assessment {
                 ),
             };
             let text = format!("{subject} not signed, so this can be a second history");
-            self.add_notice("witnesses", CheckStatus::Open, text);
+            self.add_warning("witnesses", CheckStatus::Open, text);
         }
     }
 }

@@ -64,7 +64,8 @@ impl Removals {
         retain_max_days: Option<u64>,
         record_time_us_at: impl FnOnce(u64) -> Option<i64>,
     ) {
-        let days = expiry_days(&erasure.reason).filter(|days| actor.is_none() && *days > 0);
+        let days =
+            days_in_expiry_reason(&erasure.reason).filter(|days| actor.is_none() && *days > 0);
         let is_expiry =
             days.filter(|days| retain_max_days.is_none_or(|it| it == *days)).is_some_and(|days| {
                 let youngest_us = erasure.positions.last().and_then(record_time_us_at);
@@ -142,9 +143,9 @@ pub fn max_days_of(kind: LeafKind, body: &Bytes) -> Option<u64> {
 }
 
 /// The reason to store for an erasure on request, without outer spaces. It gets a mark if it would look like an [`expiry_reason`].
-pub fn requested_reason(reason: &str) -> String {
+pub fn requested_erasure_reason(reason: &str) -> String {
     let reason = reason.trim();
-    let suffix = if expiry_days(reason).is_some() { " (on request)" } else { "" };
+    let suffix = if days_in_expiry_reason(reason).is_some() { " (on request)" } else { "" };
     format!("{reason}{suffix}")
 }
 
@@ -154,7 +155,7 @@ pub fn expiry_reason(days: u64) -> String {
 }
 
 /// The age that an [`expiry_reason`] states. `None` for other reasons.
-pub fn expiry_days(reason: &str) -> Option<u64> {
+pub fn days_in_expiry_reason(reason: &str) -> Option<u64> {
     reason.strip_prefix("older than ")?.strip_suffix(" days")?.parse().ok()
 }
 
@@ -181,6 +182,12 @@ impl fmt::Display for Removal {
         self.reason.iter().try_for_each(|reason| write!(f, ", reason {reason:?}"))
     }
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{
+    days_in_expiry_reason as expiry_days, requested_erasure_reason as requested_reason,
+};
 
 #[cfg(test)]
 mod tests {

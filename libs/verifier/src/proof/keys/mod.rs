@@ -243,7 +243,7 @@ impl VerifierKey {
     }
 
     /// The largest checkpoint size for which the key is trusted; `None` if it was not revoked.
-    pub fn until(&self) -> Option<u64> {
+    pub fn trusted_until_size(&self) -> Option<u64> {
         self.revoked_after_size
     }
 

@@ -165,7 +165,7 @@ impl VerifierKeys {
     }
 
     /// Whether the owner of these keys has accepted that two logs of one name are different histories.
-    pub fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
+    pub fn accepts_as_separate_histories(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
         self.acceptances.iter().any(|acceptance| acceptance.separates_histories(one, other))
     }
 
@@ -220,7 +220,8 @@ impl VerifierKeys {
     pub fn checkpoints_of(&self, origin: &str) -> Vec<&KeptCheckpoint> {
         let log = LogName::of(origin);
         let is_same_history = |other: LogName<'_>| {
-            other == log || other.name == log.name && !self.separates(other, log)
+            other == log
+                || other.name == log.name && !self.accepts_as_separate_histories(other, log)
         };
         self.checkpoints
             .iter()
@@ -229,7 +230,7 @@ impl VerifierKeys {
     }
 
     /// The newest of these checkpoints. A file of the log `origin` needs a consistency proof from it.
-    pub fn checkpoint_for(&self, origin: &str) -> Option<&KeptCheckpoint> {
+    pub fn kept_checkpoint_for(&self, origin: &str) -> Option<&KeptCheckpoint> {
         let candidates = self.checkpoints_of(origin).into_iter();
         candidates.max_by_key(|it| (LogName::of(&it.checkpoint.origin).number, it.checkpoint.size))
     }
@@ -238,13 +239,13 @@ impl VerifierKeys {
     pub fn lists_as_earlier_state(&self, presented: &Checkpoint) -> bool {
         let Checkpoint { origin, size, root, .. } = presented;
         let number = |origin: &str| LogName::of(origin).number;
-        self.checkpoint_for(origin)
+        self.kept_checkpoint_for(origin)
             .is_some_and(|it| number(origin) <= number(&it.checkpoint.origin))
             && self.seen_states.contains(&LogStateHash::of(origin, *size, root))
     }
 
     /// Adds a signed checkpoint. Fails unless one of these keys has signed it.
-    pub fn keep(&mut self, note: &str) -> Result<()> {
+    pub fn keep_checkpoint(&mut self, note: &str) -> Result<()> {
         let checkpoint = VerifiedCheckpoint::verify(note, self)?.checkpoint().clone();
         self.checkpoints.push(KeptCheckpoint { checkpoint, note: note.to_owned() });
         Ok(())
@@ -281,7 +282,7 @@ impl VerifierKeys {
     /// Names and types of keys that were skipped because this version does not support their
     /// signature type. Later witnesses may use other types. A note is valid without their signatures
     /// (C2SP signed-note).
-    pub fn skipped(&self) -> &[String] {
+    pub fn unsupported_keys(&self) -> &[String] {
         &self.skipped_keys
     }
 
@@ -308,7 +309,7 @@ impl VerifierKeys {
 
     /// The keys that may sign checkpoints of `origin`, with the origin as their name. If a key is
     /// on several lines, the line with the longest name determines up to which size it is trusted.
-    pub fn logs(&self, origin: &str) -> Vec<VerifierKey> {
+    pub fn log_keys_for(&self, origin: &str) -> Vec<VerifierKey> {
         self.most_specific_keys(KeyKind::Log, origin)
             .into_iter()
             .filter_map(|key| key.for_origin(origin).ok())
@@ -318,7 +319,7 @@ impl VerifierKeys {
     /// The keys that may sign COSE receipts of `origin`. A key is returned once for each of its
     /// lines, with the name in that line, because a receipt contains the id of one of them. As for
     /// logs, the longest name determines up to which size a key is trusted.
-    pub fn cose(&self, origin: &str) -> Vec<VerifierKey> {
+    pub fn cose_keys_for(&self, origin: &str) -> Vec<VerifierKey> {
         let most_specific = self.most_specific_keys(KeyKind::Cose, origin);
         let revoked_after_size = |key: &VerifierKey| {
             most_specific

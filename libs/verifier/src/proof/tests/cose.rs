@@ -141,7 +141,7 @@ fn a_genuine_receipt_rewritten_to_another_size_and_index_is_refused() {
     let rewritten = CoseReceipt::decode(&rewritten.encode()).unwrap();
     let keys = shop_verifier_keys();
     // The COSE receipt alone cannot detect this, because the signature covers only the root.
-    rewritten.verify_entry(&log.leaves[2], &keys.cose(ORDERS_ORIGIN)).unwrap();
+    rewritten.verify_entry(&log.leaves[2], &keys.cose_keys_for(ORDERS_ORIGIN)).unwrap();
     // The leaf contains its index, so the change is detected.
     genuine.verify_leaf(&log.leaves[2], ORDERS_ORIGIN, &keys).unwrap();
     assert!(is_integrity_violation(rewritten.verify_leaf(&log.leaves[2], ORDERS_ORIGIN, &keys)));
@@ -190,7 +190,7 @@ fn a_consistency_receipt_connects_two_checkpoints() {
     }
     assert!(is_integrity_violation(receipt.verify_leaf(&log.leaves[7], ORDERS_ORIGIN, &keys)));
     assert!(is_integrity_violation(
-        receipt.verify_entry(&log.leaves[7], &keys.cose(ORDERS_ORIGIN))
+        receipt.verify_entry(&log.leaves[7], &keys.cose_keys_for(ORDERS_ORIGIN))
     ));
     let inclusion = log.cose_receipt(7, 20);
     assert!(is_integrity_violation(inclusion.verify_consistency(

@@ -112,8 +112,11 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
     assert_eq!(VerifierKey::parse(&text).unwrap(), key);
     let key_file =
         VerifierKeys::parse(&format!("{}\n{text} until 40\n", fixture::LOG_VERIFIER_KEY)).unwrap();
-    assert!(key_file.skipped().is_empty());
-    assert_eq!(key_file.witnesses().map(VerifierKey::until).collect::<Vec<_>>(), [Some(40)]);
+    assert!(key_file.unsupported_keys().is_empty());
+    assert_eq!(
+        key_file.witnesses().map(VerifierKey::trusted_until_size).collect::<Vec<_>>(),
+        [Some(40)]
+    );
     assert!(VerifierKey::parse(&text.replace("dcccf9ec", "dcccf9ed")).is_err());
     assert!(VerifierKey::parse(&text.replace("w1+", "w2+")).is_err());
     assert!(VerifierKey::parse(&text[..text.len() - 4]).is_err());

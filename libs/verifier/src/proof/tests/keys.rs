@@ -143,11 +143,12 @@ fn a_file_holds_newer_and_older_keys_comments_and_revocations() {
     let text =
         format!("# keys of d\n\n  {new}  \r\n{old} until 40\n{}\n", fixture::WITNESS_VERIFIER_KEY);
     let keys = VerifierKeys::parse(&text).unwrap();
-    let revocation_sizes: Vec<Option<u64>> = keys.iter().map(VerifierKey::until).collect();
+    let revocation_sizes: Vec<Option<u64>> =
+        keys.iter().map(VerifierKey::trusted_until_size).collect();
     assert_eq!(revocation_sizes, [None, Some(40), None]);
-    assert_eq!(keys.logs("d/c").len(), 2);
-    assert_eq!(keys.logs("e/c").len(), 0);
-    assert_eq!((keys.cose("d/c").len(), keys.witnesses().count()), (0, 1));
+    assert_eq!(keys.log_keys_for("d/c").len(), 2);
+    assert_eq!(keys.log_keys_for("e/c").len(), 0);
+    assert_eq!((keys.cose_keys_for("d/c").len(), keys.witnesses().count()), (0, 1));
 }
 
 #[test]
@@ -159,7 +160,7 @@ fn a_file_can_hold_a_revoked_key_of_thousands_of_logs() {
     };
     let keys = VerifierKeys::parse(&(1..3000).map(line).collect::<String>()).unwrap();
     assert_eq!(keys.iter().count(), 2999);
-    assert_eq!(keys.logs("d/2999")[0].until(), Some(2999));
+    assert_eq!(keys.log_keys_for("d/2999")[0].trusted_until_size(), Some(2999));
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn keys_of_unknown_types_are_skipped_and_named() {
         format!("{}\na+b47e2f55+BQAA\nb/c+00000000+/gAA until 5\n", fixture::LOG_VERIFIER_KEY);
     let keys = VerifierKeys::parse(&text).unwrap();
     assert_eq!(keys.iter().count(), 1);
-    assert_eq!(keys.skipped(), ["a (type 0x05)", "b/c (type 0xfe)"]);
+    assert_eq!(keys.unsupported_keys(), ["a (type 0x05)", "b/c (type 0xfe)"]);
 }
 
 #[test]
@@ -184,8 +185,9 @@ fn of_lines_with_one_key_the_longest_name_decides_and_then_the_least_trust() {
     ] {
         keys.push(key).unwrap();
     }
-    let revocation_sizes =
-        |origin: &str| keys.logs(origin).iter().map(VerifierKey::until).collect::<Vec<_>>();
+    let revocation_sizes = |origin: &str| {
+        keys.log_keys_for(origin).iter().map(VerifierKey::trusted_until_size).collect::<Vec<_>>()
+    };
     assert_eq!(revocation_sizes("d/c"), [Some(20)]);
     assert_eq!(revocation_sizes("d/e"), [None]);
     assert_eq!(revocation_sizes("d/f"), [Some(10)]);

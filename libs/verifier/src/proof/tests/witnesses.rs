@@ -7,7 +7,7 @@ use super::{
 };
 use crate::proof::keys::sign_as_log;
 use crate::proof::text_encoding::to_base64;
-use crate::proof::witness::{cosignature_in, size_in};
+use crate::proof::witness::{parse_cosignature_reply, parse_size_reply};
 use crate::proof::*;
 
 /// The example in the section "add-checkpoint" of C2SP tlog-witness v1.0.0.
@@ -35,11 +35,11 @@ fn add_checkpoint_request(log: &TestLog, old_size: u64, size: u64) -> AddCheckpo
 
 /// The response of a witness that knows the database and has cosigned `last_cosigned`: the status, and the size in the body.
 fn submit(request: &AddCheckpoint, last_cosigned: Option<&Checkpoint>) -> (u16, Option<u64>) {
-    let log_keys_for = |origin: &str| shop_verifier_keys().logs(origin);
+    let log_keys_for = |origin: &str| shop_verifier_keys().log_keys_for(origin);
     let parse_result = Submission::read(&request.to_string(), log_keys_for);
     match parse_result.and_then(|submission| submission.check(last_cosigned)) {
         Ok(()) => (200, None),
-        Err(refusal) => (refusal.status(), size_in(&refusal.to_string()).ok()),
+        Err(refusal) => (refusal.status(), parse_size_reply(&refusal.to_string()).ok()),
     }
 }
 
@@ -167,16 +167,19 @@ fn a_witness_signs_with_both_of_its_keys() {
     let lines = witness.cosign(&checkpoint.to_string(), 1_767_225_600).unwrap();
     let response_body = lines.clone().map(|line| format!("{line}\n")).concat();
     for (key, line) in keys.iter().zip(&lines) {
-        assert_eq!(cosignature_in(&response_body, &checkpoint.to_string(), key).unwrap(), *line);
+        assert_eq!(
+            parse_cosignature_reply(&response_body, &checkpoint.to_string(), key).unwrap(),
+            *line
+        );
         let other = TestLog::new(9).checkpoint(8).to_string();
-        assert!(is_integrity_violation(cosignature_in(&response_body, &other, key)));
+        assert!(is_integrity_violation(parse_cosignature_reply(&response_body, &other, key)));
     }
     let untrusted = WitnessKey::from_seed("witness.example/w1", &test_key_seed(0x21)).unwrap();
-    assert!(is_integrity_violation(cosignature_in(
+    assert!(is_integrity_violation(parse_cosignature_reply(
         &response_body,
         &checkpoint.to_string(),
         &untrusted.verifiers()[0]
     )));
-    assert!(is_integrity_violation(cosignature_in("", &checkpoint.to_string(), &keys[0])));
+    assert!(is_integrity_violation(parse_cosignature_reply("", &checkpoint.to_string(), &keys[0])));
     assert!(witness.cosign(&checkpoint.to_string(), 0).is_err(), "a time is needed");
 }

@@ -97,7 +97,7 @@ impl LineReader {
             self.append(&part);
             if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
                 // `again` clones the error.
-                self.fatal_error = Some(fault.again());
+                self.fatal_error = Some(fault.duplicate());
                 self.has_ended = true;
                 return Some(NextLine::Line(self.finish_line()));
             }
@@ -116,7 +116,7 @@ impl LineReader {
                     let error = Error::invalid(
                         "the array has no end, or a quote or bracket in it is not closed",
                     );
-                    self.fatal_error = Some(error.again());
+                    self.fatal_error = Some(error.duplicate());
                     return Some(NextLine::Line(Err(error)));
                 }
                 Ok(Some(None)) => {
@@ -126,7 +126,7 @@ impl LineReader {
                 Ok(None) => {
                     self.has_ended = true;
                     let error = Error::because(Reason::BodyIncomplete, "the body ended early");
-                    self.fatal_error = Some(error.again());
+                    self.fatal_error = Some(error.duplicate());
                     return Some(NextLine::Line(Err(error)));
                 }
             }

@@ -20,7 +20,7 @@ fn one_round_serves_the_waiting_inserts_of_all_collections() {
     }
     db.database().shard.seal_all().unwrap();
     // `settle` waits until no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
 
     let _entered = node.runtime.enter();
     let exclusive_committer = CommitTurn::new(db.database());

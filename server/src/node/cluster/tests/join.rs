@@ -88,7 +88,7 @@ fn a_node_without_a_certificate_joins_only_with_the_token_of_an_administrator() 
     }
     assert_eq!(cluster.status().nodes.len(), 1);
     // An operator sees an id of the cluster, but not the one that admits nodes.
-    assert_ne!(cluster.status().cluster[..], cluster.identity().group_id);
+    assert_ne!(cluster.status().cluster[..], cluster.identity().cluster_id);
     node.join(&dir, &credentials(&admin)).unwrap();
 
     // The first call of a user to another node is a login, also if that node answers it itself.

@@ -202,6 +202,6 @@ impl Caller<'_> {
             (first..first + BULK_BATCH_ITEMS).map(item).chain([BulkInput::Pause])
         });
         let collection = self.db.collection(self.collection);
-        collection.insert_incoming(batches, InsertMany::default(), &mut |_, _| {})
+        collection.insert_bulk_input(batches, InsertMany::default(), &mut |_, _| {})
     }
 }

@@ -88,7 +88,7 @@ fn measure_blockdb(
         (0..record_count).map(|number| Event::new(number, record_count).into_document()),
     )?;
     // `settle` waits until no background work is left, such as sealing blocks or building columns.
-    db.settle()?;
+    db.wait_until_idle()?;
     let (count, collection_bytes) =
         (record_count as f64, total_file_bytes(&folder.join("collections"), None)?);
     println!("| cost | bytes per record | microseconds per record |\n|---|---:|---:|");
@@ -105,7 +105,7 @@ fn measure_blockdb(
         }
         let (first_ms, _) = measure_cpu_ms(|| query.execute(&events))?;
         query.execute(&events)?;
-        column_build_ms += measure_cpu_ms(|| Ok(db.settle()?))?.0;
+        column_build_ms += measure_cpu_ms(|| Ok(db.wait_until_idle()?))?.0;
         let (ms, documents) = fastest_of_rounds(|| query.execute(&events))?;
         let rows =
             documents.iter().map(|document| query.format_row(document)).collect::<Result<_>>()?;
@@ -137,7 +137,7 @@ fn make_indexes(db: &Db, events: &Collection, indexes: IndexSet) -> Result<&'sta
         events.create_index(&name, &[field], Default::default())?;
     }
     // Merging their tables would count as the time of a question.
-    db.settle()?;
+    db.wait_until_idle()?;
     Ok(title)
 }
 

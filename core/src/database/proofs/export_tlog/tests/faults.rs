@@ -136,7 +136,7 @@ fn a_flipped_byte_of_the_ledger_is_reported_and_not_exported() {
         log.export(300, &export_disk).unwrap();
         let error = export_from(&ledger, &note, 1_000, &root, &export_disk).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{} {offset}: {error}", path.display());
-        let (file, error_offset) = error.place().unwrap();
+        let (file, error_offset) = error.file_and_offset().unwrap();
         assert_eq!(file, path, "{error}");
         if path.starts_with("/col/tiles") {
             assert_eq!(error_offset, Some(offset - offset % 32), "{error}");

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use blockdb::proof::answer::followed::{
-    ColumnAuthor, TIME, changed_columns, column_author, revision_author, with_all_columns,
+    COMMIT_TIME_FIELD, ColumnAuthor, changed_columns, column_author, revision_author,
+    with_all_columns,
 };
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Collection, Object, QueryWarnings, Timestamp, doc};
@@ -118,7 +119,7 @@ impl QueryChecker<'_> {
     pub fn check_state(&self, step: usize) {
         let query_warnings = QueryWarnings::default();
         let find = self.table().find(doc! {}).unwrap().as_of(self.step_time(step));
-        let rows = find.tallying(&query_warnings).all().unwrap();
+        let rows = find.with_warnings(&query_warnings).all().unwrap();
         let allowed = self.allowed_differences(
             step,
             step,
@@ -196,7 +197,7 @@ impl QueryChecker<'_> {
         let last = self.step_time(until);
         let filter =
             // `TIME` is the field with the time of PostgreSQL's commit.
-            Object::from_iter([(TIME, Object::from_iter([("$gt", first), ("$lte", last)]))]);
+            Object::from_iter([(COMMIT_TIME_FIELD, Object::from_iter([("$gt", first), ("$lte", last)]))]);
         let evidence =
             collect(db, "t", &Selection { filter, ..Selection::default() }, last).unwrap();
         let period = evidence.period.unwrap_or_else(|| panic!("{:?}", evidence.unproven_reason));

@@ -96,13 +96,13 @@ impl Coverage {
                 CoverageWarning::Migration(period)
                     if first <= period.since && !period.overlaps(last, last) =>
                 {
-                    assessment.add_caveat("coverage", CheckStatus::Open, text);
+                    assessment.add_note("coverage", CheckStatus::Open, text);
                 }
-                _ => assessment.add_notice("completeness", CheckStatus::Open, text),
+                _ => assessment.add_warning("completeness", CheckStatus::Open, text),
             }
         }
         if let Some(since) = self.since.filter(|since| first.is_none() && *since <= last) {
-            assessment.add_caveat(
+            assessment.add_note(
                 "coverage",
                 CheckStatus::Open,
                 format!("the history of the table begins at {since}"),

@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 use super::{Period, period_time_range, record_document, source_time_range};
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::proof::answer::followed::{Coverage, GAPS_KEY, Gap, committed};
+use crate::proof::answer::followed::{Coverage, GAPS_KEY, Gap, source_commit_time};
 use crate::proof::answer::{LogFacts, ProvenQuery};
 use crate::proof::{Erasure, LeafKind, LeafRef, Removals, integrity_error};
 
@@ -93,7 +93,7 @@ impl PeriodAccumulator {
             }
             (LeafKind::Record, _) if self.uses_source_times && is_in_range => {
                 let time = body
-                    .map(|it| committed(&record_document(leaf, it)?))
+                    .map(|it| source_commit_time(&record_document(leaf, it)?))
                     .transpose()?
                     .flatten()
                     .map(|it| it.micros());
