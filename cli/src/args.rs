@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use blockdb::LogBound;
 #[cfg(feature = "server")]
 use blockdb::Reads;
-use blockdb::hosting::collections::is_reserved_name;
+use blockdb::unstable::collections::is_reserved_name;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 

@@ -10,7 +10,7 @@ use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs};
+use blockdb::unstable::system::{FileReadPermission, FileReplacement, RealVfs};
 use blockdb::{Error, Result};
 use blockdb_transfer::files::{check_output_path, open, replace_file_with};
 
@@ -70,7 +70,7 @@ pub fn read_text(path: &Path) -> Result<String> {
     file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
         Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
     })?;
-    blockdb::hosting::text::decode_text(&bytes).map(String::from).map_err(|error| {
+    blockdb::unstable::text::decode_text(&bytes).map(String::from).map_err(|error| {
         Error::invalid(format!("the file {} is {}", path.display(), error.detail()))
     })
 }

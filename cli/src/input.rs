@@ -87,11 +87,11 @@ pub fn read_non_empty(name: &Path, expected_content: &str) -> Result<Vec<u8>> {
     }
 }
 
-/// Reads a text file and decodes it, see [`blockdb::hosting::text::decode_text`]. `expected_content` describes the expected content in error
+/// Reads a text file and decodes it, see [`blockdb::unstable::text::decode_text`]. `expected_content` describes the expected content in error
 /// messages.
 pub fn read_text(name: &Path, expected_content: &str) -> Result<String> {
     let bytes = read_non_empty(name, expected_content)?;
-    let text = blockdb::hosting::text::decode_text(&bytes).map(Cow::into_owned);
+    let text = blockdb::unstable::text::decode_text(&bytes).map(Cow::into_owned);
     text.map_err(|error| {
         let name = input_display_name(name).display();
         Error::invalid(format!("{name} is not a {expected_content}: it is {}", error.detail()))

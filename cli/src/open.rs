@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::hosting::is_in_memory;
-use blockdb::hosting::local_clients::ProcessKind;
-use blockdb::hosting::system::SigningCommand;
+use blockdb::unstable::is_in_memory;
+use blockdb::unstable::local_clients::ProcessKind;
+use blockdb::unstable::system::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::hosting::node::cluster_bootstrap;
+use blockdb::unstable::node::cluster_bootstrap;
 use blockdb::{Db, Error, MasterKey, Options, Result};
 use blockdb_server::Config;
 use blockdb_server::setup::{DATA_FOLDER, ServerFolder};

@@ -34,4 +34,4 @@ export!(
 #[cfg(feature = "cluster")]
 export!(raft);
 #[cfg(all(feature = "cluster", feature = "client"))]
-export!(sharding);
+export!(multi_raft);

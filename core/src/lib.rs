@@ -61,8 +61,6 @@ mod disk;
 mod embedded;
 mod erasure;
 mod host;
-#[cfg_attr(doc, doc(hidden))]
-pub mod hosting;
 #[cfg(feature = "internals")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod internals;
@@ -72,14 +70,16 @@ mod legacy_messages;
 mod limits;
 mod lsm;
 mod maps;
+#[cfg(all(feature = "cluster", feature = "client"))]
+mod multi_raft;
 mod query;
 #[cfg(feature = "cluster")]
 mod raft;
 mod schema;
 mod shard;
-#[cfg(all(feature = "cluster", feature = "client"))]
-mod sharding;
 mod transaction;
+#[cfg_attr(doc, doc(hidden))]
+pub mod unstable;
 mod verify;
 mod wal;
 
@@ -156,3 +156,6 @@ pub use verify::{
 // Programs for version 0.1 use these names.
 #[doc(hidden)]
 pub use self::{BackupRetention as Keep, LogPosition as Place, QueryWarnings as Tally};
+// Programs for version 0.2 can use this name.
+#[doc(hidden)]
+pub use unstable as hosting;

@@ -1,6 +1,6 @@
 //! The layout of the sources. Each module of the engine and of the server uses only modules that are listed before it,
 //! so that it can be understood and tested without the later ones. No folder has more files than a reader can survey.
-//! Other crates use the engine only through its public API and the module `hosting`.
+//! Other crates use the engine only through its public API and the module `unstable`.
 
 #![allow(clippy::disallowed_methods)] // The test reads the project's own sources.
 
@@ -32,8 +32,8 @@ const ENGINE_MODULES: &[&str] = &[
     "client",
     "embedded",
     "legacy_api",
-    "sharding",
-    "hosting",
+    "multi_raft",
+    "unstable",
     "schedules",
 ];
 
@@ -416,7 +416,7 @@ fn no_product_code_outside_the_engine_reaches_its_internals() {
     }
     assert!(
         violations.is_empty(),
-        "use the public API or `blockdb::hosting`:\n{}",
+        "use the public API or `blockdb::unstable`:\n{}",
         violations.join("\n")
     );
 }

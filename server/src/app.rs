@@ -9,10 +9,10 @@ use axum::http::Extensions;
 use blockdb::api::catalogue::{OperationTarget, required_permissions};
 use blockdb::api::operation::{OperationControl, OperationRegistration};
 use blockdb::api::pagination::{self, Revisions};
-use blockdb::hosting::Database;
-use blockdb::hosting::access::{self, AccessRequest, AccessRequirement, Permission};
-use blockdb::hosting::node::groups::{GroupRouter, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
+use blockdb::unstable::Database;
+use blockdb::unstable::access::{self, AccessRequest, AccessRequirement, Permission};
+use blockdb::unstable::node::groups::{GroupRouter, PrefixFeed};
 use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
 };

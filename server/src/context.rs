@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use blockdb::Db;
-use blockdb::hosting::Database;
+use blockdb::unstable::Database;
 use blockdb_proto::v1::block_db_server::BlockDbServer;
 use tokio::sync::watch;
 use tonic::server::NamedService;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::hosting::access::AUDIT_COLLECTION_NAME;
-use blockdb::hosting::local_clients::ProcessKind;
+use blockdb::unstable::access::AUDIT_COLLECTION_NAME;
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, ConnectOptions, Db, Error, Options};
 
 use crate::args::{Args, Format};
@@ -165,6 +165,6 @@ pub fn read_argument_file(path: &Path) -> blockdb::Result<String> {
 /// Reads and decodes a text file. Errors do not contain its name.
 fn read_text(path: &Path) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
-    let text = blockdb::hosting::text::decode_text(&bytes).map(String::from);
+    let text = blockdb::unstable::text::decode_text(&bytes).map(String::from);
     text.map_err(|error| std::io::Error::other(error.detail().to_owned()))
 }

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use blockdb::hosting::system::set_warning_handler;
+use blockdb::unstable::system::set_warning_handler;
 use blockdb::{CollectionOptions, Db, IndexOptions, Options, RequestId, Value, VerifyOptions, doc};
 use blockdb_test_support::wait;
 

@@ -67,7 +67,7 @@ fn with_master_key(options: Options, master_key: Option<&str>) -> Options {
 /// Sets the folder for temporary files of this process. `TMPDIR` takes precedence.
 #[uniffi::export]
 pub fn set_temporary_folder(path: String) {
-    blockdb::hosting::system::set_temporary_folder(path.into());
+    blockdb::unstable::system::set_temporary_folder(path.into());
 }
 
 /// Packages for phones cannot open archives.

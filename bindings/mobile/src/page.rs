@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use blockdb::api::engine::Records;
 use blockdb::document::Object;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 use blockdb::{Document, Error, Events, FindQuery, KeyRange, LogBound, Stopper, Watch};
 
 use crate::error::{NativeFailure, Result};

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::require_collection;
 use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::unstable::system::Host;
 use blockdb::{Trust, check_with};
 
 use crate::database::to_json;

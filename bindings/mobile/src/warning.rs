@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::hosting::system::{Mutex, set_warning_handler};
+use blockdb::unstable::system::{Mutex, set_warning_handler};
 use blockdb::{Collection, QueryWarnings, Records, Warning};
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.

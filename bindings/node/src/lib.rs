@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use blockdb::api::calls::{CallExecutor, start_inline};
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::hosting::supervision::try_non_blocking;
+use blockdb::unstable::supervision::try_non_blocking;
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };

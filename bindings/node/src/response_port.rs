@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::api::calls::Call;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, BufferSlice, Either3, FnArgs, Function};
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use minicbor::Decoder;
 
-use blockdb::hosting::system::RwLock;
+use blockdb::unstable::system::RwLock;
 
 /// Maximum number of shapes. If field names are data, every document may have a different shape.
 const SHAPES_MAX: usize = 1024;

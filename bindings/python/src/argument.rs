@@ -11,7 +11,7 @@
 
 use std::path::PathBuf;
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb::{Document, LogBound, LogPosition, RequestId, Timestamp};
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;

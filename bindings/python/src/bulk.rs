@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use blockdb::api::bulk_input::{BATCH_DELAY_US_MAX, BulkInput};
 use blockdb::api::calls::current_cancellation_flag;
-use blockdb::hosting::limits::BATCH_BYTES_MAX;
+use blockdb::unstable::limits::BATCH_BYTES_MAX;
 use blockdb::{
     BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
 };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use blockdb::api::calls::current_cancellation_flag;
-use blockdb::hosting::limits::TRANSACTION_MS_MAX;
+use blockdb::unstable::limits::TRANSACTION_MS_MAX;
 use blockdb::{
     ConnectOptions, Db, Durability, MasterKey, OperationList, OperationResult, Options,
     TransactionOptions, VerifyOptions,

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use blockdb::api::calls::CallExecutor;
-use blockdb::hosting::system::close_inherited_locks;
+use blockdb::unstable::system::close_inherited_locks;
 use blockdb::{Code, Error};
 use pyo3::prelude::*;
 
@@ -53,7 +53,7 @@ pub fn forked(py: Python<'_>) -> PyResult<()> {
     close_inherited_locks();
     shutdown::reset_after_fork();
     #[cfg(unix)]
-    let sockets = blockdb::hosting::system::take_inherited_sockets();
+    let sockets = blockdb::unstable::system::take_inherited_sockets();
     #[cfg(not(unix))]
     let sockets = BTreeMap::new();
     PROCESS_ID.store(current_pid, Ordering::Release);

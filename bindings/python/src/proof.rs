@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::require_collection;
 use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::unstable::system::Host;
 use blockdb::{Trust, check_with};
 use blockdb_audit::timestamp::{self, TimestampAuthority};
 use pyo3::prelude::*;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use blockdb::hosting::is_in_memory;
+use blockdb::unstable::is_in_memory;
 use blockdb::{Code, Db, Error, Result};
 
 use crate::database::DatabaseHandle;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::supervision::{NON_BLOCKING_RECORDS_MAX, try_non_blocking};
+use blockdb::unstable::supervision::{NON_BLOCKING_RECORDS_MAX, try_non_blocking};
 use blockdb::{Collection, Error, Events, QueryWarnings, Records, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;

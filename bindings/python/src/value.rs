@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::hosting::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
+use blockdb::unstable::limits::{DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 use blockdb::{Code, Document, Error, Object, Timestamp, Value, Violation};
 use minicbor::Decoder;
 use minicbor::data::Type;

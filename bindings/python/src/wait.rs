@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use blockdb::hosting::supervision::{BlockingLimit, ResumableCall};
+use blockdb::unstable::supervision::{BlockingLimit, ResumableCall};
 use blockdb::{Code, Error, Result};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;

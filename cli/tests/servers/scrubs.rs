@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::backups::{ScrubSlice, Scrubber};
+use blockdb::unstable::backups::{ScrubSlice, Scrubber};
 use blockdb::{BackupRetention, Code, Db, EraseOptions, MasterKey, Options, doc};
 use blockdb_storage::ObjectStoreOptions;
 use blockdb_storage::backup::BlockingBucket;

@@ -4,7 +4,7 @@
 //!   restore: group 0 ──▶ its directory lists the other groups as awaited ──▶ nodes join ──▶ one node restores each group
 //! ```
 //!
-//! This file has the first two steps, and `sharding/fan_out/restore.rs` the others. An awaited group counts
+//! This file has the first two steps, and `multi_raft/fan_out/restore.rs` the others. An awaited group counts
 //! as founded, which means that it has had its first leader. So calls that need it fail, and none returns a
 //! result without its collections.
 //!

@@ -29,7 +29,7 @@ pub(super) const DAY_NANOS: i128 = 86_400_000_000_000;
 /// The settings `time_field`, `time_format` and `time_zone` of a collection.
 ///
 /// ```
-/// use blockdb::hosting::collections::EventTime;
+/// use blockdb::unstable::collections::EventTime;
 ///
 /// let time = EventTime::new("booked", Some("%d.%m.%Y"), Some("Europe/Zurich"))?;
 /// assert_eq!(time.read(&"14.03.2026".into()), "2026-03-13T23:00:00Z".parse().ok());

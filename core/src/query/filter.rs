@@ -37,7 +37,7 @@ use crate::error::Result;
 /// A condition that selects records of a collection.
 ///
 /// ```
-/// use blockdb::hosting::collections::{EncodedRecord, Filter};
+/// use blockdb::unstable::collections::{EncodedRecord, Filter};
 /// use blockdb::doc;
 ///
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;

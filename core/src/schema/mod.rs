@@ -69,7 +69,7 @@ use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX};
 /// A compiled schema. It is immutable and can be shared between threads.
 ///
 /// ```
-/// use blockdb::hosting::collections::Schema;
+/// use blockdb::unstable::collections::Schema;
 /// use blockdb::doc;
 ///
 /// let schema = Schema::compile(&doc! {

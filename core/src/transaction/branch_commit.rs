@@ -1,4 +1,4 @@
-//! Commits the part that a transaction over several groups has in one of them. `sharding/transactions/coordinator.rs`
+//! Commits the part that a transaction over several groups has in one of them. `multi_raft/transactions/coordinator.rs`
 //! orders the steps.
 //!
 //! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes.

@@ -6,8 +6,8 @@ mod address;
 use std::time::Duration;
 
 use blockdb::api::witness::{CosignExchange, store_cosignatures};
-use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::proof::{Note, NoteSignature};
+use blockdb::unstable::limits::NOTE_BYTES_MAX;
 use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
 use blockdb_storage::https::{PostClient, Uri};
 use blockdb_storage::runtime::{block_on, run_blocking};

@@ -174,7 +174,7 @@ impl TimestampAuthority {
 
     /// [`TimestampAuthority::from_file`] for the content of the file.
     pub fn from_pem(pem: &[u8]) -> Result<Self> {
-        let pem = &blockdb::hosting::text::decode_pem(pem);
+        let pem = &blockdb::unstable::text::decode_pem(pem);
         let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.ok().filter(|parsed| !parsed.is_empty());
         let certificates = certificates.ok_or_else(|| {

@@ -1,9 +1,9 @@
 //! The inclusion path of a leaf with the ranges and hashes that a drawing needs (RFC 9162, section 2.1.3). It is a
 //! claim of the database. Only a receipt that is checked with the auditor's key proves a record.
 
-use blockdb::hosting::Database;
-use blockdb::hosting::text::hex;
 use blockdb::proof::{HashSource, hash_node, inclusion_path};
+use blockdb::unstable::Database;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Result};
 use serde::Serialize;
 

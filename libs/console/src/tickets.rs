@@ -4,9 +4,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::system::Random;
-use blockdb::hosting::text::hex;
 use blockdb::proof::hash_leaf;
+use blockdb::unstable::system::Random;
+use blockdb::unstable::text::hex;
 
 /// The token of one run of `blockdb ui`, and the one ticket that is valid.
 pub struct Tickets {

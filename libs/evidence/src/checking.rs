@@ -1,8 +1,8 @@
 //! Checks an evidence file offline.
 
-use blockdb::hosting::system::Host;
 use blockdb::proof::period::is_period;
 use blockdb::proof::{Assessment, CheckOptions, Reader, VerifierKeys};
+use blockdb::unstable::system::Host;
 use blockdb::{AnswerOptions, Checked, Code, Error, Result};
 
 use crate::pages;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeSet, HashMap};
 
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::supervision::MemoryReservation;
 use blockdb::proof::period::Period;
 use blockdb::proof::timestamp::is_timestamp;
 use blockdb::proof::{
     CheckOptions, Checkpoint, ConsistencyProof, Note, Receipt, TlogProof, VerifierKeys,
 };
+use blockdb::unstable::supervision::MemoryReservation;
 use blockdb::{
     Code, Collection, Db, Document, Error, Find, LogBound, Object, ProveOptions, Record, Result,
     Timestamp, check_with,

@@ -50,7 +50,7 @@ mod tests;
 mod unread_times;
 
 // `reader` finds the verifier's modules under these names, here and in `bindings/web`.
-use blockdb::hosting::text;
+use blockdb::unstable::text;
 use blockdb::{error, proof};
 
 pub use checking::{CheckedEvidence, ExpectedHistory, assess, check, expected_history};

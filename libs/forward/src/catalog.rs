@@ -1,7 +1,7 @@
 //! Finds new collections in the feed of `_system`. A list of collections would miss one that was created, filled and
 //! dropped between two looks, and its records would be lost without a warning.
 
-use blockdb::hosting::collections::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
+use blockdb::unstable::collections::{CollectionDescriptor, SYSTEM_COLLECTION_NAME};
 use blockdb::{Code, Db, LogBound, Result, Timestamp};
 
 use crate::state::rewind_to_time;

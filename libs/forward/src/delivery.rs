@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Timestamp;
-use blockdb::hosting::system::{Backoff, Host};
+use blockdb::unstable::system::{Backoff, Host};
 
 use crate::batch::{Batch, Part};
 use crate::destination::{Destination, Outcome};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use blockdb::hosting::system::{Host, RealVfs, read_if_exists};
-use blockdb::hosting::text::decode_text;
+use blockdb::unstable::system::{Host, RealVfs, read_if_exists};
+use blockdb::unstable::text::decode_text;
 use blockdb::{Error, Result};
 use blockdb_otlp::Encoding;
 use blockdb_storage::https::{PostClient, PostResponse, Uri, parse_url};

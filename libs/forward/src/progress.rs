@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use blockdb::Timestamp;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 
 /// How important a line of the log is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Which records are sent, and in which format.
 
-use blockdb::hosting::access::{AUDIT_COLLECTION_NAME, CollectionPattern};
+use blockdb::unstable::access::{AUDIT_COLLECTION_NAME, CollectionPattern};
 use blockdb::{CollectionInfo, Db, Error, Result, Timestamp};
 
 use crate::state::STATE_COLLECTION;

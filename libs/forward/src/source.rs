@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use blockdb::api::Records;
 use blockdb::api::feed_position::FeedPosition;
-use blockdb::hosting::CollectionId;
+use blockdb::unstable::CollectionId;
 use blockdb::{Code, Db, Error, LogBound, Record, Result, Timestamp};
 
 /// A database that is open in this process, without checks of rights.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::system::{Host, KeyGenerator, spawn_error};
+use blockdb::unstable::system::{Host, KeyGenerator, spawn_error};
 use blockdb::{Code, Document, Result};
 
 use crate::notices::{DroppedLines, line_time};

@@ -4,10 +4,10 @@
 //! So keys grow with time, a repeated request has the same keys, and equal records in one request have different ones.
 //! A key stays after an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
 
-use blockdb::hosting::limits::DOCUMENT_BYTES_MAX;
-use blockdb::hosting::supervision::MemoryReservation;
-use blockdb::hosting::system::Host;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::limits::DOCUMENT_BYTES_MAX;
+use blockdb::unstable::supervision::MemoryReservation;
+use blockdb::unstable::system::Host;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Document, Error, Result, Timestamp};
 use ring::digest::{Context, SHA256};
 use ring::hmac;

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use blockdb::hosting::Database;
+use blockdb::unstable::Database;
 use blockdb::{
     BulkCause, Code, Collection, CollectionOptions, Db, Document, IndexOptions, InsertMany, Object,
     OnError, Result,

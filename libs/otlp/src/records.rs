@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use blockdb::hosting::text::hex;
+use blockdb::unstable::text::hex;
 use blockdb::{Document, Object, Result, Timestamp, Value};
 
 use crate::fields::{FieldSource, RecordFields};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use blockdb::hosting::system::{Clock, Mutex, RealClock};
+use blockdb::unstable::system::{Clock, Mutex, RealClock};
 use serde::Serialize;
 
 use crate::lsn::Lsn;

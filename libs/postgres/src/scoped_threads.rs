@@ -3,7 +3,7 @@
 use std::thread::{Builder, Scope, ScopedJoinHandle};
 
 use blockdb::Result;
-use blockdb::hosting::system::spawn_error;
+use blockdb::unstable::system::spawn_error;
 
 pub(crate) fn spawn<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::hosting::text::hex;
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
@@ -70,7 +70,7 @@ impl Settings {
                 "invalid name {slot:?}; use 1 to {NAME_BYTES_MAX} of the characters a-z 0-9 _"
             )));
         }
-        blockdb::hosting::collections::validate_collection_name(&self.journal_name())
+        blockdb::unstable::collections::validate_collection_name(&self.journal_name())
     }
 
     pub(crate) fn parse_table_list(&self) -> Result<TableList> {
@@ -196,7 +196,9 @@ impl TableName {
         if name.is_ascii() {
             let name = format!("{prefix}{sanitized}");
             return match self.schema.as_str() {
-                _ if blockdb::hosting::collections::validate_collection_name(&name).is_ok() => name,
+                _ if blockdb::unstable::collections::validate_collection_name(&name).is_ok() => {
+                    name
+                }
                 "public" => format!("{prefix}public.{sanitized}"),
                 _ => format!("{prefix}schema.{sanitized}"),
             };

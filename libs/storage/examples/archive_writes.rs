@@ -26,7 +26,7 @@ fn run_round(
     let db = options.open(dir)?;
     let (events, started_at) = (db.collection("events"), Instant::now());
     let initial_count = events.count()?;
-    let random = blockdb::hosting::system::Host::real().random;
+    let random = blockdb::unstable::system::Host::real().random;
     let write = || {
         while started_at.elapsed() < duration {
             let mut value = vec![0; DOCUMENT_BYTES];

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::backups::{ObjectStore, ObjectStoreFactory, check_store_capabilities};
+use blockdb::unstable::backups::{ObjectStore, ObjectStoreFactory, check_store_capabilities};
 use blockdb::{ArchiveSettings, Options, Result};
 use bytes::Bytes;
 

@@ -29,8 +29,8 @@ mod scrub;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use blockdb::hosting::backups::BackupHead;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::backups::BackupHead;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::backups::SUCCESSOR_LINK_FILE;
+use blockdb::unstable::backups::SUCCESSOR_LINK_FILE;
 use blockdb::{Code, Error, Result, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

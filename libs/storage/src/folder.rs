@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{RealVfs, Vfs};
+use blockdb::unstable::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt};
 
-use blockdb::hosting::system::{RealVfs, read_if_exists};
-use blockdb::hosting::text::decode_text;
+use blockdb::unstable::system::{RealVfs, read_if_exists};
+use blockdb::unstable::text::decode_text;
 use blockdb::{Error, Result};
 use object_store::aws::AwsCredential;
 

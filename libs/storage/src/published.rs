@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 
 use blockdb::api::operation::text::unhex;
 use blockdb::api::trust::save_evidence;
-use blockdb::hosting::system::Host;
 use blockdb::proof::history::{
     compare_in_history, forked_history_error, given_up_log_error, needs_proof, replaced_log_error,
 };
 use blockdb::proof::{
     Checkpoint, ConsistencyProof, LogName, Note, VerifiedCheckpoint, VerifierKeys,
 };
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Collection, Db, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -3,7 +3,7 @@
 use std::panic::resume_unwind;
 use std::thread;
 
-use blockdb::hosting::system::check_runtime_fds_not_closed;
+use blockdb::unstable::system::check_runtime_fds_not_closed;
 use blockdb::{Code, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::spawn_blocking;

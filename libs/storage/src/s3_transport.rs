@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
-use blockdb::hosting::text::unhex;
+use blockdb::unstable::text::unhex;
 use blockdb::{Code, Result};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Db, Result, Trust};
 
 use crate::runtime::on_own_thread;

@@ -1,7 +1,7 @@
 //! The setup of a collection in an export: settings, schema and indexes. The first record of an export contains it in a
 //! field that earlier programs ignore. `import` applies it to the collection that it creates.
 
-use blockdb::hosting::collections::CollectionSettings;
+use blockdb::unstable::collections::CollectionSettings;
 use blockdb::{Collection, CollectionInfo, Document, IndexOptions, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

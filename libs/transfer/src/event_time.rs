@@ -10,7 +10,7 @@ pub mod zones;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
-use blockdb::hosting::collections::{EventTime, FieldPath};
+use blockdb::unstable::collections::{EventTime, FieldPath};
 use blockdb::{Object, Result, Value};
 
 pub use derived::{DERIVED_TIME_FIELD, EventTimeBuilder, TimeDerivation};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::collections::{Coercion, FieldPath, Phrase, WORDS_OPERATOR};
-use blockdb::hosting::supervision;
+use blockdb::unstable::collections::{Coercion, FieldPath, Phrase, WORDS_OPERATOR};
+use blockdb::unstable::supervision;
 use blockdb::{Collection, Object, Result, Value};
 use serde::Serialize;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::collections::ImportProfile;
-use blockdb::hosting::system::Host;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::collections::ImportProfile;
+use blockdb::unstable::system::Host;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Collection, Error, Result};
 use serde::{Deserialize, Serialize};
 

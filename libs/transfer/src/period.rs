@@ -4,9 +4,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use blockdb::hosting::collections::{EventTime, Filter};
-use blockdb::hosting::system::Host;
-use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
+use blockdb::unstable::collections::{EventTime, Filter};
+use blockdb::unstable::system::Host;
+use blockdb::unstable::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::{Code, Collection, Error, LogBound, LogPosition, Object, Result, Timestamp, Value};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{Coercion, EventTime, FieldPath, PathValues};
+use blockdb::unstable::collections::{Coercion, EventTime, FieldPath, PathValues};
 use blockdb::{Code, Collection, Object, Record, Result, Value};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use serde::Serialize;

@@ -11,7 +11,7 @@ mod collection_context;
 mod tests;
 mod value;
 
-use blockdb::hosting::collections::{Filter, Phrase, QUOTES, Target, WORDS_OPERATOR};
+use blockdb::unstable::collections::{Filter, Phrase, QUOTES, Target, WORDS_OPERATOR};
 use blockdb::{Error, Object, Result, Value};
 
 pub use self::value::word_hint;

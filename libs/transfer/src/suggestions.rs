@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::hosting::collections::{FieldPath, is_similar_name};
+use blockdb::unstable::collections::{FieldPath, is_similar_name};
 use blockdb::{Collection, Db, Find, Object, Result, Value};
 
 /// Maximum number of names in a message.

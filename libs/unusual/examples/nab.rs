@@ -13,7 +13,7 @@ use std::error::Error;
 use std::path::Path;
 
 use blockdb::Timestamp;
-use blockdb::hosting::system::{Host, read_if_exists};
+use blockdb::unstable::system::{Host, read_if_exists};
 use blockdb_unusual::{Detector, SeriesAnomaly, SeriesKind};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

@@ -15,7 +15,7 @@ pub(crate) mod wildcard_address;
 use std::io::Read;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use blockdb::hosting::access::CollectionPattern;
+use blockdb::unstable::access::CollectionPattern;
 use blockdb::{ArchiveSettings, Durability, Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -178,7 +178,7 @@ settings! {
         start log_mb: u32 = 1024;
         /// How long the leader keeps erased documents in its log while another node lacks these entries, in seconds. After that,
         /// the node has to copy all data again.
-        start erasure_wait_s: u32 = blockdb::hosting::limits::ERASURE_WAIT_S_DEFAULT;
+        start erasure_wait_s: u32 = blockdb::unstable::limits::ERASURE_WAIT_S_DEFAULT;
         /// After a node has been silent for this many seconds, other nodes take its replicas and its vote. With 0, only operators
         /// change the nodes and their shares. The value of the node that leads group 0 counts.
         live replace_after_s: u32 = 600;

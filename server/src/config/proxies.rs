@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName};
-use blockdb::hosting::collections::IpNetwork;
+use blockdb::unstable::collections::IpNetwork;
 use blockdb::{Error, Result};
 
 /// The header in which proxies list addresses.

@@ -85,7 +85,7 @@ impl ConfigSources {
                 Err(Error::too_large(detail, text.len() as u64, FILE_BYTES_MAX))
             }
             false => {
-                blockdb::hosting::text::decode_text(&text).map(String::from).map_err(|error| {
+                blockdb::unstable::text::decode_text(&text).map(String::from).map_err(|error| {
                     Error::invalid(format!(
                         "the configuration {} is {}",
                         path.display(),

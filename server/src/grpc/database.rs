@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicBool;
 
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
-use blockdb::hosting::access::AccessRequest;
-use blockdb::hosting::limits::RESPONSE_BYTES_MAX;
 use blockdb::proof::VerifierKeys;
+use blockdb::unstable::access::AccessRequest;
+use blockdb::unstable::limits::RESPONSE_BYTES_MAX;
 use blockdb::{Error, VerifyOptions};
 use blockdb_proto::v1;
 use tonic::Response;

@@ -1,7 +1,7 @@
 //! Distributes the items of a list over messages that gRPC clients accept by default. A message is larger only if it
 //! has a single, large item.
 
-use blockdb::hosting::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
+use blockdb::unstable::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use blockdb::{Code, Error, Result};
 use blockdb_proto::Message;
 

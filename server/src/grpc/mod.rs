@@ -19,7 +19,7 @@ mod validation;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
-use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::unstable::limits::MESSAGE_BYTES_MAX;
 use blockdb_proto::DESCRIPTORS;
 use blockdb_proto::cluster::cluster_server::{self, ClusterServer};
 use blockdb_proto::v1::block_db_server::{self, BlockDbServer};

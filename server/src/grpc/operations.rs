@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use blockdb::api::operation::{self, OperationControl, OperationSpec};
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
-use blockdb::hosting::collections::Filter;
+use blockdb::unstable::collections::Filter;
 use blockdb::{Document, Error, Object, Result};
 use blockdb_proto::v1;
 

@@ -7,7 +7,7 @@ use blockdb::api::pagination::Snapshot;
 use blockdb::api::position::LogSpan;
 use blockdb::api::remote::status::status_from_error;
 use blockdb::api::remote::wire;
-use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX};
+use blockdb::unstable::supervision::{self, NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX};
 use blockdb::{LogBound, QueryWarnings, Record, Result};
 use blockdb_proto::{Message, v1};
 use tonic::Response;

@@ -2,7 +2,7 @@
 //! name. An RPC whose name ends in `InParts` streams its response in several messages.
 
 use blockdb::api::remote::wire;
-use blockdb::hosting::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
+use blockdb::unstable::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use blockdb::{Code, CommitInfo, Error, OperationList, OperationResult, Result};
 use blockdb_proto::{Message, v1};
 

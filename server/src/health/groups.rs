@@ -8,7 +8,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use blockdb::hosting::access::{AccessRequirement, Permission};
+use blockdb::unstable::access::{AccessRequirement, Permission};
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::GroupStatus;
 use serde_json::{Value, json};

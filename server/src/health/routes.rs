@@ -10,7 +10,7 @@ use axum::http::{Extensions, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use blockdb::hosting::access::{AccessRequirement, Permission};
+use blockdb::unstable::access::{AccessRequirement, Permission};
 use serde_json::json;
 use tokio::sync::Mutex;
 

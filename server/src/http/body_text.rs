@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use blockdb::hosting::supervision::NON_BLOCKING_BYTES_MAX;
-use blockdb::hosting::text::decode_text;
+use blockdb::unstable::supervision::NON_BLOCKING_BYTES_MAX;
+use blockdb::unstable::text::decode_text;
 use blockdb::{Error, Result};
 
 /// The memory of one decoded value, with its name or the spare capacity of its list.

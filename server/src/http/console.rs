@@ -7,8 +7,8 @@ use axum::http::header::{
     X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use axum::routing::get;
-use blockdb::hosting::text::hex;
 use blockdb::proof::hash_leaf;
+use blockdb::unstable::text::hex;
 use blockdb_console::pages::{CONSOLE_POLICY, HTML_MEDIA_TYPE, STATIC_FILES, StaticFile};
 
 /// The checker is a page that verifies proofs in the browser. It must work as a single file, so it contains

@@ -2,7 +2,7 @@
 //! is sent, so a long list is never in memory as a whole.
 
 use blockdb::Result;
-use blockdb::hosting::limits::RESPONSE_BYTES_MAX;
+use blockdb::unstable::limits::RESPONSE_BYTES_MAX;
 use serde_json::json;
 
 use super::call::HttpCall;

@@ -4,7 +4,7 @@
 //! In [`object_schema`] a name that ends in `?` is a field that may be missing.
 
 use blockdb::Code;
-use blockdb::hosting::limits::{COLLECTION_NAME_BYTES_MAX, KEY_BYTES_MAX, PAGE_RECORDS_MAX};
+use blockdb::unstable::limits::{COLLECTION_NAME_BYTES_MAX, KEY_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde_json::{Map, Value, json};
 
 use super::routes::{access, operations, queries, transactions};

@@ -6,8 +6,8 @@
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::Database;
-use blockdb::hosting::limits::BATCH_BYTES_MAX;
+use blockdb::unstable::Database;
+use blockdb::unstable::limits::BATCH_BYTES_MAX;
 use blockdb::{Error, Result};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use tempfile::SpooledTempFile;

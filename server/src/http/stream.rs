@@ -6,7 +6,7 @@
 use std::io;
 
 use axum::body::Body;
-use blockdb::hosting::limits::PAGE_BYTES_MAX;
+use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tokio::sync::oneshot;

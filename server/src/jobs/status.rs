@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::system::Backoff;
+use blockdb::unstable::system::Backoff;
 use tokio::time::Instant;
 
 /// The status of a witness, a store for copies, or a time-stamping authority. Each job has its own type `F` for its

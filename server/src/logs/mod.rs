@@ -4,7 +4,7 @@
 #[cfg(feature = "otel")]
 pub mod traces;
 
-use blockdb::hosting::system::set_warning_handler;
+use blockdb::unstable::system::set_warning_handler;
 use blockdb::{Error, Result};
 use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::reload::{self, Handle};

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::MemberAddresses;
-use blockdb::hosting::system::{RealVfs, Vfs, if_exists, read_if_exists};
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::MemberAddresses;
+use blockdb::unstable::system::{RealVfs, Vfs, if_exists, read_if_exists};
 use blockdb::{Error, Options, Result};
 use serde::{Deserialize, Serialize};
 

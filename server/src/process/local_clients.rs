@@ -5,9 +5,9 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::local_clients::{Listener as Socket, LocalClientServer, ProcessKind};
-use blockdb::hosting::system::check_runtime_fds_not_closed;
+use blockdb::unstable::Database;
+use blockdb::unstable::local_clients::{Listener as Socket, LocalClientServer, ProcessKind};
+use blockdb::unstable::system::check_runtime_fds_not_closed;
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;

@@ -14,11 +14,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::local_clients::ProcessKind;
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::{self, MemberAddresses};
-use blockdb::hosting::node::peers::RestartRequest;
-use blockdb::hosting::node::recovery::{self, MissingEntries, ReceivingFolder};
+use blockdb::unstable::local_clients::ProcessKind;
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::{self, MemberAddresses};
+use blockdb::unstable::node::peers::RestartRequest;
+use blockdb::unstable::node::recovery::{self, MissingEntries, ReceivingFolder};
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_proto::cluster::{JoinRequest, Target};
 use tokio::runtime;

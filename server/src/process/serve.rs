@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::BackupSchedule;
-use blockdb::hosting::node::peers::RestartRequest;
-use blockdb::hosting::node::recovery::MissingEntries;
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::BackupSchedule;
+use blockdb::unstable::node::peers::RestartRequest;
+use blockdb::unstable::node::recovery::MissingEntries;
 use blockdb::{Code, Db, Error, Result, Tuning};
 use tokio::net::TcpListener;
 use tokio::time::timeout;

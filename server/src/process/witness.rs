@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use tokio::time::{MissedTickBehavior, interval};
 

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use blockdb::api::catalogue::{OperationTarget, required_permissions};
-use blockdb::hosting::access::Tenant;
-use blockdb::hosting::supervision;
+use blockdb::unstable::access::Tenant;
+use blockdb::unstable::supervision;
 use blockdb::{BackupReport, Code, Error, Result};
 use futures_util::future::Either;
 use tokio::runtime::Handle;

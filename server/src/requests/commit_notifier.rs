@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::CommitSignal;
+use blockdb::unstable::CommitSignal;
 use blockdb::{Code, Error, Result};
 use tokio::sync::watch;
 

@@ -9,7 +9,7 @@ use blockdb::api::remote::identity::{
     WRONG_DATABASE_HEADER_VALUE,
 };
 use blockdb::api::remote::pool::CONNECTION_REQUESTS_MAX;
-use blockdb::hosting::Database;
+use blockdb::unstable::Database;
 
 use crate::requests::middleware::{Protocol, error_response};
 

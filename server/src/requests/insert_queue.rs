@@ -11,11 +11,11 @@ use std::sync::Arc;
 use blockdb::api::group_insert::{
     CommitTurn, InsertGroup, InsertOutcome, InsertWithRequestId, insert_groups,
 };
-use blockdb::hosting::Database;
-use blockdb::hosting::access::{AccessRequirement, Permission};
-use blockdb::hosting::node::raft;
-use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::Database;
+use blockdb::unstable::access::{AccessRequirement, Permission};
+use blockdb::unstable::node::raft;
+use blockdb::unstable::supervision::{self, NON_BLOCKING_BYTES_MAX};
+use blockdb::unstable::system::Mutex;
 use blockdb::{Record, Result};
 use tokio::sync::oneshot;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::Extensions;
 use blockdb::Result;
-use blockdb::hosting::supervision::MEMORY_STEP_BYTES;
+use blockdb::unstable::supervision::MEMORY_STEP_BYTES;
 use tokio::time::timeout;
 
 use crate::app::App;

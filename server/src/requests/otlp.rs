@@ -11,7 +11,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use blockdb::api::remote::status::{error_from_grpc_status, is_server_error, status_from_error};
-use blockdb::hosting::access::Tenant;
+use blockdb::unstable::access::Tenant;
 use blockdb::{Code, Error, Reason};
 use blockdb_otlp::{Encoding, Signal};
 use tonic::Status;

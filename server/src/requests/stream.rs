@@ -11,7 +11,7 @@ use std::future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use blockdb::hosting::supervision;
+use blockdb::unstable::supervision;
 use blockdb::{Code, Error, Result};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::runtime::Handle;

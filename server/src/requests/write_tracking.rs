@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::node::raft::{self, EpochWritePermit};
+use blockdb::unstable::node::raft::{self, EpochWritePermit};
 
 tokio::task_local! {
     /// The permit of the last write of the call.

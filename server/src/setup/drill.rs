@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use blockdb::hosting::system::RealVfs;
+use blockdb::unstable::system::RealVfs;
 use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_storage::ObjectStoreOptions;
 

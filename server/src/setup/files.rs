@@ -3,7 +3,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists};
+use blockdb::unstable::system::{
+    FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists,
+};
 use blockdb::{Error, MasterKey, Result};
 
 use crate::config::read_file;
@@ -12,7 +14,7 @@ use crate::config::read_file;
 pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
     let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
     // `within` puts the purpose before the text of the error.
-    Ok(blockdb::hosting::text::decode_text(&bytes)
+    Ok(blockdb::unstable::text::decode_text(&bytes)
         .map_err(|error| error.with_context(purpose))?
         .into())
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::system::RealVfs;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::system::RealVfs;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Options, Result};
 use serde::{Deserialize, Serialize};
 

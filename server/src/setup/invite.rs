@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::system::{RealVfs, Vfs, if_exists};
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::system::{RealVfs, Vfs, if_exists};
 use blockdb::{Code, Error, Options, Result};
 use serde::Serialize;
 

@@ -27,8 +27,8 @@ mod server_folder;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::access::{AccessRequest, AccessResult, NewToken};
-use blockdb::hosting::system::Host;
+use blockdb::unstable::access::{AccessRequest, AccessResult, NewToken};
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Vfs, list_if_exists};
+use blockdb::unstable::system::{Vfs, list_if_exists};
 use blockdb::{Code, Error, Result};
 
 use super::files;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 
 use super::{NAMED_FILES_FOLDER, SETTINGS_FILE, files};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use blockdb::hosting::system::{RealVfs, list_if_exists};
+use blockdb::unstable::system::{RealVfs, list_if_exists};
 use blockdb::{Db, Error, MasterKey, Result};
 
 use super::recovery::now;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{RealVfs, Vfs};
+use blockdb::unstable::system::{RealVfs, Vfs};
 use blockdb::{Code, Error, Result};
 
 use super::{

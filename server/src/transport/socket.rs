@@ -38,7 +38,7 @@ impl ServerListener {
                 let (stream, _) = listener.accept().await?;
                 // A process that is forked from this one finds the registered sockets that it has inherited.
                 #[cfg(unix)]
-                blockdb::hosting::system::register_socket(&stream)?;
+                blockdb::unstable::system::register_socket(&stream)?;
                 #[cfg(not(unix))]
                 let _ = stream.set_nodelay(true);
                 Ok((Socket::Local(stream), (Ipv4Addr::LOCALHOST, 0).into()))

@@ -5,9 +5,9 @@ use std::io::Read;
 
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::api::witness::store_cosignatures;
-use blockdb::hosting::collections::ImportProfile;
 use blockdb::internals::access::BUILT_IN_ROLES;
 use blockdb::proof::{Note, VerifierKey, WitnessKey};
+use blockdb::unstable::collections::ImportProfile;
 use blockdb::{
     Aggregate, ArchiveOptions, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc,
 };

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::unstable::text::hex;
 use blockdb::{
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
     ErasedRevisions, Event, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,

@@ -1,7 +1,7 @@
 //! The files of the console, and the routes that it needs.
 
-use blockdb::hosting::text::hex;
 use blockdb::proof::{Checkpoint, Note, Receipt, TlogProof, hash_leaf};
+use blockdb::unstable::text::hex;
 use blockdb::{EraseOptions, ErasedRevisions, Timestamp, doc};
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use futures::{SinkExt, StreamExt};
 use pgwire::api::Type;
 use pgwire::api::results::FieldInfo;

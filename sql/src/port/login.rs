@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::Code;
-use blockdb::hosting::access::has_token_format;
+use blockdb::unstable::access::has_token_format;
 use futures::{SinkExt, StreamExt};
 use pgwire::api::ClientInfo;
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, SecretKey, Startup};

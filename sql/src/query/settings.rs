@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::text::duration::{
+use blockdb::unstable::text::duration::{
     HOURS, MILLISECONDS, MINUTES, SECONDS, from_number_and_unit,
 };
 use datafusion::arrow::array::timezone::Tz;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::document::write_value_json;
-use blockdb::hosting::collections::{EncodedRecord, RecordSource};
+use blockdb::unstable::collections::{EncodedRecord, RecordSource};
 use blockdb::{Record, Timestamp};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Float64Builder, Int64Builder, StringBuilder,

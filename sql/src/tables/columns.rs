@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{EventTime, FieldPath};
+use blockdb::unstable::collections::{EventTime, FieldPath};
 use blockdb::{CollectionInfo, IntoFilter, Value, doc};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use blockdb::hosting::limits::SORT_FIELDS_MAX;
+use blockdb::unstable::limits::SORT_FIELDS_MAX;
 use blockdb::{Document, Find, Object, Records};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;

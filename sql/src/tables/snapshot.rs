@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{is_reserved_name, validate_collection_name};
+use blockdb::unstable::collections::{is_reserved_name, validate_collection_name};
 use blockdb::{Code, CollectionInfo, Db, Warning};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,7 @@ impl StatementSnapshot {
             if cache.collection_names.is_none() {
                 let db = snapshot.db(cache)?;
                 // Of the reserved collections, only the audit log is of interest for reports.
-                let mut infos = db.collections(blockdb::hosting::access::AUDIT_COLLECTION_NAME)?;
+                let mut infos = db.collections(blockdb::unstable::access::AUDIT_COLLECTION_NAME)?;
                 infos.extend(db.collections("")?);
                 cache.collection_names = Some(infos.into_iter().map(|info| info.name).collect());
             }

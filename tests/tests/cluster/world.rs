@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
@@ -20,6 +19,7 @@ use blockdb::internals::raft::{
     AnnouncedCommitIndex, ApplyBudget, MemberAddresses, Membership, NodeId,
 };
 use blockdb::internals::shard::Shard;
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, CollectionOptions, Db, Error, IndexOptions, Options, Result, Tuning};
 use blockdb_tests::simulation::insert_outcomes::InsertOutcomes;
 use blockdb_tests::simulation::{mix_seeds, tiny_tuning};

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::internals::access::{
     AccessGuard, AccessRegistry, AccessRequest, AccessResult, AuditEvent, AuditLog, AuditOutcome,
     NewToken,
@@ -13,6 +12,7 @@ use blockdb::internals::access::{
 use blockdb::internals::disk::Vfs;
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::host::simulated::SeededRng;
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{
     Code, CollectionOptions, Db, Durability, EraseOptions, IndexOptions, Result, VerifyOptions, doc,
 };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use blockdb::internals::multi_raft::{CollectionMover, InDoubtResolver};
 use blockdb::internals::shard::prepared::TxnId;
-use blockdb::internals::sharding::{CollectionMover, InDoubtResolver};
 use blockdb::{Code, Result};
 
 use crate::replica::Replica;

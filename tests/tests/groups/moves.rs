@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use blockdb::internals::multi_raft::GroupRouter;
 use blockdb::internals::shard::background::move_cleanup::is_fully_deleted;
 use blockdb::internals::shard::state::directory::Placement;
-use blockdb::internals::sharding::GroupRouter;
 use blockdb::{Code, Result};
 
 use crate::network::connection_error;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::internals::backup::direct::BackupBucket;
-use blockdb::internals::sharding::{GroupMessage, GroupTransport, NodeSelfReport};
+use blockdb::internals::multi_raft::{GroupMessage, GroupTransport, NodeSelfReport};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 

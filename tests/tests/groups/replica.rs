@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
+use blockdb::internals::multi_raft::{GroupChange, GroupMembership, InDoubtResolver, RaftGroup};
 use blockdb::internals::shard::Shard;
 use blockdb::internals::shard::epoch::EpochWritePermit;
 use blockdb::internals::shard::member::RaftPosition;
 use blockdb::internals::shard::replica::consensus::Consensus;
 use blockdb::internals::shard::state::directory::ReplicaId;
-use blockdb::internals::sharding::{GroupChange, GroupMembership, InDoubtResolver, RaftGroup};
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
-use blockdb::internals::sharding::GroupRouter;
+use blockdb::internals::multi_raft::GroupRouter;
 use blockdb::{Db, Options, Result};
 use blockdb_tests::simulation::{DB_DIR, tiny_tuning};
 

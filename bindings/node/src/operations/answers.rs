@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::system::{RealVfs, Vfs};
+use blockdb::unstable::system::{RealVfs, Vfs};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Result, Timestamp, Trust};
 
 use crate::request::RequestDecoder;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::api::calls::current_cancellation_flag;
-use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
+use blockdb::unstable::system::Host;
 use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, Trust, VerifyOptions};
 use blockdb_storage::{PublishedOptions, verify_published};
 use blockdb_transfer::Caller;

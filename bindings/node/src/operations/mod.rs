@@ -14,7 +14,7 @@ mod without_database;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use blockdb::hosting::supervision::NON_BLOCKING_BYTES_MAX;
+use blockdb::unstable::supervision::NON_BLOCKING_BYTES_MAX;
 use blockdb::{Code, Db, Error, Event, LogBound, Record, Result, Transaction};
 
 use crate::request::RequestDecoder;

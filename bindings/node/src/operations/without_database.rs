@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use blockdb::api::catalogue::{OPERATIONS, Operation};
-use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::proof::assessment::require_collection;
+use blockdb::unstable::system::{RealVfs, Vfs};
 use blockdb::{
     ConnectOptions, Durability, MasterKey, Options, Result, Timestamp, Trust, check_with, unpack,
 };

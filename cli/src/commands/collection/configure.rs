@@ -1,6 +1,6 @@
 //! `configure`: changes settings of a collection at run time.
 
-use blockdb::hosting::collections::{CONFIRM_FLAG, parse_setting_assignment};
+use blockdb::unstable::collections::{CONFIRM_FLAG, parse_setting_assignment};
 use blockdb_transfer::event_time_setting_notes;
 use clap::Args;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use blockdb::CollectionOptions;
-use blockdb::hosting::collections::{Schema, validate_collection_name};
+use blockdb::unstable::collections::{Schema, validate_collection_name};
 use clap::Args;
 
 use crate::args::Cli;

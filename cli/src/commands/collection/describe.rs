@@ -1,7 +1,7 @@
 //! `describe`: shows identity, settings, size and fields of a collection.
 
 use blockdb::Code;
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb_transfer::fields;
 use blockdb_transfer::presentation::RecordPresentation;
 use clap::Args;

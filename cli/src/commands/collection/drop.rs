@@ -1,6 +1,6 @@
 //! `drop`: hides a collection and releases its name. Without `--yes` it only describes what it would do.
 
-use blockdb::hosting::text::hex;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, CollectionInfo, Error};
 use clap::Args;
 use serde_json::json;

@@ -14,12 +14,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::checkpoint_relation_name;
-use blockdb::hosting::system::Host;
 use blockdb::proof::assessment::{count_with_noun, describe_relation};
 use blockdb::proof::{
     Assessment, CheckOptions, CheckStatus, Checkpoint, CheckpointRelation, ConsistencyProof,
     LogName, Reader, Receipt, Replacement, TlogProof, VerifierKeys,
 };
+use blockdb::unstable::system::Host;
 use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
 #[cfg(feature = "server")]
 use blockdb_audit::timestamp::TimestampAuthority;

@@ -1,7 +1,7 @@
 //! `checkpoint`: signs the current state of a collection's log, and prints the signed note.
 
-use blockdb::hosting::text::hex;
 use blockdb::proof::{Checkpoint as Signed, Note};
+use blockdb::unstable::text::hex;
 use blockdb::{Db, Result};
 use clap::Args;
 use serde_json::json;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::api::witnessed::IssuedProof;
-use blockdb::hosting::collections::FieldPath;
-use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::answer::followed;
 use blockdb::proof::period::period_time_range;
+use blockdb::unstable::collections::FieldPath;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient};
 use blockdb_transfer::files::{check_output_path, replace_file_with};

@@ -6,8 +6,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
+use blockdb::unstable::system::Host;
 use blockdb::{Result, Timestamp};
 use blockdb_audit::monitor::{self, MonitorLogLevel, MonitorOptions};
 use blockdb_transfer::files::check_output_path;

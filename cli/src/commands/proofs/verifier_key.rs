@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 // A verifier key is written as one line of text, so its type is called `Line` here.
 use blockdb::proof::{KeyKind, VerifierKey as Line, VerifierKeys};
 use blockdb::{Code, Db, Error, Result, Trust};

@@ -1,10 +1,10 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
-use blockdb::hosting::access::{
+use blockdb::unstable::access::{
     AccessRequest, AccessResult, BUILT_IN_ROLES, CollectionPattern, Grant, NewTenant, NewToken,
     Permission, RoleInfo, TenantInfo, TokenInfo,
 };
-use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
+use blockdb::unstable::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::{Code, Error, Result};
 use clap::{Args, Subcommand};
 

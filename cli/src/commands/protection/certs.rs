@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReadPermission, Host};
+use blockdb::unstable::system::{FileReadPermission, Host};
 use blockdb::{Error, Result, Timestamp};
 use blockdb_server::authority::{
     CA_VALIDITY_DAYS, CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority,

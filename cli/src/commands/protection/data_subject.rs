@@ -1,7 +1,7 @@
 //! `erase --subject` and `export --subject`: the records about one person, the data subject. They are found
 //! by the fields that a schema marks with `x-subject`.
 
-use blockdb::hosting::collections::DataSubjectMarks;
+use blockdb::unstable::collections::DataSubjectMarks;
 use blockdb::{
     Code, CollectionInfo, Db, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
     SubjectReport,

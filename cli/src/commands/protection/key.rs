@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Error, KeyPair, MasterKey, Timestamp};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -203,7 +203,7 @@ impl KeyCommand {
                 // Otherwise the operator would be told to stop the node first.
                 #[cfg(feature = "server")]
                 if cli.is_node_folder()? {
-                    let refusal = blockdb::hosting::CLUSTER_ROTATION_REFUSAL;
+                    let refusal = blockdb::unstable::CLUSTER_ROTATION_REFUSAL;
                     return Err(Error::new(blockdb::Code::Unsupported, refusal).into());
                 }
                 let source = key_source(

@@ -1,6 +1,6 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
-use blockdb::hosting::collections::Coercion;
+use blockdb::unstable::collections::Coercion;
 use blockdb::{Aggregate as Query, Document, Period, QueryWarnings, Result, Value};
 use blockdb_transfer::presentation::RecordPresentation;
 use blockdb_transfer::spreadsheet::cell::format_cell as text_of;

@@ -1,6 +1,6 @@
 //! `find` and `count`: read records that match a filter.
 
-use blockdb::hosting::collections::{FieldPath, Sort};
+use blockdb::unstable::collections::{FieldPath, Sort};
 use blockdb::{Document, Error, Object, QueryWarnings, Result, Value};
 use blockdb_transfer::suggestions;
 use clap::Args;

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::hosting::system::spawn_error;
+use blockdb::unstable::system::spawn_error;
 use blockdb::{Code, Db, Error, Reason, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{

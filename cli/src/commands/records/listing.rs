@@ -2,7 +2,7 @@
 
 mod overview;
 
-use blockdb::hosting::collections::{FieldPath, PathValues};
+use blockdb::unstable::collections::{FieldPath, PathValues};
 use blockdb::{Collection, Find, Object, Record, Result};
 use blockdb_transfer::fields::SearchPhrases;
 use blockdb_transfer::presentation::{EVENT_TIME_COLUMN, RecordPresentation};

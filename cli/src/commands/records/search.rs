@@ -1,6 +1,6 @@
 //! `search`: reads the records that contain some words. It is `find` with the operator `$words`, newest first.
 
-use blockdb::hosting::collections::{QUOTES, WORDS_OPERATOR};
+use blockdb::unstable::collections::{QUOTES, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result};
 use blockdb_transfer::fields::SearchPhrases;
 use blockdb_transfer::query_syntax::{self, join_filters};

@@ -1,7 +1,7 @@
 //! `unusual`: shows the hours in which a collection has unusually many or few records. Consecutive such hours
 //! of one group are an episode.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Aggregate, Document, Object, Result, Timestamp, Value};
 use blockdb_transfer::period::Period;
 use blockdb_transfer::spreadsheet::cell::format_cell;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Error, LogBound, Record, Timestamp};
 use clap::Args;
 

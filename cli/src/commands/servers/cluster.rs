@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::MemberAddresses;
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::MemberAddresses;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{

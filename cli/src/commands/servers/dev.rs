@@ -8,8 +8,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::MemberAddresses;
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::MemberAddresses;
 use blockdb::{Code, Error, Options, Result};
 use clap::Args;
 

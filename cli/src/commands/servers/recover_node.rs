@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::{KEEP_FOLDER_ADVICE, ReplicaIdentity};
-use blockdb::hosting::node::recovery::{self, RaftLogEnd, is_successor_cluster};
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::{KEEP_FOLDER_ADVICE, ReplicaIdentity};
+use blockdb::unstable::node::recovery::{self, RaftLogEnd, is_successor_cluster};
 use blockdb::{Error, Options, Result, Timestamp};
 use blockdb_server::node::cluster::{QuorumProbe, StatusResponse, probe_quorum};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::node::cluster_bootstrap;
+use blockdb::unstable::node::cluster_bootstrap;
 use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_advertised_address, check_peer_address,

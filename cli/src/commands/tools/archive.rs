@@ -4,8 +4,8 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::backups::ARCHIVE_SETTINGS_FILE;
-use blockdb::hosting::system::RealVfs;
+use blockdb::unstable::backups::ARCHIVE_SETTINGS_FILE;
+use blockdb::unstable::system::RealVfs;
 use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
 use clap::Args;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
-use blockdb::hosting::LostLeaves;
-use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::proof::assessment::count_with_noun;
+use blockdb::unstable::LostLeaves;
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, Error};
 use clap::Args;
 

@@ -5,7 +5,7 @@ mod recovery;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Error, Options, RestoreReport, Result, Timestamp};
 #[cfg(feature = "server")]
 use blockdb_server::setup::{DrillFindings, RecoveryFolder};

@@ -2,8 +2,8 @@
 //! of the archive instead of copying them.
 
 use blockdb::MasterKey;
-use blockdb::hosting::text::hex;
 use blockdb::proof::answer::hashes::hash;
+use blockdb::unstable::text::hex;
 use blockdb_storage::backup::BlockingBucket;
 
 use crate::shell::{Shell, golden};

@@ -1,7 +1,7 @@
 //! A step of a life (one simulated history of a database): imports change the profile in which a collection
 //! remembers how to read its files. No auditor may take this for a change of its rules.
 
-use blockdb::hosting::collections::ImportProfile;
+use blockdb::unstable::collections::ImportProfile;
 
 use super::Step;
 use crate::check_result::{CheckResult, ensure};

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::VerifiedBackup;
-use blockdb::hosting::backups::{ScrubSlice, Scrubber};
 use blockdb::internals::disk::Vfs;
+use blockdb::unstable::backups::{ScrubSlice, Scrubber};
 
 use super::backups::{BACKUP_FOLDER, back_up, check_standalone_restore, copy_backup, new_machine};
 use super::{Step, restarts};

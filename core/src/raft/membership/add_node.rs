@@ -6,7 +6,7 @@
 //! address, replaces it. Voters and running nodes are never replaced.
 //!
 //! In a cluster with several groups, group 0 needs only a few voters. Further nodes get a light replica of it
-//! (`shard/replica/light_replica.rs`). One of them becomes a voter when a voter is missing (`sharding/healing`).
+//! (`shard/replica/light_replica.rs`). One of them becomes a voter when a voter is missing (`multi_raft/healing`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //! (`shard/log_generation/forced_recovery.rs`). The cluster gets a new id, so that lost nodes that return are rejected.
 //!
 //! This concerns group 0. The best replica of a further group can be on any remaining node. So these nodes rejoin with
-//! their replicas, and the groups wait until an operator recovers them (`sharding/recovery`).
+//! their replicas, and the groups wait until an operator recovers them (`multi_raft/recovery`).
 //!
 //! The new id also shows which cluster it continues. So old nodes that start again with their old folders see that
 //! their database has a newer cluster, and stop (`peer/rejoin_request.rs`). An id has 4 random bytes that stay the

@@ -16,7 +16,7 @@ use crate::shard::member::MemberState;
 
 /// Time limit for a response. The node answers from memory.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A call of `sharding/` without arguments and effects, which programs know from [`FeatureLevel::Archives`] on.
+/// A call of `multi_raft/` without arguments and effects, which programs know from [`FeatureLevel::Archives`] on.
 const ARCHIVES_PROBE_CALL: &str = "IsWhole";
 
 impl PeerConnection {

@@ -1,4 +1,4 @@
-//! The steps that a group takes when a collection moves between groups. `sharding/placement/collection_mover.rs` orders them.
+//! The steps that a group takes when a collection moves between groups. `multi_raft/placement/collection_mover.rs` orders them.
 //!
 //! ```text
 //!   source:  live ──────────────────── stop_writes ──▶ leaving ─────── mark_moved ──▶ moved

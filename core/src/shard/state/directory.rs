@@ -67,7 +67,7 @@ pub struct GroupRecord {
     pub restore: Option<PendingRestore>,
 }
 
-/// The backup of a group in a restored cluster (`sharding/fan_out/restore.rs`).
+/// The backup of a group in a restored cluster (`multi_raft/fan_out/restore.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PendingRestore {
@@ -86,7 +86,7 @@ pub struct PendingRestore {
     pub has_erasures: bool,
 }
 
-/// How a group has continued after the loss of its majority (`sharding/recovery`).
+/// How a group has continued after the loss of its majority (`multi_raft/recovery`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupRecoveryRecord {

@@ -1,6 +1,6 @@
 //! `auditor accept`: marks findings in the journal as accepted.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Error, Result, Timestamp};
 
 use super::journal::{AuditCommand, Finding, FindingAcceptance, Journal, Severity};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::checker::{ErasureEntry, RetentionEventKind, SignedLog};
 use blockdb::proof::{CheckStatus, KeyKind, LeafKind, Positions, RemovalKind};
+use blockdb::unstable::checker::{ErasureEntry, RetentionEventKind, SignedLog};
 use blockdb::{Db, Result, Trust};
 
 use super::journal::{Finding, FindingAcceptance, FindingKind, Journal, Severity};

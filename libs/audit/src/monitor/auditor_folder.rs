@@ -6,9 +6,9 @@ use std::sync::atomic::AtomicBool;
 
 use blockdb::api::trust::notes_in_state_file;
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::system::{Host, read_if_exists};
 use blockdb::proof::assessment::{self, HistoryMatch, count_with_noun};
 use blockdb::proof::{Acceptance, Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
+use blockdb::unstable::system::{Host, read_if_exists};
 use blockdb::{Code, Error, Result, Timestamp};
 
 use super::auditor_settings::{AuditorSettings, DatabaseAddress};

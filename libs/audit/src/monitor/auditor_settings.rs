@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, read_if_exists, replace_file};
 use blockdb::proof::{Acceptance, VerifierKeys};
+use blockdb::unstable::system::{Host, read_if_exists, replace_file};
 use blockdb::{Code, ConnectOptions, Error, Result};
 use serde::{Deserialize, Serialize};
 

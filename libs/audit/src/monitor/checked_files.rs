@@ -5,11 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, if_exists, replace_file};
-use blockdb::hosting::text::hex;
 use blockdb::proof::{
     Checkpoint, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
 };
+use blockdb::unstable::system::{Host, if_exists, replace_file};
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Reason, Result};
 
 use super::AuditorFolder;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use blockdb::hosting::backups::MapAuditResult;
-use blockdb::hosting::system::{
-    FileAccess, FileReadPermission, FileReplacement, Host, if_exists, read_if_exists, replace_file,
-};
 use blockdb::proof::answer::AuditedCommitment;
 use blockdb::proof::{Hash, KeyKind, SigningKey};
+use blockdb::unstable::backups::MapAuditResult;
+use blockdb::unstable::system::{
+    FileAccess, FileReadPermission, FileReplacement, Host, if_exists, read_if_exists, replace_file,
+};
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;

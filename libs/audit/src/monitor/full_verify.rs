@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::RetentionEventKind;
 use blockdb::proof::{Assessment, CheckStatus, LogName, Requirement};
+use blockdb::unstable::checker::RetentionEventKind;
 use blockdb::{Code, Db, Error, Fault, Reason, Result, Timestamp, VerifyOptions, VerifyReport};
 
 use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use blockdb::Result;
-use blockdb::hosting::system::{Vfs, read_if_exists, replace_file};
+use blockdb::unstable::system::{Vfs, read_if_exists, replace_file};
 
 const METRICS_FILE: &str = "metrics.prom";
 const LAST_SUCCESS_METRIC: &str = "blockdb_monitor_last_success_timestamp_seconds";

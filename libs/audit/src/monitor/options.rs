@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::system::{Clock, Host};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
+use blockdb::unstable::system::{Clock, Host};
 use blockdb::{ConnectOptions, Db, Error, Options, Result};
 
 /// Options of [`Monitor::open`](super::Monitor::open).

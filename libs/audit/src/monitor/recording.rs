@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::{RetentionEvent, RetentionEventKind, RetentionFindings};
 use blockdb::proof::{CheckStatus, LogName, VerifierKeys};
+use blockdb::unstable::checker::{RetentionEvent, RetentionEventKind, RetentionFindings};
 use blockdb::{Error, Result, Timestamp};
 
 use super::journal::{Finding, FindingKind, Journal, Severity};

@@ -6,11 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileAccess, Host, if_exists, read_if_exists, replace_file};
-use blockdb::hosting::text::hex;
 use blockdb::proof::batch::LeafBatch;
 use blockdb::proof::keys::LogStateHash;
 use blockdb::proof::{Checkpoint, Frontier, Hash, Leaf, LeafKind, hash_leaf};
+use blockdb::unstable::system::{FileAccess, Host, if_exists, read_if_exists, replace_file};
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 

@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::backups::{BackupMirror, MapAuditResult};
-use blockdb::hosting::checker::{
+use blockdb::unstable::CollectionId;
+use blockdb::unstable::backups::{BackupMirror, MapAuditResult};
+use blockdb::unstable::checker::{
     CollectionAuditStates, LogChecker, RetentionAuditor, RetentionFindings,
 };
 use blockdb::{

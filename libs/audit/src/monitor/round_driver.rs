@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 
-use blockdb::hosting::system::read_if_exists;
 use blockdb::proof::CheckStatus;
+use blockdb::unstable::system::read_if_exists;
 use blockdb::{Code, Error, Result};
 
 use super::deadline::ProgressDeadline;

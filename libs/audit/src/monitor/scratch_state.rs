@@ -5,8 +5,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, if_exists};
-use blockdb::hosting::text::hex;
+use blockdb::unstable::system::{Host, if_exists};
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Result};
 
 use super::unplaced::UNPLACED_DIR;

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::CollectionAuditStates;
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::{Assessment, CheckStatus, Checkpoint, LogName};
+use blockdb::unstable::checker::CollectionAuditStates;
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::hosting::system::{Clock, Host, VfsLock, if_exists, replace_file};
+use blockdb::unstable::system::{Clock, Host, VfsLock, if_exists, replace_file};
 use blockdb::{Code, Error, Result};
 
 use super::state::{MonitorState, STATE_FILE_VERSION};

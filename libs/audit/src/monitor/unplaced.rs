@@ -7,9 +7,9 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::api::trust::notes_in_state_file;
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
-use blockdb::hosting::system::{Host, if_exists, read_if_exists};
 use blockdb::proof::{Checkpoint, KeptCheckpoint, LogName, VerifiedCheckpoint};
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
+use blockdb::unstable::system::{Host, if_exists, read_if_exists};
 use blockdb::{Error, Result};
 
 use super::checked_files::{other_history_finding, read_checkpoints, store_checkpoint};

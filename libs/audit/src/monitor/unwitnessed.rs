@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::system::{Vfs, read_if_exists, replace_file};
+use blockdb::unstable::system::{Vfs, read_if_exists, replace_file};
 use blockdb::{Error, Result};
 
 const UNWITNESSED_FILE: &str = "unwitnessed.json";

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use blockdb::hosting::system::{FileReadPermission, FileReplacement, Host, read_if_exists};
 use blockdb::proof::WitnessKey;
+use blockdb::unstable::system::{FileReadPermission, FileReplacement, Host, read_if_exists};
 use blockdb::{Error, Result};
 use zeroize::Zeroizing;
 

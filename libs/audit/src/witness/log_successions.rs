@@ -4,9 +4,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use blockdb::Result;
-use blockdb::hosting::system::Mutex;
 use blockdb::proof::history::{given_up_log_error, replaced_log_error};
 use blockdb::proof::{LogName, VerifierKeys};
+use blockdb::unstable::system::Mutex;
 
 /// The generations (`LogName::number`) of the cosigned logs of each name. The first log of a name is not
 /// listed, because its origin is known.

@@ -30,8 +30,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKey;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Error, Result};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -174,7 +174,7 @@ fn read_accepted_logs_file(path: &str) -> Result<Vec<u8>> {
 
 fn parse_accepted_logs(file: &str, text: &[u8]) -> Result<AcceptedLogs> {
     let logs =
-        blockdb::hosting::text::decode_text(text).and_then(|text| AcceptedLogs::parse(&text));
+        blockdb::unstable::text::decode_text(text).and_then(|text| AcceptedLogs::parse(&text));
     logs.map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
 }
 

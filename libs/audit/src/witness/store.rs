@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use blockdb::api::trust::save_evidence;
-use blockdb::hosting::limits::NOTE_BYTES_MAX;
-use blockdb::hosting::system::{
-    Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
-};
-use blockdb::hosting::text::hex;
 use blockdb::proof::history::forked_history_error;
 use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
+use blockdb::unstable::limits::NOTE_BYTES_MAX;
+use blockdb::unstable::system::{
+    Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
+};
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
 

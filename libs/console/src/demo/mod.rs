@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use blockdb::hosting::system::{Clock, Host};
+use blockdb::unstable::system::{Clock, Host};
 use blockdb::{CollectionOptions, Document, Durability, Options, Result};
 
 const SECOND_US: i64 = 1_000_000;

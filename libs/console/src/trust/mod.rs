@@ -14,8 +14,8 @@
 mod verifications;
 mod wording;
 
-use blockdb::hosting::{CollectionSnapshot, Database};
 use blockdb::proof::{Assessment, CheckStatus, Note, NoteSignature, timestamp};
+use blockdb::unstable::{CollectionSnapshot, Database};
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
 

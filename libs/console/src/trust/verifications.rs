@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use blockdb::VerifyReport;
-use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Database};
+use blockdb::unstable::system::Mutex;
+use blockdb::unstable::{CollectionId, Database};
 
 use super::CoveredPrefix;
 

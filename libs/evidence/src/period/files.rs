@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb::api::calls::run_blocking;
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::system::Host;
 use blockdb::proof::period::Period;
 use blockdb::proof::{Assessment, Reader};
+use blockdb::unstable::system::Host;
 use blockdb::{AnswerOptions, Collection, Document, Error, Object, Result, Timestamp, Trust};
 use blockdb_transfer::files::{open, replace_file_with};
 use blockdb_transfer::period;

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use blockdb::api::operation::answers::{CompletenessProofChunk, ProveFind};
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::system::Host;
 use blockdb::proof::answer::{AnswerDecoder, AnswerHeader, Checker};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
+use blockdb::unstable::system::Host;
 use blockdb::{Collection, Db, Document, Error, Reason, Result};
 
 use crate::file_builder::{Evidence, Selection, witnesses_of};

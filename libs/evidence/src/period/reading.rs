@@ -6,13 +6,13 @@ use std::io::{ErrorKind, Read};
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::hosting::system::{Host, Workers};
 use blockdb::proof::assessment::PresentedCheckpoint;
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::proof::period::stream::{
     FRAME_BYTES_MAX, PERIOD_FILE_MAGIC, StreamCheck, is_period_file,
 };
 use blockdb::proof::{Assessment, CheckStatus, LeafRef, LogName, Reader, VerifierKeys};
+use blockdb::unstable::system::{Host, Workers};
 use blockdb::{AnswerOptions, Code, Document, Error, Record, Result};
 
 use crate::reader::proofs::fingerprints_of_signers;

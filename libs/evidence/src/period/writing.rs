@@ -8,11 +8,11 @@ use std::path::Path;
 
 use blockdb::api::operation::answers::{PeriodCursor, PeriodProofChunk, ProvePeriod};
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::system::{Host, Workers};
 use blockdb::proof::answer::AnswerHeader;
 use blockdb::proof::period;
 use blockdb::proof::period::stream::{END_FRAME, RUN_LEAVES_MAX, StreamSummary, encode_file_start};
 use blockdb::proof::{VerifiedCheckpoint, VerifierKeys};
+use blockdb::unstable::system::{Host, Workers};
 use blockdb::{Code, Collection, Db, Document, Error, Result};
 
 use super::indexed::IndexedWriter;

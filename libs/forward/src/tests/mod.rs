@@ -9,9 +9,9 @@ mod seeded;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::system::{Host, Mutex};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
+use blockdb::unstable::system::{Host, Mutex};
 use blockdb::{Collection, CollectionOptions, Db, EraseOptions, ErasedRevisions, Options, Result};
 use serde_json::Value;
 

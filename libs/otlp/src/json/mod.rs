@@ -44,7 +44,7 @@ pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<ConvertedRequest> {
         Signal::Traces => MessageType::TracesRequest,
     };
     // One byte that is not UTF-8 must not cost the whole request.
-    let text = blockdb::hosting::text::decode_text(body)
+    let text = blockdb::unstable::text::decode_text(body)
         .unwrap_or_else(|_| escape_invalid_utf8(body).into());
     let mut out = ConvertedRequest::default();
     let mut parser = serde_json::Deserializer::from_str(&text);

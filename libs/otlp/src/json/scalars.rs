@@ -6,7 +6,7 @@ use std::fmt;
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use blockdb::hosting::text::unhex;
+use blockdb::unstable::text::unhex;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde::de::{Deserializer, Visitor};
 

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use blockdb::hosting::text::unhex;
+use blockdb::unstable::text::unhex;
 use blockdb::{Code, Error, Result};
 
 use crate::client::{Connection, quote_literal};

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::collections::is_similar_name;
+use blockdb::unstable::collections::is_similar_name;
 
 use super::replacements::Replacements;
 use crate::exclusion_patterns::{Exclusion, matches_pattern};
@@ -388,7 +388,7 @@ fn storage_problems(followed: &FollowedTable, table: &Table) -> Vec<String> {
                 "the column {name}.{column} belongs to the key, so it cannot be excluded or have a reserved name"
             ));
     }
-    if let Err(error) = blockdb::hosting::collections::validate_collection_name(collection) {
+    if let Err(error) = blockdb::unstable::collections::validate_collection_name(collection) {
         let cause = error.detail();
         problems.push(format!("the table {name} cannot be stored: {cause}; rename or exclude it"));
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{channel, sync_channel};
 
 use blockdb::Result;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 
 use super::FollowerContext;
 use super::copier::{Copier, CopyTask};

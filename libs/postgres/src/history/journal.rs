@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::collections::erasure_fence_key;
 use blockdb::proof::answer::followed::{JOURNAL_POSITION_KEY as POSITION, JOURNAL_SOURCE_KEY};
+use blockdb::unstable::collections::erasure_fence_key;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result, Timestamp,
     TransactionOptions, Value,

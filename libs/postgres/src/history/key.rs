@@ -1,6 +1,6 @@
 //! The key of a row's record. Rust and SQL compute the same key, so that PostgreSQL can sort rows in the order of records.
 
-use blockdb::hosting::limits::KEY_BYTES_MAX;
+use blockdb::unstable::limits::KEY_BYTES_MAX;
 use blockdb::{Error, Result};
 use ring::digest::{SHA256, digest};
 
@@ -24,7 +24,7 @@ pub(crate) fn record_key(parts: &[&[u8]]) -> Result<String> {
     }
     Ok(format!(
         "{HASHED_KEY_PREFIX}{}",
-        blockdb::hosting::text::hex(digest(&SHA256, key.as_bytes()).as_ref())
+        blockdb::unstable::text::hex(digest(&SHA256, key.as_bytes()).as_ref())
     ))
 }
 

@@ -1,6 +1,6 @@
 //! The collection of a table. It must accept every row that PostgreSQL accepts, and keep it unchanged.
 
-use blockdb::hosting::collections::accepts_all_documents;
+use blockdb::unstable::collections::accepts_all_documents;
 use blockdb::{
     Aggregate, Code, Collection, CollectionInfo, CollectionOptions, Db, Document, Record, Result,
     doc,

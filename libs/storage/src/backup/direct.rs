@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::{
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::{
     self, BackupAttempt, BackupBucket, BackupHead, UploadedBackup, behind_original_error,
 };
 use blockdb::{BackupReport, BackupRetention, Code, Error, Reason, Result};

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::backups::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
+use blockdb::unstable::backups::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
 use blockdb::{Code, Error, Options, Result, VerifiedBackup};
 
 use super::fetch::{download_part, fetch_states_to_temp_dir};

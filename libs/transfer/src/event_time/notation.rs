@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use blockdb::hosting::collections::EventTime;
+use blockdb::unstable::collections::EventTime;
 use blockdb::{Result, Value};
 use jiff::fmt::strtime::BrokenDownTime;
 

@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use blockdb::hosting::collections::FieldPath;
-use blockdb::hosting::supervision;
+use blockdb::unstable::collections::FieldPath;
+use blockdb::unstable::supervision;
 use blockdb::{Code, Error, Object, Record, Result, Value};
 
 use crate::option_names::FIELDS_OPTION;

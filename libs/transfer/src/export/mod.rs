@@ -22,7 +22,7 @@ mod table;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use blockdb::hosting::collections::{FieldPath, PathValues};
+use blockdb::unstable::collections::{FieldPath, PathValues};
 use blockdb::{Code, Collection, Error, LogBound, Record, Result};
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::collections::Filter;
+use blockdb::unstable::collections::Filter;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record, Records, Result};
 
 use super::ExportOptions;

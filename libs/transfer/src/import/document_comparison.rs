@@ -3,7 +3,7 @@
 
 use std::cell::OnceCell;
 
-use blockdb::hosting::collections::Schema;
+use blockdb::unstable::collections::Schema;
 use blockdb::{Collection, CollectionInfo, Document, Object, Result, Timestamp, Value};
 
 use super::parse::ImportItem;

@@ -1,6 +1,6 @@
 //! The option `expand_dots`: converts field names that contain a dot, such as `service.name` in logs, to nested objects.
 
-use blockdb::hosting::limits::DOCUMENT_DEPTH_MAX;
+use blockdb::unstable::limits::DOCUMENT_DEPTH_MAX;
 use blockdb::{Error, Object, Result, Value};
 
 /// Converts `{"a.b": 1}` to `{"a": {"b": 1}}`, at any depth. Returns an error if two fields would get the same path.

@@ -1,6 +1,6 @@
 //! One pass through an input: its texts, parsed, and the position after each.
 
-use blockdb::hosting::system::{Host, Workers};
+use blockdb::unstable::system::{Host, Workers};
 use blockdb::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

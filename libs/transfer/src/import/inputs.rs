@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use blockdb::Result;
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 
 use super::rejected::InputLine;
 use super::sources::{InputFile, is_on_disk};

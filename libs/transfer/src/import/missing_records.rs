@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::collections::FieldPath;
-use blockdb::hosting::system::Host;
+use blockdb::unstable::collections::FieldPath;
+use blockdb::unstable::system::Host;
 use blockdb::{
     Code, Collection, Db, Document, Error, IndexOptions, Object, OperationList, Record, Result,
     Timestamp, TransactionOptions, Value,

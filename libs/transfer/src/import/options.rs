@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::EventTime;
+use blockdb::unstable::collections::EventTime;
 use blockdb::{Error, InsertMany, OnError, Result};
 
 use super::existing_keys::OnExisting;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::collections::validate_collection_name;
+use blockdb::unstable::collections::validate_collection_name;
 use blockdb::{Code, CollectionInfo, Db, Error, OnError, Result};
 
 use super::batches::BatchReceiver;

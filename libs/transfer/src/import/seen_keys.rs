@@ -1,6 +1,6 @@
 //! The keys of all documents in an import, as hashes of eight bytes.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A set of keys. Another key is in it by chance with a probability of one in a hundred billion, if it has 100 million keys.

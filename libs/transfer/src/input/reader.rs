@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Code, Error, Result};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;

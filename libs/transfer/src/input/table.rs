@@ -34,7 +34,7 @@ mod type_evidence;
 mod types;
 pub mod values;
 
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Error, Result};
 
 pub use cells::RowCells;

@@ -1,6 +1,6 @@
 //! Times as other programs write them.
 
-use blockdb::hosting::collections::Coercion;
+use blockdb::unstable::collections::Coercion;
 use blockdb::{Error, Result, Timestamp, Value};
 
 /// Number of decimals of a second that a timestamp keeps.

@@ -1,6 +1,6 @@
 //! The fields and keys of a collection, as far as a typed query depends on them.
 
-use blockdb::hosting::collections::Filter;
+use blockdb::unstable::collections::Filter;
 use blockdb::{Collection, Object, Result};
 
 use super::{QueryContext, join_filters, single_field_object};

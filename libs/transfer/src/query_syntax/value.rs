@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use blockdb::hosting::collections::{Phrase, QUOTES, Target, WORDS_OPERATOR};
+use blockdb::unstable::collections::{Phrase, QUOTES, Target, WORDS_OPERATOR};
 use blockdb::{Document, Error, Object, Result, Timestamp, Value};
 
 use super::{join_filters, single_field_object};

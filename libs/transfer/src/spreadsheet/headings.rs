@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use blockdb::hosting::collections::{FieldPath, PathValues};
+use blockdb::unstable::collections::{FieldPath, PathValues};
 use blockdb::{Object, Value};
 
 /// The column with the key.

@@ -8,7 +8,7 @@ mod history;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use blockdb::hosting::supervision;
+use blockdb::unstable::supervision;
 use blockdb::{Aggregate, Code, Collection, Error, LeftOut, Period, Result, Timestamp, Value, doc};
 
 use self::history::CoveredHours;

@@ -1,6 +1,6 @@
 //! Remembers the extremes of a value in the last four to five weeks, and recognises a value far outside of them.
 
-use blockdb::hosting::system::BinaryField;
+use blockdb::unstable::system::BinaryField;
 
 use super::float_encoding;
 use super::range::ValueRange;

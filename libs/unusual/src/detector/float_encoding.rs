@@ -1,6 +1,6 @@
 //! Floating-point numbers in the saved state, bit for bit.
 
-use blockdb::hosting::system::BinaryField;
+use blockdb::unstable::system::BinaryField;
 
 pub fn encode(values: &[f32], out: &mut Vec<u8>) {
     values.iter().for_each(|value| value.to_bits().encode_to(out));

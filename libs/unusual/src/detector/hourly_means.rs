@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use blockdb::hosting::system::BinaryField;
+use blockdb::unstable::system::BinaryField;
 
 use super::float_encoding;
 use super::range::ValueRange;

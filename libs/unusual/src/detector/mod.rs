@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use blockdb::hosting::system::BinaryField;
+use blockdb::unstable::system::BinaryField;
 
 use self::extremes::Extremes;
 use self::hourly_means::{HourlyMeans, NormalBounds};

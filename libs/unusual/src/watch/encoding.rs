@@ -1,7 +1,7 @@
 //! Encodes the state of an [`ActivityMonitor`]: a magic text with the version, the series of an unused token, the
 //! subjects with their series, and the CRC-32C of all before it. A series is its detector and its last incident.
 
-use blockdb::hosting::system::BinaryField;
+use blockdb::unstable::system::BinaryField;
 use blockdb::{Code, Error, Result};
 
 use super::{

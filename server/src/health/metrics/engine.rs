@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::access::TenantUsage;
-use blockdb::hosting::node::groups::add_group_stats;
-use blockdb::hosting::{EffortStats, largest_collection_stats};
+use blockdb::unstable::access::TenantUsage;
+use blockdb::unstable::node::groups::add_group_stats;
+use blockdb::unstable::{EffortStats, largest_collection_stats};
 use blockdb::{CollectionStats, DatabaseStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, NoLabelSet};

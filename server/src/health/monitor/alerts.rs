@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::node::groups::stats_of_node;
-use blockdb::hosting::{clock_jump_warning, clock_skew_warning};
+use blockdb::unstable::node::groups::stats_of_node;
+use blockdb::unstable::{clock_jump_warning, clock_skew_warning};
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;

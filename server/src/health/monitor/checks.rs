@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::Database;
+use blockdb::unstable::Database;
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::{Instant, timeout};
 

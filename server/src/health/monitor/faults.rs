@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use blockdb::hosting::backups::is_archive_object;
-use blockdb::hosting::{DamagedFile, Database, VerificationPasses};
+use blockdb::unstable::backups::is_archive_object;
+use blockdb::unstable::{DamagedFile, Database, VerificationPasses};
 use blockdb::{Db, Fault};
 
 /// Faults that are kept for health reports. `blockdb verify` lists all.

@@ -1,7 +1,7 @@
 //! Erased documents that are still in the files of this node, for the metrics and the status of a cluster.
 
 use blockdb::Db;
-use blockdb::hosting::PendingRemovalStats;
+use blockdb::unstable::PendingRemovalStats;
 
 use crate::config::Config;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::OldestVerification;
+use blockdb::unstable::OldestVerification;
 use serde::Serialize;
 use tokio::time::Instant;
 

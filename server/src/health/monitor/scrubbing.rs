@@ -1,14 +1,14 @@
 //! Verifies the database in samples, so that everything is hashed again regularly. A node of a cluster verifies all
 //! its replicas.
 //!
-//! The engine chooses and reads the samples (`core/src/hosting/sampled_verification.rs`). A fault ends when its file is repaired,
+//! The engine chooses and reads the samples (`core/src/unstable/sampled_verification.rs`). A fault ends when its file is repaired,
 //! or when a later pass over its collection does not find it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::{OldestVerification, SampleVerifier, VerifiedSample, format_duration};
+use blockdb::unstable::{OldestVerification, SampleVerifier, VerifiedSample, format_duration};
 use tokio::time::timeout;
 
 use super::faults::OpenFaults;

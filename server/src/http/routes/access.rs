@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::hosting::access::{
+use blockdb::unstable::access::{
     AccessRequest, AccessResult as Answered, Grant, NewTenant, NewToken,
 };
 use blockdb::{Code, Error};

@@ -2,8 +2,8 @@
 //! with new commits.
 
 use axum::http::Method;
-use blockdb::hosting::collections::{Filter, QueryCursor, Sort, query_hash};
-use blockdb::hosting::limits::PAGE_BYTES_MAX;
+use blockdb::unstable::collections::{Filter, QueryCursor, Sort, query_hash};
+use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{Code, Error, Event, LogBound, LogPosition, Object, Record, Records, Result};
 use serde_json::json;
 

@@ -16,8 +16,8 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use blockdb::api::version::{KnownRevision, PutCondition, Version};
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::CollectionId;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Result};
 use serde_json::{Value, json};
 

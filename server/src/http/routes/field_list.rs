@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use blockdb::hosting::BoundedList;
-use blockdb::hosting::collections::FieldPath;
-use blockdb::hosting::limits::{FIELD_PATH_BYTES_MAX, PROJECTION_FIELDS_MAX, SORT_FIELDS_MAX};
+use blockdb::unstable::BoundedList;
+use blockdb::unstable::collections::FieldPath;
+use blockdb::unstable::limits::{FIELD_PATH_BYTES_MAX, PROJECTION_FIELDS_MAX, SORT_FIELDS_MAX};
 use blockdb::{Error, Result};
 use serde::Deserialize;
 use serde::de::value::SeqAccessDeserializer;

@@ -2,8 +2,8 @@
 //! contains the number of keys that are done, a hash of all keys, and the cursor of this state.
 
 use blockdb::api::pagination::Snapshot;
-use blockdb::hosting::collections::{Filter, Sort, query_hash};
-use blockdb::hosting::limits::PAGE_RECORDS_MAX;
+use blockdb::unstable::collections::{Filter, Sort, query_hash};
+use blockdb::unstable::limits::PAGE_RECORDS_MAX;
 use blockdb::{Error, Result};
 
 use crate::app::App;

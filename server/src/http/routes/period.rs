@@ -1,6 +1,6 @@
 //! The fields `since`, `until`, `time` and `time_zone`, which mean the same in queries, exports, evidence and periods.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 #[cfg(feature = "console")]
 use blockdb::{Collection, Warning};
 use blockdb::{Error, Object, QueryWarnings, Result, Timestamp};

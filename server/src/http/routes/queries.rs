@@ -1,7 +1,7 @@
 //! Routes for queries with a filter: pages, lines, counts and query plans.
 
 use axum::http::Method;
-use blockdb::hosting::collections::Filter;
+use blockdb::unstable::collections::Filter;
 use blockdb::{Code, Document, Error, LogBound, Object, QueryWarnings, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,7 +1,7 @@
 //! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result
 //! as JSON.
 
-use blockdb::hosting::limits::PAGE_BYTES_MAX;
+use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{
     Aggregate, Document, Error, KeyRange, Keyed, Object, Records, Result, Transaction, Value,
 };

@@ -3,8 +3,8 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::hosting::BoundedList;
-use blockdb::hosting::limits::{ARGUMENT_VALUES_MAX, RESPONSE_BYTES_MAX, TRANSACTION_MS_MAX};
+use blockdb::unstable::BoundedList;
+use blockdb::unstable::limits::{ARGUMENT_VALUES_MAX, RESPONSE_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use blockdb::Result;
-use blockdb::hosting::system::{FileReadPermission, FileReplacement, Mutex, read_if_exists};
-use blockdb::hosting::{CollectionId, Database};
+use blockdb::unstable::system::{FileReadPermission, FileReplacement, Mutex, read_if_exists};
+use blockdb::unstable::{CollectionId, Database};
 use blockdb_unusual::{
     Activity, ActivityMonitor, ActivitySubject, OBSERVATION_STEP_S, SUBJECTS_MAX,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::hosting::access::{AccessRequest, AccessResult};
+use blockdb::unstable::access::{AccessRequest, AccessResult};
 use blockdb::{Result, Timestamp};
 use blockdb_unusual::{ActivitySubject, LEARNING_DAYS};
 

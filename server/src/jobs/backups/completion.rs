@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::Result;
-use blockdb::hosting::Database;
+use blockdb::unstable::Database;
 use blockdb_storage::ObjectStoreOptions;
 
 use super::destination::BackupDestination;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice};
-use blockdb::hosting::system::{RealVfs, list_if_exists};
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice};
+use blockdb::unstable::system::{RealVfs, list_if_exists};
 use blockdb::{Error, Result};
 use blockdb_storage::backup::{self, BlockingBucket};
 use blockdb_storage::runtime::{block_on, run_blocking};

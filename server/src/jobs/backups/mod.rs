@@ -26,8 +26,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::BackupSchedule;
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::BackupSchedule;
 use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use blockdb_storage::runtime::run_blocking;

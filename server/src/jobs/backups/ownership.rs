@@ -13,8 +13,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::OWNER_FILE;
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::OWNER_FILE;
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup, backup_successor};

@@ -19,8 +19,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::system::{RealVfs, Vfs};
+use blockdb::unstable::Database;
+use blockdb::unstable::system::{RealVfs, Vfs};
 use blockdb::{BackupReport, BackupRetention, Code, Error, Result, Timestamp};
 use blockdb_storage::backup::{self, BackupUpload, BlockingBucket, BucketManifest, FolderHashes};
 use blockdb_storage::runtime::run_blocking;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::system::{RealVfs, list_if_exists};
-use blockdb::hosting::text::hex;
+use blockdb::unstable::Database;
+use blockdb::unstable::system::{RealVfs, list_if_exists};
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Result};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor};
@@ -143,7 +143,7 @@ pub fn file_fingerprint(setting: &str, content: &[u8]) -> String {
     if !setting.ends_with(".credentials") {
         return fingerprint(content);
     }
-    let text = blockdb::hosting::text::decode_text(content).unwrap_or_default();
+    let text = blockdb::unstable::text::decode_text(content).unwrap_or_default();
     let is_id = |line: &&str| line.to_ascii_uppercase().contains("ACCESS_KEY_ID");
     fingerprint(text.lines().filter(is_id).map(str::trim).collect::<String>().as_bytes())
 }
@@ -178,7 +178,7 @@ pub fn setting_fingerprints(config: &Config) -> BTreeMap<String, String> {
 /// The certificates in a PEM file. The file may also have a private key, which must not reach the backup.
 fn public_pem(bytes: &[u8]) -> String {
     const END: &str = "-----END CERTIFICATE-----";
-    let text = blockdb::hosting::text::decode_text(bytes).unwrap_or_default();
+    let text = blockdb::unstable::text::decode_text(bytes).unwrap_or_default();
     let certificates = text.split_inclusive(END).filter(|part| part.ends_with(END));
     let certificates =
         certificates.filter_map(|part| Some(&part[part.rfind("-----BEGIN CERTIFICATE-----")?..]));

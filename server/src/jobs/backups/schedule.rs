@@ -1,6 +1,6 @@
 //! When the next backup is due.
 
-use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES};
+use blockdb::unstable::text::duration::{self, DAYS, HOURS, MINUTES};
 use blockdb::{Error, Result};
 use jiff::Timestamp;
 use jiff::civil::Time;

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::{ScrubCursor, ScrubSlice};
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::{ScrubCursor, ScrubSlice};
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::run_blocking;
 

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::Database;
-use blockdb::hosting::backups::ScrubCursor;
-use blockdb::hosting::system::{read_if_exists, replace_file};
+use blockdb::unstable::Database;
+use blockdb::unstable::backups::ScrubCursor;
+use blockdb::unstable::system::{read_if_exists, replace_file};
 use blockdb::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
 

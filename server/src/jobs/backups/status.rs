@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::backups::format_group_names;
-use blockdb::hosting::system::Backoff;
+use blockdb::unstable::backups::format_group_names;
+use blockdb::unstable::system::Backoff;
 use blockdb::{BackupReport, Code, Error, Result, Timestamp};
 
 use super::plan::BackupPlan;

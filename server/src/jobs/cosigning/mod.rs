@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::api::witness::{CosignExchange, store_cosignatures};
-use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Note, VerifierKey};
+use blockdb::unstable::system::Mutex;
+use blockdb::unstable::{CollectionId, TreeHead};
 use blockdb::{Code, Collection, Db, Error, Result};
 use blockdb_audit::cosigning::request_cosignature;
 use blockdb_storage::https::PostClient;

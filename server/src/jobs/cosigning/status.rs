@@ -6,8 +6,8 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use blockdb::api::operation::witnesses::WitnessRefusal;
-use blockdb::hosting::system::Backoff;
-use blockdb::hosting::{CollectionId, TreeHead};
+use blockdb::unstable::system::Backoff;
+use blockdb::unstable::{CollectionId, TreeHead};
 use blockdb::{Code, Error};
 use blockdb_audit::cosigning::WitnessAddress;
 use tokio::sync::Semaphore;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Checkpoint, Note};
+use blockdb::unstable::system::Mutex;
+use blockdb::unstable::{CollectionId, TreeHead};
 use blockdb::{Db, Result};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use blockdb::hosting::system::Clock;
+use blockdb::unstable::system::Clock;
 use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_forward::{
     Format, Forwarder, HttpDestination, HttpSettings, NoteLevel, Problem, Progress, Recipient,

@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::access::{AuditEvent, AuditOutcome};
-use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{Database, store_required_protections};
+use blockdb::unstable::access::{AuditEvent, AuditOutcome};
+use blockdb::unstable::system::Mutex;
+use blockdb::unstable::{Database, store_required_protections};
 use blockdb::{Document, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};

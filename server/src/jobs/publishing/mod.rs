@@ -9,8 +9,8 @@ mod status;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Checkpoint, Note};
+use blockdb::unstable::{CollectionId, TreeHead};
 use blockdb::{Code, Db, Error, Result};
 use blockdb_storage::{
     ObjectStorage, ObjectStoreOptions, publish_signed_checkpoint, publish_without_updating_latest,

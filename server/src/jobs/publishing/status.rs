@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::hosting::CollectionId;
+use blockdb::unstable::CollectionId;
 use blockdb::{Code, Error, Timestamp};
 use tokio::time::Instant;
 

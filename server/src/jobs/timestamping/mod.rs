@@ -15,10 +15,10 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use blockdb::api::witness::store_cosignatures;
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::system::Host;
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
+use blockdb::unstable::CollectionId;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_audit::timestamp::{TimestampAuthority, TimestampRequest};
 use blockdb_storage::https::{PostClient, Uri, parse_url};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::system::Backoff;
+use blockdb::unstable::system::Backoff;
 use blockdb::{Error, Result};
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::access::AuditTarget;
-use blockdb::hosting::node::members;
-use blockdb::hosting::text::hex;
+use blockdb::unstable::access::AuditTarget;
+use blockdb::unstable::node::members;
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Error};
 use blockdb_proto::cluster::cluster_server::Cluster as ClusterService;
 use blockdb_proto::cluster::{

@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Request};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::hosting::node::members::ReplicaIdentity;
+use blockdb::unstable::node::members::ReplicaIdentity;
 use ring::hmac;
 
 use crate::config::proxies::X_FORWARDED_FOR_HEADER;

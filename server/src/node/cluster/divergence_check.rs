@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::members::{self, ReplicaIdentity};
-use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork, ledger_ends};
-use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::unstable::Database;
+use blockdb::unstable::node::members::{self, ReplicaIdentity};
+use blockdb::unstable::node::peers::{PeerConnection, PeerNetwork, ledger_ends};
+use blockdb::unstable::node::raft::{RaftNode, TypeConfig};
 use blockdb::{Code, Error};
 
 use super::node_health::{NodeHealth, PeerHealthMap};

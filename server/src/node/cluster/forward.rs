@@ -15,7 +15,7 @@ use blockdb::api::remote::pool::{
     ConnectionPool, PermitBody, TrafficClass, connection_window_bytes,
 };
 use blockdb::api::remote::reads::{LEADER_ADDRESS_HEADER, SEEN_POSITION_HEADER};
-use blockdb::hosting::node::members;
+use blockdb::unstable::node::members;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use blockdb::api::remote::Credentials;
-use blockdb::hosting::node::members::FeatureLevel;
-use blockdb::hosting::node::peers::{ENCRYPTED_FILES_HEADER, NodeCertificate, new_peer_client};
-use blockdb::hosting::node::recovery::ReceivingFolder;
+use blockdb::unstable::node::members::FeatureLevel;
+use blockdb::unstable::node::peers::{ENCRYPTED_FILES_HEADER, NodeCertificate, new_peer_client};
+use blockdb::unstable::node::recovery::ReceivingFolder;
 use blockdb::{Code, Error, Options, Result};
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::node::members::{self, NodeId, ReplicaIdentity};
-use blockdb::hosting::node::peers::PeerServiceState;
-use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::unstable::node::members::{self, NodeId, ReplicaIdentity};
+use blockdb::unstable::node::peers::PeerServiceState;
+use blockdb::unstable::node::raft::{RaftNode, TypeConfig};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::time::Instant;
 

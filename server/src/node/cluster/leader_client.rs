@@ -7,9 +7,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use blockdb::document::Document;
-use blockdb::hosting::node::members::{self, RejoinGate, ReplicaIdentity};
-use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork};
-use blockdb::hosting::node::raft::{
+use blockdb::unstable::node::members::{self, RejoinGate, ReplicaIdentity};
+use blockdb::unstable::node::peers::{PeerConnection, PeerNetwork};
+use blockdb::unstable::node::raft::{
     AppliedPositions, LeaderClient, RaftLog, RaftNode, ReadIndex, SealPoint, TypeConfig, VoterAck,
 };
 use blockdb::{Code, Error, Result};

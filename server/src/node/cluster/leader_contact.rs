@@ -4,9 +4,9 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::members;
-use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::unstable::Database;
+use blockdb::unstable::node::members;
+use blockdb::unstable::node::raft::{RaftNode, TypeConfig};
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, timeout};
 

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use blockdb::Result;
-use blockdb::hosting::node::members;
+use blockdb::unstable::node::members;
 use tokio::time::{Instant, sleep};
 
 use super::{ClusterNode, LEADER_WAIT_TIMEOUT, POLL_INTERVAL};

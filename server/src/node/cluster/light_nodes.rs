@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::members::{self, NodeRole};
-use blockdb::hosting::node::peers::RestartRequest;
+use blockdb::unstable::Database;
+use blockdb::unstable::node::members::{self, NodeRole};
+use blockdb::unstable::node::peers::RestartRequest;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::StatusResponse;
 use tokio::sync::mpsc;

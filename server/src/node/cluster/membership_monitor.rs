@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::members::{
+use blockdb::unstable::Database;
+use blockdb::unstable::node::members::{
     self, NodeId, PeerLogReport, ReplicaIdentity, RetirementReason,
 };
-use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork, decode_log_report};
-use blockdb::hosting::node::raft::{PRIMARY_GROUP, RaftNode, TypeConfig};
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::node::peers::{PeerConnection, PeerNetwork, decode_log_report};
+use blockdb::unstable::node::raft::{PRIMARY_GROUP, RaftNode, TypeConfig};
+use blockdb::unstable::system::Mutex;
 use blockdb_proto::cluster::recall_response::Standing as Found;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -34,13 +34,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::node::groups::{OpenRaftGroup, RaftGroup};
-use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, NodeRecord, ReplicaIdentity};
-use blockdb::hosting::node::peers::{NodeCertificate, PeerServiceState, RestartRequest};
-use blockdb::hosting::node::raft::{
+use blockdb::unstable::node::groups::{OpenRaftGroup, RaftGroup};
+use blockdb::unstable::node::members::{self, NO_QUORUM_ADVICE, NodeRecord, ReplicaIdentity};
+use blockdb::unstable::node::peers::{NodeCertificate, PeerServiceState, RestartRequest};
+use blockdb::unstable::node::raft::{
     AppliedPositions, EpochWritePermit, RaftLog, RaftNode, ReadIndex, TypeConfig,
 };
-use blockdb::hosting::{Database, EffortStats};
+use blockdb::unstable::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
     AddGroupsRequest, GroupStatus, GroupsResponse, JoinRequest, PlaceStatus, PlannedStep,
@@ -333,10 +333,10 @@ impl ClusterNode {
     pub(crate) fn as_started_replica(
         &self,
         group_zero_node: &ClusterNode,
-    ) -> blockdb::hosting::node::groups::StartedReplica {
+    ) -> blockdb::unstable::node::groups::StartedReplica {
         let database = self.database.clone();
         let log = self.log.clone();
-        blockdb::hosting::node::groups::StartedReplica {
+        blockdb::unstable::node::groups::StartedReplica {
             id: self.identity.node_id,
             database,
             log,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::format_duration;
+use blockdb::unstable::format_duration;
 use blockdb_proto::cluster::NodeReport;
 
 /// Larger differences between clocks are a problem. Synchronised clocks differ by milliseconds. The limit is far above

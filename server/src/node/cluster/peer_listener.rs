@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::remote::status::status_from_error;
-use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
-use blockdb::hosting::node::members::MemberAddresses;
-use blockdb::hosting::node::peers::PeerDispatcher;
+use blockdb::unstable::limits::MESSAGE_BYTES_MAX;
+use blockdb::unstable::node::members::MemberAddresses;
+use blockdb::unstable::node::peers::PeerDispatcher;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_server::CallsServer;
 use blockdb_proto::cluster::peer_server::PeerServer;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use blockdb::hosting::node::raft::RaftRuntime;
+use blockdb::unstable::node::raft::RaftRuntime;
 use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle};

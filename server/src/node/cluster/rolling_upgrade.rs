@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::groups::replica_node_id;
-use blockdb::hosting::node::members::{self, FeatureLevel, NodeId};
-use blockdb::hosting::node::peers::{PeerConnection, PeerNetwork};
-use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::unstable::Database;
+use blockdb::unstable::node::groups::replica_node_id;
+use blockdb::unstable::node::members::{self, FeatureLevel, NodeId};
+use blockdb::unstable::node::peers::{PeerConnection, PeerNetwork};
+use blockdb::unstable::node::raft::{RaftNode, TypeConfig};
 use blockdb_proto::cluster::StatusResponse;
 use futures_util::future::join_all;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::node::members;
+use blockdb::unstable::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::Result;
-use blockdb::hosting::Database;
-use blockdb::hosting::limits::PROPOSAL_WAIT_MS_MAX;
-use blockdb::hosting::node::cluster_bootstrap;
-use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, RejoinTask};
-use blockdb::hosting::node::peers::{
+use blockdb::unstable::Database;
+use blockdb::unstable::limits::PROPOSAL_WAIT_MS_MAX;
+use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::node::members::{self, NO_QUORUM_ADVICE, RejoinTask};
+use blockdb::unstable::node::peers::{
     PeerChannelCache, PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, RestartRequest,
 };
-use blockdb::hosting::node::raft::{
+use blockdb::unstable::node::raft::{
     self, AnnouncedCommitIndex, ApplyBudget, PRIMARY_GROUP, RaftStartParams, RaftTiming, ReadIndex,
     ReadLeases, TypeConfig,
 };
-use blockdb::hosting::node::recovery::MissingEntries;
+use blockdb::unstable::node::recovery::MissingEntries;
 use futures_util::FutureExt;
 use rustls::ClientConfig;
 use tokio::sync::{Mutex, mpsc};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::members::ReplicaIdentity;
-use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::unstable::Database;
+use blockdb::unstable::node::members::ReplicaIdentity;
+use blockdb::unstable::node::raft::{RaftNode, TypeConfig};
 
 use super::joining_nodes::JoiningNodes;
 use super::leader_contact::LeaderContact;

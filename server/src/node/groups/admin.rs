@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::node::groups::{
+use blockdb::unstable::node::groups::{
     ClusterSurvey, GroupRouter, MovePhase, NewGroups, PlacementPolicy, ReplicaAllocator,
     replica_node_id,
 };

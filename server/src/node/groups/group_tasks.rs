@@ -1,5 +1,5 @@
 //! The background tasks of a node with further groups, which are the Raft groups other than group 0. Each
-//! repeats one function of `core/src/sharding`. They are separate, so that a group which does not answer
+//! repeats one function of `core/src/multi_raft`. They are separate, so that a group which does not answer
 //! delays only the tasks that need it.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::node::groups::{
+use blockdb::unstable::node::groups::{
     CollectionMover, InDoubtResolver, ReplicaAllocator, SilentNodeReplacer,
 };
 use tokio::time::{Instant, sleep, timeout};

@@ -1,4 +1,4 @@
-//! Runs the further groups of a node of a cluster. `core/src/sharding` has their logic. This module gives it a network
+//! Runs the further groups of a node of a cluster. `core/src/multi_raft` has their logic. This module gives it a network
 //! and threads, and sends each request of a client to the right group.
 //!
 //! ```text
@@ -24,8 +24,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::node::groups::GroupRouter;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::node::groups::GroupRouter;
+use blockdb::unstable::system::Mutex;
 use blockdb::{Code, Db, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;

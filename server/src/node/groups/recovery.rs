@@ -1,7 +1,7 @@
 //! The call of operators that recovers a group. The leader of group 0 answers it.
 
 use blockdb::Result;
-use blockdb::hosting::node::groups::{RecoveryErasureFile, RecoveryPlan, SurvivorReport};
+use blockdb::unstable::node::groups::{RecoveryErasureFile, RecoveryPlan, SurvivorReport};
 use blockdb_proto::cluster::{
     KeptCollection, RecoverGroupRequest, RecoverGroupResponse, ReplicaEnd,
 };

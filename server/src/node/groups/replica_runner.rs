@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::node::groups::{ReplicaFolder, ReplicaId, StartPrerequisite};
-use blockdb::hosting::node::members;
-use blockdb::hosting::node::peers::RestartRequest;
-use blockdb::hosting::node::recovery::{MissingEntries, ReceivingFolder};
+use blockdb::unstable::Database;
+use blockdb::unstable::node::groups::{ReplicaFolder, ReplicaId, StartPrerequisite};
+use blockdb::unstable::node::members;
+use blockdb::unstable::node::peers::RestartRequest;
+use blockdb::unstable::node::recovery::{MissingEntries, ReceivingFolder};
 use blockdb::{AppliedErasures, Code, Db, Error, RestoreReport, RestoredCollection, Result};
 use blockdb_proto::cluster::Target;
 use tokio::time::sleep;

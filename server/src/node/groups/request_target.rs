@@ -9,7 +9,7 @@ use axum::http::{Method, Request};
 use blockdb::Result;
 use blockdb::api::operation::{self, OperationScope};
 use blockdb::api::remote::wire;
-use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::unstable::limits::MESSAGE_BYTES_MAX;
 use blockdb_proto::{Message, v1};
 use bytes::{Bytes, BytesMut};
 use percent_encoding::percent_decode_str;

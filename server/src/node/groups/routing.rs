@@ -12,8 +12,8 @@ use blockdb::api::remote::reads::{
     GROUP_HEADER, GROUP_LEADER_HEADER, LEADER_ADDRESS_HEADER, SEEN_POSITION_HEADER,
 };
 use blockdb::api::remote::status::error_from_grpc_status;
-use blockdb::hosting::node::groups::{is_other_group_error, transaction_coordinator};
-use blockdb::hosting::node::members;
+use blockdb::unstable::node::groups::{is_other_group_error, transaction_coordinator};
+use blockdb::unstable::node::members;
 use blockdb::{Code, Error, Result};
 use tokio::time::{Instant, sleep};
 

@@ -1,4 +1,4 @@
-//! Carries the calls of `core/src/sharding` between nodes, on the port for nodes.
+//! Carries the calls of `core/src/multi_raft` between nodes, on the port for nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak, mpsc};
@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::api::remote::status::{error_from_grpc_status, is_server_error, status_from_error};
-use blockdb::hosting::backups::BackupBucket;
-use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
-use blockdb::hosting::node::groups::{
+use blockdb::unstable::backups::BackupBucket;
+use blockdb::unstable::limits::MESSAGE_BYTES_MAX;
+use blockdb::unstable::node::groups::{
     GroupMessage, GroupRouter, GroupTransport, NodeSelfReport, may_wait_for_lock,
 };
-use blockdb::hosting::node::members::{self, ReplicaIdentity};
-use blockdb::hosting::node::peers::{NodeCertificate, Recipient, identity_target, new_channel};
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::node::members::{self, ReplicaIdentity};
+use blockdb::unstable::node::peers::{NodeCertificate, Recipient, identity_target, new_channel};
+use blockdb::unstable::system::Mutex;
 use blockdb::{Code, Error, Result};
 use blockdb_proto::cluster::calls_client::CallsClient;
 use blockdb_proto::cluster::calls_server::Calls;

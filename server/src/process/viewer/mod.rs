@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::Router;
-use blockdb::hosting::IN_MEMORY_PATH;
+use blockdb::unstable::IN_MEMORY_PATH;
 use blockdb::{Code, Db, Error, Result};
 use blockdb_console::tickets::Tickets;
 use tokio::net::TcpListener;

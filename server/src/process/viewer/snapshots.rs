@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::FolderVersion;
+use blockdb::unstable::FolderVersion;
 use blockdb::{Db, Result};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

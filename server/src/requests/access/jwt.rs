@@ -1,7 +1,7 @@
 //! JSON Web Tokens of an identity provider (RFC 7519). The algorithm, the issuer and the audience are fixed by the
 //! configuration, and a token without an expiry is refused.
 
-use blockdb::hosting::access::{AccessTable, CollectionPattern, Principal};
+use blockdb::unstable::access::{AccessTable, CollectionPattern, Principal};
 use blockdb::{Code, Error, Result};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
@@ -89,7 +89,7 @@ impl JwtAuthenticator {
             let detail = "auth.jwt_key also needs auth.jwt_issuer and auth.jwt_audience";
             return Err(Error::invalid(detail));
         }
-        let pem = blockdb::hosting::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
+        let pem = blockdb::unstable::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
         type KeyParser = fn(&[u8]) -> jsonwebtoken::errors::Result<DecodingKey>;
         let (algorithm, parse_key): (_, KeyParser) = match jwt_algorithm.as_str() {
             "EdDSA" => (Algorithm::EdDSA, DecodingKey::from_ed_pem),

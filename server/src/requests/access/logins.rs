@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::access::{AuditEvent, AuditOutcome, Principal};
+use blockdb::unstable::access::{AuditEvent, AuditOutcome, Principal};
 use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 

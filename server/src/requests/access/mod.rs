@@ -21,7 +21,7 @@ use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
 use blockdb::api::catalogue::{ADMIN_OPERATIONS, AdminOperation};
-use blockdb::hosting::access::{
+use blockdb::unstable::access::{
     self, AccessGuard, AccessRegistry, AuditLog, CollectionPattern, Permission, Principal,
 };
 use blockdb::{Code, Db, Error, Result};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::access::{AccessRequirement, AuditEvent, AuditOutcome, Permission};
+use blockdb::unstable::access::{AccessRequirement, AuditEvent, AuditOutcome, Permission};
 use blockdb::{Error, Result};
 
 use super::{Authenticator, audit_panic_error, bearer_token, unauthenticated_error};

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use blockdb::hosting::access::Tenant;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::access::Tenant;
+use blockdb::unstable::system::Mutex;
 use blockdb::{Code, Error, Result};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 use tokio::sync::oneshot;
 
 /// After this number of permits for new operations, one that has had a permit before continues.

@@ -20,7 +20,7 @@ mod supervisor;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::access::Tenant;
+use blockdb::unstable::access::Tenant;
 use blockdb::{Code, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 

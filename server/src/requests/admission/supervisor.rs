@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb::hosting::supervision::{
+use blockdb::unstable::supervision::{
     self, DecodingTurn, HelperPermit, MemoryPermit, MemoryReservation, Supervisor,
 };
 use tokio::runtime::Handle;

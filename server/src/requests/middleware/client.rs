@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::access::AccessGuard;
+use blockdb::unstable::access::AccessGuard;
 use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::text::duration::{self, DurationUnit};
+use blockdb::unstable::text::duration::{self, DurationUnit};
 use tokio::time::{Instant, timeout_at};
 
 use super::classification::{Protocol, RequestClass};

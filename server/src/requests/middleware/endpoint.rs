@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 
 use axum::http::Method;
 use blockdb::api::operation::{self, GRPC_PERFORM_METHOD, OperationScope, OperationSpec};
-use blockdb::hosting::access::AccessRequirement;
-use blockdb::hosting::access::Permission::{Follow, Read, Write};
+use blockdb::unstable::access::AccessRequirement;
+use blockdb::unstable::access::Permission::{Follow, Read, Write};
 
 use super::RequestKind;
 

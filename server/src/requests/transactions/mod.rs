@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::transaction::already_committed_error;
-use blockdb::hosting::access::AccessGuard;
-use blockdb::hosting::node::raft::EpochWritePermit;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::access::AccessGuard;
+use blockdb::unstable::node::raft::EpochWritePermit;
+use blockdb::unstable::system::Mutex;
 use blockdb::{
     Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState,
 };

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Once;
 
-use blockdb::hosting::local_clients::ChallengeResponse;
+use blockdb::unstable::local_clients::ChallengeResponse;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

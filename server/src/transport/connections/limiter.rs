@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::system::Mutex;
 use blockdb::{Code, Error};
 
 use crate::config::Limits;

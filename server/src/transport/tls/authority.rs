@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::node::peers::NODE_DNS_NAME;
+use blockdb::unstable::node::peers::NODE_DNS_NAME;
 use blockdb::{Error, Result, Timestamp};
 use jiff::tz::Offset;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};

@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use blockdb::hosting::node::peers::{NODE_DNS_NAME, NodeCertificate};
+use blockdb::unstable::node::peers::{NODE_DNS_NAME, NodeCertificate};
 use blockdb::{Error, Result};
 use blockdb_storage::https::crypto_provider;
 use rustls::client::verify_server_name;
@@ -79,7 +79,7 @@ impl PemFiles {
         let read = |name: &str, path: &str| match path.is_empty() {
             true => Ok(Vec::new()),
             // An empty file would turn TLS off.
-            false => match blockdb::hosting::text::decode_pem(&read_file(name, path)?) {
+            false => match blockdb::unstable::text::decode_pem(&read_file(name, path)?) {
                 bytes if bytes.is_empty() => Err(unusable_file_error(name, "the file is empty")),
                 bytes => Ok(bytes),
             },

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use blockdb::internals::multi_raft::ClusterSurvey;
 use blockdb::internals::shard::state::directory::replica_node_id;
-use blockdb::internals::sharding::ClusterSurvey;
 use blockdb_tests::simulation::campaign::{CaseId, TestCampaign};
 use blockdb_tests::simulation::mix_seeds;
 

@@ -18,9 +18,9 @@ use std::time::Duration;
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
+use blockdb::internals::multi_raft::{ClusterSurvey, GroupRouter, NewGroups};
 use blockdb::internals::raft::membership::bootstrap;
 use blockdb::internals::raft::{MemberAddresses, Membership};
-use blockdb::internals::sharding::{ClusterSurvey, GroupRouter, NewGroups};
 use blockdb::{CollectionOptions, Db, Options, Result, doc};
 use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
 

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::internals::multi_raft::placement::local_replicas::StartPrerequisite;
+use blockdb::internals::multi_raft::{
+    CollectionMover, GroupChange, GroupMembership, GroupRouter, InDoubtResolver, OpenRaftGroup,
+    RaftGroup, ReplicaAllocator, SilentNodeReplacer, StartedReplica,
+};
 use blockdb::internals::raft::consensus::{self, RaftRuntime, RaftStartParams, RaftTiming};
 use blockdb::internals::raft::leader::read_index::ReadIndex;
 use blockdb::internals::raft::membership::bootstrap;
@@ -13,11 +18,6 @@ use blockdb::internals::raft::state_transfer::copy_sender;
 use blockdb::internals::raft::{AnnouncedCommitIndex, ApplyBudget, RaftLog};
 use blockdb::internals::shard::epoch::EpochWritePermit;
 use blockdb::internals::shard::state::directory::ReplicaId;
-use blockdb::internals::sharding::placement::local_replicas::StartPrerequisite;
-use blockdb::internals::sharding::{
-    CollectionMover, GroupChange, GroupMembership, GroupRouter, InDoubtResolver, OpenRaftGroup,
-    RaftGroup, ReplicaAllocator, SilentNodeReplacer, StartedReplica,
-};
 use blockdb::{Code, Db, Error, Result};
 
 use super::transport::{NodeTransport, SimNetworkSwitch};

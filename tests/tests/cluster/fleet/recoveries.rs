@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use blockdb::internals::erasure::records::EraseOptions;
+use blockdb::internals::multi_raft::RecoveryPlan;
 use blockdb::internals::raft::consensus::RaftRuntime;
 use blockdb::internals::raft::membership::add_node::{NewNode, assign_node_id};
 use blockdb::internals::raft::membership::quorum_loss::{force_new_cluster, prepare_to_rejoin};
 use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
-use blockdb::internals::sharding::RecoveryPlan;
 use blockdb::{Code, Db, doc};
 
 use super::node::copy_replica_data;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::checkpoint_relation_name;
-use blockdb::hosting::collections::EventTime;
 use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, ResultForm};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
+use blockdb::unstable::collections::EventTime;
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object, Reason};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
@@ -166,7 +166,7 @@ impl AnswerRequirements {
         // A monitor that has not met a statement yet has an empty file.
         Ok(Some((
             key,
-            blockdb::hosting::text::decode_text(&input::read_bytes(audits)?)?.into_owned(),
+            blockdb::unstable::text::decode_text(&input::read_bytes(audits)?)?.into_owned(),
         )))
     }
 

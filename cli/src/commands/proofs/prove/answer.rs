@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use blockdb::api::witnessed::IssuedProof;
-use blockdb::hosting::system::Host;
 use blockdb::proof::answer::AnswerDecoder;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;
 

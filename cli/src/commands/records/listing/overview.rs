@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb::{Object, Record, Result};
 use blockdb_transfer::fields::visit_flattened_fields;
 use blockdb_transfer::presentation::RecordPresentation;

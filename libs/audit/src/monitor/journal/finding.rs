@@ -1,7 +1,7 @@
 //! What a check has seen, and how much it weighs in a verdict.
 
-use blockdb::hosting::checker::{RetentionEvent, RetentionEventKind};
 use blockdb::proof::LogName;
+use blockdb::unstable::checker::{RetentionEvent, RetentionEventKind};
 use blockdb::{Code, Error, Fault};
 use serde::{Deserialize, Serialize};
 

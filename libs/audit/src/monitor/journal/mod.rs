@@ -19,8 +19,8 @@ use std::fs::OpenOptions;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, if_exists, replace_file};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
+use blockdb::unstable::system::{Host, if_exists, replace_file};
 use blockdb::{Code, Error, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
 
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::merkle::verify_consistency;
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::{Code, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker};

@@ -2,10 +2,10 @@
 //! the copy (the monitor's own backup, `mirror`) and the monitor.
 
 use blockdb::api::leaves::{ERASURE_SEARCH_LEAVES_MAX, VerifiedLeaf};
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::checker::{AuditInputs, AuditState, LogSummary, ResumePosition, SignedLog};
 use blockdb::proof::answer::MapCommitment;
 use blockdb::proof::{Checkpoint, CheckpointRelation, LogName};
+use blockdb::unstable::CollectionId;
+use blockdb::unstable::checker::{AuditInputs, AuditState, LogSummary, ResumePosition, SignedLog};
 use blockdb::{Code, CollectionInfo, Db, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker, collection_id, send_event};

@@ -1,12 +1,12 @@
 //! Opens the monitor's backup of the verified data, called the copy. Completes it with the collections that the round
 //! does not monitor.
 
-use blockdb::hosting::CollectionId;
-use blockdb::hosting::access::AUDIT_COLLECTION_NAME;
-use blockdb::hosting::backups::{BackupMirror, MapAuditResult};
-use blockdb::hosting::checker::{SignedLog, deferred_removals, reject_future_commitment};
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::LogName;
+use blockdb::unstable::CollectionId;
+use blockdb::unstable::access::AUDIT_COLLECTION_NAME;
+use blockdb::unstable::backups::{BackupMirror, MapAuditResult};
+use blockdb::unstable::checker::{SignedLog, deferred_removals, reject_future_commitment};
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::{BackupReport, Code, CollectionInfo, Error, Options, Result};
 
 use super::{RoundEvent, RoundWorker, collection_id};

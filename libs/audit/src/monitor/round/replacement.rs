@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::checker::{CollectionAuditState, SignedLog};
 use blockdb::proof::merkle::verify_consistency;
 use blockdb::proof::{Checkpoint, LogName};
+use blockdb::unstable::checker::{CollectionAuditState, SignedLog};
 use blockdb::{Code, Error, Reason, Result, Trust};
 
 use super::log_tracking::LEAF_BYTES_ESTIMATE;

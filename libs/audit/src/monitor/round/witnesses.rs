@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use blockdb::api::trust::notes_in_state_file;
 use blockdb::api::witnessed::WitnessWait;
-use blockdb::hosting::checker::SignedLog;
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
-use blockdb::hosting::system::{Host, read_if_exists};
-use blockdb::hosting::text::hex;
 use blockdb::proof::{
     Checkpoint, CheckpointRelation, KeyKind, LogName, VerifiedCheckpoint, hash_leaf,
 };
+use blockdb::unstable::checker::SignedLog;
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
+use blockdb::unstable::system::{Host, read_if_exists};
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Db, Error, Result, Trust, doc};
 use serde::Deserialize;
 

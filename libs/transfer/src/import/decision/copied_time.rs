@@ -1,7 +1,7 @@
 //! Finds the event time of a CSV file that `export` has written. Its column `$event_time` shows which field and notation the
 //! exported collection has used.
 
-use blockdb::hosting::collections::EventTime;
+use blockdb::unstable::collections::EventTime;
 use blockdb::{Result, Value};
 
 use super::time::InputSample;

@@ -1,6 +1,6 @@
 //! Checks that the times of a later file fit the way in which its collection reads them.
 
-use blockdb::hosting::collections::EventTime;
+use blockdb::unstable::collections::EventTime;
 use blockdb::{Result, Value};
 
 use super::date_order::exchange_day_and_month;

@@ -16,7 +16,7 @@ mod time_advice;
 
 use std::sync::Arc;
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb::{CollectionInfo, Error, InsertMany, Result, Value};
 
 pub use self::accounts::KnownAccount;

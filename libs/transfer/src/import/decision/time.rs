@@ -1,6 +1,6 @@
 //! Decides the event time of the collection that an import writes to.
 
-use blockdb::hosting::collections::{EventTime, FieldPath};
+use blockdb::unstable::collections::{EventTime, FieldPath};
 use blockdb::{CollectionInfo, Error, Object, Result, Value};
 
 use super::{FileLookahead, copied_time, date_order};

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb::{Document, Error, Result};
 
 use super::values::{ValueEquivalence, canonical_bytes, key_values};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{EventTime, FieldPath};
+use blockdb::unstable::collections::{EventTime, FieldPath};
 use blockdb::{Document, Object, Result, Value};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;

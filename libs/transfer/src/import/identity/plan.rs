@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use blockdb::hosting::collections::FieldPath;
+use blockdb::unstable::collections::FieldPath;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Result};
 
 use super::erased_rows::ErasedRowHashes;

@@ -94,7 +94,7 @@ pub fn canonical_bytes(fields: &Object, equivalence: ValueEquivalence) -> Vec<u8
             }
             Value::Null if equivalence != ValueEquivalence::Key => continue,
             Value::Object(inner) => {
-                blockdb::hosting::text::hex(&canonical_bytes(inner, equivalence))
+                blockdb::unstable::text::hex(&canonical_bytes(inner, equivalence))
             }
             other => plain_text(other),
         };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use blockdb::Document;
-use blockdb::hosting::limits::DOCUMENT_DEPTH_MAX;
+use blockdb::unstable::limits::DOCUMENT_DEPTH_MAX;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -39,7 +39,7 @@ pub fn parse_document(text: &[u8], options: &ParseOptions) -> blockdb::Result<(D
 /// `text` is not a JSON object.
 fn rewrite_json(text: &[u8], is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
     let text =
-        escape_lone_surrogates(std::str::from_utf8(blockdb::hosting::text::strip_bom(text)).ok()?);
+        escape_lone_surrogates(std::str::from_utf8(blockdb::unstable::text::strip_bom(text)).ok()?);
     rewrite_object(text.trim(), 1, is_valid)
 }
 

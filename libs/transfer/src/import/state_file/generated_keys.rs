@@ -1,7 +1,7 @@
 //! Keys for documents without one, if an import can be continued. They are UUIDv7 values like those of the database, but
 //! follow from the number of the document in its file. So a repeated batch has the same keys.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Collection, Record, Result};
 use serde::{Deserialize, Serialize};
 

@@ -26,7 +26,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use blockdb::hosting::system::{RealVfs, replace_file};
+use blockdb::unstable::system::{RealVfs, replace_file};
 use blockdb::{Code, Collection, CollectionInfo, Error, Result};
 use serde::{Deserialize, Serialize};
 

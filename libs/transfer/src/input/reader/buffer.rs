@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Cursor, ErrorKind, Read};
 
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Error, Result};
 
 use super::DocumentReader;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use blockdb::hosting::system::Workers;
+use blockdb::unstable::system::Workers;
 use blockdb::{Document, Result};
 use memchr::memchr_iter;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Code, Error, Result};
 use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;

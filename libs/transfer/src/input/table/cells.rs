@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Timestamp, Value};
 
 use super::TableReader;

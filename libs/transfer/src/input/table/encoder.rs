@@ -2,7 +2,7 @@
 
 use blockdb::Document;
 use blockdb::document::{FlatDocumentEncoder, FlatValue};
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 
 use super::rows::RowSplitter;
 use super::{TableReader, pg_copy};

@@ -1,7 +1,7 @@
 //! Finds the tables of a bank statement that has several, such as holdings, trades and fees.
 
 use blockdb::Result;
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::text::strip_bom;
 
 use super::options::TableOptions;
 use super::rows::{Dialect, RawRow, RowSplitter, TableSample, TextRow};

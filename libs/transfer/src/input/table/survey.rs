@@ -5,8 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use blockdb::hosting::system::{Host, Workers};
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::system::{Host, Workers};
+use blockdb::unstable::text::strip_bom;
 use blockdb::{Error, Result};
 
 use super::currencies;

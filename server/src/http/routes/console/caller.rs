@@ -1,8 +1,8 @@
 //! The route that describes the caller, so that a client can offer only what the token may do.
 
 use axum::http::Method;
-use blockdb::hosting::access::Permission::{self, Audit, Follow, Grant, Prove, Read, Verify};
-use blockdb::hosting::access::{AUDIT_COLLECTION_NAME, Principal};
+use blockdb::unstable::access::Permission::{self, Audit, Follow, Grant, Prove, Read, Verify};
+use blockdb::unstable::access::{AUDIT_COLLECTION_NAME, Principal};
 use blockdb::{Result, Timestamp};
 use serde_json::{Value, json};
 

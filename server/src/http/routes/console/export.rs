@@ -2,8 +2,8 @@
 
 use axum::http::Method;
 use axum::http::header::CONTENT_DISPOSITION;
-use blockdb::hosting::BoundedList;
-use blockdb::hosting::limits::ARGUMENT_VALUES_MAX;
+use blockdb::unstable::BoundedList;
+use blockdb::unstable::limits::ARGUMENT_VALUES_MAX;
 use blockdb::{Code, Error, LogBound, Result};
 use blockdb_transfer::steps::Export;
 use blockdb_transfer::{ExportOptions, FileFormat, PeriodBound};

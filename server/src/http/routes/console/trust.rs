@@ -2,9 +2,9 @@
 //! tree.
 
 use axum::http::Method;
-use blockdb::hosting::access::{AccessRequirement, Permission};
-use blockdb::hosting::summarize_erasures;
 use blockdb::proof::{Assessment, Removals};
+use blockdb::unstable::access::{AccessRequirement, Permission};
+use blockdb::unstable::summarize_erasures;
 use blockdb::{Code, Error, Result};
 use blockdb_console::inclusion;
 use blockdb_console::trust::{self, CoveredPrefix, ProtectionJob, ProtectionJobs, TrustReport};

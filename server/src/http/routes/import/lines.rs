@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::supervision;
+use blockdb::unstable::supervision;
 use blockdb::{Code, Error, OnError, Reason, Result};
 use bytes::{Buf, Bytes};
 use tokio::runtime::Handle;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use axum::http::Method;
 use blockdb::api::bulk_input::SkipPolicy;
-use blockdb::hosting::limits::BATCH_RECORDS_MAX;
-use blockdb::hosting::supervision;
-use blockdb::hosting::text::strip_bom;
+use blockdb::unstable::limits::BATCH_RECORDS_MAX;
+use blockdb::unstable::supervision;
+use blockdb::unstable::text::strip_bom;
 use blockdb::{BulkCause, BulkResult, Code, Document, Error, Keyed, OnError, Reason, Result};
 use bytes::Bytes;
 use serde_json::json;
