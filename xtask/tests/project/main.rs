@@ -11,4 +11,5 @@ mod pages;
 mod promised_names;
 mod sleeps;
 mod source_tree;
+mod translating_comments;
 mod wording;
