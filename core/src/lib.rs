@@ -108,9 +108,9 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
     CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain, Find,
-    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound,
-    LogPosition, Model, Observed, OperationList, OperationResult, OperationResults, Page, Record,
-    RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
+    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, KeyedDocument, LogBound,
+    LogPosition, Model, ObservedCheckpoint, OperationList, OperationResult, OperationResults, Page,
+    Record, RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
     TransactionCollection, TransactionFind, Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness,
     WitnessReply, WrittenInfo, check, check_with, unpack,
 };
@@ -153,9 +153,12 @@ pub use verify::{
     ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
 };
 
-// Programs for version 0.1 use these names.
+// Programs for earlier versions use these names.
 #[doc(hidden)]
-pub use self::{BackupRetention as Keep, LogPosition as Place, QueryWarnings as Tally};
+pub use self::{
+    BackupRetention as Keep, KeyedDocument as Keyed, LogPosition as Place,
+    ObservedCheckpoint as Observed, QueryWarnings as Tally,
+};
 // Programs for version 0.2 can use this name.
 #[doc(hidden)]
 pub use unstable as hosting;

@@ -1,6 +1,6 @@
 //! Records, and documents to insert.
 
-use blockdb::{Document, Event, Keyed, Record};
+use blockdb::{Document, Event, KeyedDocument, Record};
 
 use crate::error::Result;
 
@@ -63,14 +63,14 @@ pub struct NativeItem {
 
 impl NativeItem {
     /// Converts the item to the engine's type.
-    pub fn parse(self) -> Result<Keyed> {
-        Ok(Keyed { key: self.key, document: Document::from_json(&self.document)? })
+    pub fn parse(self) -> Result<KeyedDocument> {
+        Ok(KeyedDocument { key: self.key, document: Document::from_json(&self.document)? })
     }
 
     /// Like [`NativeItem::parse`], for one of many items. The error for an invalid document contains its index.
-    pub fn parse_at_index(self, index: usize) -> Result<Keyed> {
+    pub fn parse_at_index(self, index: usize) -> Result<KeyedDocument> {
         let document = Document::from_json(&self.document)
             .map_err(|error| error.note(format!("in item {index}")))?;
-        Ok(Keyed { key: self.key, document })
+        Ok(KeyedDocument { key: self.key, document })
     }
 }

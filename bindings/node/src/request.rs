@@ -2,7 +2,7 @@
 //! means that an argument was omitted. Documents are byte strings with their canonical encoding, which the engine
 //! validates strictly. `node/src/writer.ts` encodes requests.
 
-use blockdb::api::range::Keyed;
+use blockdb::api::range::KeyedDocument;
 use blockdb::proof::CheckOptions;
 use blockdb::{
     Aggregate, Document, Error, FindQuery, KeyRange, LogBound, Object, RequestId, Result,
@@ -119,9 +119,9 @@ impl<'a> RequestDecoder<'a> {
     }
 
     /// Reads an optional key and a document.
-    pub fn read_keyed_document(&mut self) -> Result<Keyed> {
+    pub fn read_keyed_document(&mut self) -> Result<KeyedDocument> {
         let key = self.read_optional(Self::read_text)?.map(str::to_owned);
-        Ok(Keyed { key, document: self.document()? })
+        Ok(KeyedDocument { key, document: self.document()? })
     }
 
     /// Reads the name that the caller has given to a write.

@@ -18,7 +18,8 @@ use blockdb::api::bulk_input::{BATCH_DELAY_US_MAX, BulkInput};
 use blockdb::api::calls::current_cancellation_flag;
 use blockdb::unstable::limits::BATCH_BYTES_MAX;
 use blockdb::{
-    BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
+    BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, KeyedDocument, OnError,
+    Result,
 };
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyException;
@@ -120,7 +121,7 @@ impl BulkInsertCall {
         let rejected = RejectedItems::default();
         let partial_batch = PartialBatch::default();
         // `Keyed` is a document with an optional key.
-        let (batch_sender, batches) = sync_channel::<Vec<Keyed>>(QUEUED_BATCHES_MAX);
+        let (batch_sender, batches) = sync_channel::<Vec<KeyedDocument>>(QUEUED_BATCHES_MAX);
         let mut consumer = BatchConsumer {
             batches,
             partial_batch: partial_batch.clone(),
@@ -193,10 +194,10 @@ impl BulkInsertCall {
 
 /// The items of the batch that is not complete yet.
 #[derive(Clone, Default)]
-struct PartialBatch(Arc<Mutex<Vec<Keyed>>>);
+struct PartialBatch(Arc<Mutex<Vec<KeyedDocument>>>);
 
 impl PartialBatch {
-    fn lock(&self) -> MutexGuard<'_, Vec<Keyed>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<KeyedDocument>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -204,7 +205,7 @@ impl PartialBatch {
 /// Receives batches on the writing thread.
 struct BatchConsumer {
     /// Receives the complete batches from the caller's thread.
-    batches: Receiver<Vec<Keyed>>,
+    batches: Receiver<Vec<KeyedDocument>>,
     /// The incomplete batch, which the caller's thread fills.
     partial_batch: PartialBatch,
     /// Whether this thread may take the incomplete batch after a timeout.
@@ -270,7 +271,7 @@ impl BatchProducer<'_> {
     fn send_all(
         &mut self,
         py: Python<'_>,
-        batches: &SyncSender<Vec<Keyed>>,
+        batches: &SyncSender<Vec<KeyedDocument>>,
     ) -> std::result::Result<(), StopReason> {
         loop {
             let mut batch = self.next_batch()?;
@@ -296,7 +297,7 @@ impl BatchProducer<'_> {
     }
 
     /// Takes as many items as the engine commits at once.
-    fn next_batch(&mut self) -> std::result::Result<Vec<Keyed>, StopReason> {
+    fn next_batch(&mut self) -> std::result::Result<Vec<KeyedDocument>, StopReason> {
         let py = self.items.py();
         let mut count = 0;
         let mut batch_bytes = 0;
@@ -330,9 +331,9 @@ impl BatchProducer<'_> {
     }
 }
 
-fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed> {
+fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<KeyedDocument> {
     let Ok(pair) = item.cast::<PyTuple>() else {
-        return Ok(Keyed { key: None, document: model.to_bulk_document(item)? });
+        return Ok(KeyedDocument { key: None, document: model.to_bulk_document(item)? });
     };
     let invalid_item_error =
         || Error::invalid("an item must be a document, or a pair of key and document");
@@ -347,7 +348,7 @@ fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed>
         Err(_) if key.is_none() => None,
         Err(_) => return Err(invalid_item_error()),
     };
-    Ok(Keyed { key, document: model.to_bulk_document(&document)? })
+    Ok(KeyedDocument { key, document: model.to_bulk_document(&document)? })
 }
 
 /// Items rejected before they reached the engine, whose own result does not include them.

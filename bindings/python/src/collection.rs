@@ -7,7 +7,7 @@ use std::sync::Arc;
 use blockdb::api::calls::run_blocking;
 use blockdb::{
     Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, KeyRange,
-    Keyed, ProveFindOptions, ProveOptions, QueryWarnings,
+    KeyedDocument, ProveFindOptions, ProveOptions, QueryWarnings,
 };
 use blockdb_transfer::files::check_output_path;
 use pyo3::prelude::*;
@@ -108,7 +108,7 @@ impl Collection {
         request_id: RequestIdArg,
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
-        let item = Keyed { key: key.0, document: handle.model.to_document(document)? };
+        let item = KeyedDocument { key: key.0, document: handle.model.to_document(document)? };
         let database = handle.database.clone();
         let request_id = request_id.0;
         database.write(py, timeout_ms.0, request_id.is_some(), move || {

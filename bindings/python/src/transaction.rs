@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::{Code, KeyRange, Keyed, RequestId, TransactionOptions, TransactionState, doc};
+use blockdb::{
+    Code, KeyRange, KeyedDocument, RequestId, TransactionOptions, TransactionState, doc,
+};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
@@ -211,7 +213,10 @@ impl Transaction {
         key: KeyArg<Option<String>>,
         model: Option<Py<PyAny>>,
     ) -> CallResult {
-        let item = Keyed { key: key.0, document: DocumentModel::new(model).to_document(document)? };
+        let item = KeyedDocument {
+            key: key.0,
+            document: DocumentModel::new(model).to_document(document)?,
+        };
         self.call_lightweight(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
     }
 

@@ -13,7 +13,7 @@ use crate::document::Object;
 use crate::error::Code;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::{Db, InsertMany, Keyed, OperationList, Options, TransactionOptions, doc};
+use crate::{Db, InsertMany, KeyedDocument, OperationList, Options, TransactionOptions, doc};
 
 struct Fixture {
     /// `None` with a simulated disk.
@@ -195,7 +195,7 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
     assert_eq!(written.actor.as_deref(), Some("app"));
 
     let mut list = OperationList::default();
-    list.insert("acme.events", Keyed { key: Some("4".to_owned()), document: doc! {} });
+    list.insert("acme.events", KeyedDocument { key: Some("4".to_owned()), document: doc! {} });
     list.get("other", "1");
     assert_eq!(error_code(db.run(&list, Default::default())), Code::PermissionDenied);
     assert!(fixture.db.collection("acme.events").get("4").unwrap().is_none());
@@ -344,7 +344,7 @@ fn a_revocation_ends_running_calls() {
         if n == 150 {
             revoke("import");
         }
-        Keyed { key: None, document: doc! {} }
+        KeyedDocument { key: None, document: doc! {} }
     });
     let options = InsertMany { batch: 100, ..Default::default() };
     let import = login("import").collection("events");

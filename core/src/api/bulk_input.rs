@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::results::InsertMany;
 use crate::host::Clock;
 pub use crate::transaction::SkipPolicy;
@@ -31,7 +31,7 @@ impl From<InsertMany> for BulkInsertOptions {
 #[derive(Clone, Debug, PartialEq)]
 pub enum BulkInput {
     /// An item to insert.
-    Item(Keyed),
+    Item(KeyedDocument),
     /// No item is available at the moment. The items before are committed, and the result is reported.
     Pause,
 }

@@ -29,7 +29,7 @@ use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{Event, LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
@@ -124,7 +124,12 @@ pub trait Engine: Debug + Send + Sync {
     fn close(&self) -> Result<()>;
 
     /// [`Collection::insert`](crate::Collection::insert)
-    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record>;
+    fn insert(
+        &self,
+        name: &str,
+        item: KeyedDocument,
+        request: Option<&RequestId>,
+    ) -> Result<Record>;
     /// [`Collection::put`](crate::Collection::put)
     fn put(
         &self,
@@ -274,7 +279,7 @@ pub trait TransactionSession: Debug + Send + Sync {
     /// When it began.
     fn started_at(&self) -> Timestamp;
     /// Inserts a new key and returns it.
-    fn insert(&self, name: &str, item: Keyed) -> Result<String>;
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String>;
     /// Appends a revision and returns the key.
     fn put(&self, name: &str, key: &str, document: Document, expect: Option<u64>)
     -> Result<String>;

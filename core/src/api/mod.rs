@@ -54,7 +54,7 @@ pub use operation_list as operations;
 pub use operation_list::{OperationList, OperationResult, OperationResults};
 pub use position::{Event, LogBound, LogPosition};
 pub use proofs::{Checked, check, check_with, unpack};
-pub use range::{IntoItem, KeyBounds, Keyed, Model};
+pub use range::{IntoItem, KeyBounds, KeyedDocument, Model};
 pub use record::{Record, RecordRef};
 pub use request::RequestId;
 pub use results::{BulkCause, BulkError, BulkResult, InsertMany, Scan};
@@ -62,7 +62,7 @@ pub use transaction::{
     CommitInfo, Transaction, TransactionCollection, TransactionFind, WrittenInfo,
 };
 pub use trust::external_checkpoint::AgainstReport;
-pub use trust::{Observed, Trust, verifier_keys_from_file};
+pub use trust::{ObservedCheckpoint, Trust, verifier_keys_from_file};
 pub use watch::{Stopper, Watch};
 pub use witness::{Cosigned, Witness, WitnessReply};
 
@@ -85,9 +85,10 @@ pub mod remote {
     };
 }
 
-// Programs for version 0.1 use these names.
+// Programs for earlier versions use these names.
 #[doc(hidden)]
 pub use self::{
-    BulkInput as Incoming, LogPosition as Place, bulk_input as incoming, feed_position as mark,
+    BulkInput as Incoming, KeyedDocument as Keyed, LogPosition as Place,
+    ObservedCheckpoint as Observed, bulk_input as incoming, feed_position as mark,
     group_insert as each, pagination as parts, position as place,
 };

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use crate::api::bounded_list::BoundedList;
 use crate::api::db::Db;
 use crate::api::engine::TransactionSession;
-use crate::api::range::{IntoItem, Keyed};
+use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
@@ -395,7 +395,7 @@ impl ListEntry {
         let name = &self.collection;
         match &self.op {
             RecordOp::Insert(key, document) => {
-                let item = Keyed { key: key.clone(), document: document.clone() };
+                let item = KeyedDocument { key: key.clone(), document: document.clone() };
                 session.insert(name, item).map(|_| None)
             }
             RecordOp::Put(key, document, expect) => {

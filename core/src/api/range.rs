@@ -156,27 +156,27 @@ impl<K: Into<String>> IntoItem for (K, Document) {
 
 /// A document with an optional key.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Keyed {
+pub struct KeyedDocument {
     /// The key, if given.
     pub key: Option<String>,
     /// The document.
     pub document: Document,
 }
 
-impl Keyed {
+impl KeyedDocument {
     /// Converts any insertable item. Panics where [`IntoItem::into_item`] does.
     pub fn of(item: impl IntoItem) -> Self {
         let (key, document) = item.into_item();
-        Keyed { key, document }
+        KeyedDocument { key, document }
     }
 
     pub(crate) fn try_from_item(item: impl IntoItem) -> Result<Self> {
         let (key, document) = item.try_into_item()?;
-        Ok(Keyed { key, document })
+        Ok(KeyedDocument { key, document })
     }
 }
 
-impl IntoItem for Keyed {
+impl IntoItem for KeyedDocument {
     fn into_item(self) -> (Option<String>, Document) {
         (self.key, self.document)
     }
@@ -215,7 +215,7 @@ impl<I: Iterator<Item: IntoItem>> Iterator for ItemConverter<I> {
         if self.failure.is_some() {
             return None;
         }
-        match Keyed::try_from_item(self.items.next()?) {
+        match KeyedDocument::try_from_item(self.items.next()?) {
             Ok(item) => {
                 self.converted_count += 1;
                 Some(BulkInput::Item(item))
@@ -232,3 +232,7 @@ impl<I: Iterator<Item: IntoItem>> Iterator for ItemConverter<I> {
         if self.failure.is_some() { (0, Some(0)) } else { self.items.size_hint() }
     }
 }
+
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::KeyedDocument as Keyed;

@@ -11,7 +11,7 @@ use crate::api::db::Db;
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
 use crate::api::position::LogBound;
-use crate::api::range::{IntoItem, KeyBounds, Keyed};
+use crate::api::range::{IntoItem, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{ATTEMPTS_MIN, RetryState, is_retryable_abort};
@@ -433,7 +433,7 @@ pub struct TransactionCollection<'t> {
 impl<'t> TransactionCollection<'t> {
     /// Inserts a document under a new key, as [`Collection::insert`](crate::Collection::insert) does. Returns the key.
     pub fn insert(&self, item: impl IntoItem) -> Result<String> {
-        let key = self.session.insert(&self.name, Keyed::try_from_item(item)?)?;
+        let key = self.session.insert(&self.name, KeyedDocument::try_from_item(item)?)?;
         self.write_order.lock().add(&self.name);
         Ok(key)
     }

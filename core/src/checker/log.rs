@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::api::leaves::VerifiedLeafRef;
-use crate::api::trust::Observed;
+use crate::api::trust::ObservedCheckpoint;
 use crate::api::{Collection, Db};
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -28,7 +28,7 @@ pub struct SignedLog {
     /// The name of the collection.
     pub name: String,
     /// The checkpoint, and its relation to the one that was verified before.
-    pub observed: Observed,
+    pub observed: ObservedCheckpoint,
 }
 
 /// The state that the threads which read one log share.

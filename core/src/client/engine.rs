@@ -18,7 +18,7 @@ use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
@@ -158,7 +158,12 @@ impl Engine for RemoteEngine {
         self.transport.close()
     }
 
-    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+    fn insert(
+        &self,
+        name: &str,
+        item: KeyedDocument,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
         let batcher = self.batcher.clone();
         let id = request.copied();
         let record = self.run_write(request, |transport| {

@@ -11,7 +11,7 @@ use tonic::{Response, Status, Streaming};
 
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{RetryTimer, is_retryable_abort};
@@ -285,7 +285,7 @@ impl TransactionSession for RemoteSession {
         Timestamp::from_micros(self.started_us)
     }
 
-    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String> {
         let request = v1::InsertRequest {
             collection: name.to_owned(),
             item: Some(wire::encode_item(&item)),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::api::find::FindQuery;
 use crate::api::info::BlockInfo;
 use crate::api::position::{Event, LogBound, LogPosition};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
@@ -121,13 +121,13 @@ pub fn decode_event(event: v1::Event) -> Result<Event> {
 }
 
 /// Converts an item to insert.
-pub fn encode_item(item: &Keyed) -> v1::Item {
+pub fn encode_item(item: &KeyedDocument) -> v1::Item {
     v1::Item { key: item.key.clone(), document: Some(document(&item.document)) }
 }
 
 /// Reads an item to insert.
-pub fn decode_item(item: v1::Item) -> Result<Keyed> {
-    Ok(Keyed { key: item.key, document: decode_document(item.document)? })
+pub fn decode_item(item: v1::Item) -> Result<KeyedDocument> {
+    Ok(KeyedDocument { key: item.key, document: decode_document(item.document)? })
 }
 
 /// Converts a position in a log. For a record it includes the plain sequence number, which is all that

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::api::engine::{RecordVisitor, Records};
 use crate::api::info::BlockInfo;
 use crate::api::position::{LogBound, LogPosition, LogSpan};
-use crate::api::range::{IntoItem, Keyed};
+use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::collection::name::is_reserved_name;
@@ -193,7 +193,7 @@ impl CollectionRef<'_> {
     }
 
     /// Inserts one item. With a `request_id`, a repeated request returns the first result.
-    pub fn insert(&self, item: Keyed, request_id: Option<&RequestId>) -> Result<Record> {
+    pub fn insert(&self, item: KeyedDocument, request_id: Option<&RequestId>) -> Result<Record> {
         let Some(request_id) = request_id else {
             return run_suspendable(|| self.execute_insert(item, None));
         };
@@ -204,7 +204,11 @@ impl CollectionRef<'_> {
     }
 
     /// The request id with a hash of the insert's content.
-    pub fn insert_idempotency_key(&self, item: &Keyed, request_id: &RequestId) -> IdempotencyKey {
+    pub fn insert_idempotency_key(
+        &self,
+        item: &KeyedDocument,
+        request_id: &RequestId,
+    ) -> IdempotencyKey {
         let key = item.key.as_deref().unwrap_or_default();
         let content = [b"insert", self.name.as_bytes(), key.as_bytes(), item.document.as_bytes()];
         idempotency::idempotency_key(request_id, &content)
@@ -212,7 +216,7 @@ impl CollectionRef<'_> {
 
     fn execute_insert(
         &self,
-        item: Keyed,
+        item: KeyedDocument,
         idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Record> {
         let view = self.writable_view()?;

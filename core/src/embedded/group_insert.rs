@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::collection::name::is_reserved_name;
@@ -21,7 +21,7 @@ use crate::transaction::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 #[derive(Clone, Debug)]
 pub struct InsertWithRequestId {
     /// The document and, if given, its key.
-    pub item: Keyed,
+    pub item: KeyedDocument,
     /// The request id, if given.
     pub request: Option<RequestId>,
 }

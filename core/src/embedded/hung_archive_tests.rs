@@ -13,8 +13,8 @@ use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
 use crate::host::{BackgroundMode, Host};
 use crate::{
-    ArchiveSettings, Code, CollectionOptions, Db, EraseOptions, IndexOptions, Keyed, Options,
-    Reason, Tuning, doc,
+    ArchiveSettings, Code, CollectionOptions, Db, EraseOptions, IndexOptions, KeyedDocument,
+    Options, Reason, Tuning, doc,
 };
 
 const DAY_US: u64 = 86_400_000_000;
@@ -121,7 +121,7 @@ fn insert_numbers(db: &Db, name: &str, numbers: Range<i64>) {
 fn grouped_inserts_return_archived_keys_and_values_for_an_individual_retry() {
     let fixture = Fixture::new(&CollectionOptions::new());
     let insert = |key: &str, n: i64| {
-        let item = Keyed { key: Some(key.to_owned()), document: doc! { "n": n } };
+        let item = KeyedDocument { key: Some(key.to_owned()), document: doc! { "n": n } };
         (Ok(InsertWithRequestId { item, request: None }), None)
     };
     let other_calls = || {

@@ -41,7 +41,7 @@ use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
@@ -172,7 +172,12 @@ impl Engine for EmbeddedEngine {
         self.database.close()
     }
 
-    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+    fn insert(
+        &self,
+        name: &str,
+        item: KeyedDocument,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
         self.collection(name).insert(item, request)
     }
 

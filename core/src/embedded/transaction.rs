@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::api::engine::{self, Records};
 use crate::api::find::{FindQuery, ParsedQuery};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{RetryTimer, is_retryable_abort};
@@ -90,7 +90,7 @@ impl EmbeddedSession {
     fn write(
         &self,
         name: &str,
-        item: Keyed,
+        item: KeyedDocument,
         precondition: KeyPrecondition,
         operation: CountedOp,
     ) -> Result<String> {
@@ -135,7 +135,7 @@ impl engine::TransactionSession for EmbeddedSession {
         Timestamp::from_micros(self.session.start_time_us())
     }
 
-    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String> {
         self.write(name, item, KeyPrecondition::MustNotExist, CountedOp::Insert)
     }
 
@@ -146,7 +146,7 @@ impl engine::TransactionSession for EmbeddedSession {
         document: Document,
         expected_revision: Option<u64>,
     ) -> Result<String> {
-        let item = Keyed { key: Some(key.to_owned()), document };
+        let item = KeyedDocument { key: Some(key.to_owned()), document };
         self.write(name, item, KeyPrecondition::Revision(expected_revision), CountedOp::Put)
     }
 

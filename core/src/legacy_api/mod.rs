@@ -18,8 +18,8 @@ use crate::api::retries::{RetryState, RetryTimer};
 use crate::api::witness::{CosignExchange, WitnessReply};
 use crate::api::witnessed::{WitnessWait, WitnessWaitOutcome};
 use crate::api::{
-    BulkInput, BulkResult, CommitInfo, Event, Find, FindQuery, InsertMany, LogBound, Observed,
-    Record, Transaction, TransactionCollection, TransactionFind, Trust, Watch,
+    BulkInput, BulkResult, CommitInfo, Event, Find, FindQuery, InsertMany, LogBound,
+    ObservedCheckpoint, Record, Transaction, TransactionCollection, TransactionFind, Trust, Watch,
 };
 use crate::backup::restore::RestoreReport;
 use crate::backup::retention::BackupRetention;
@@ -356,7 +356,7 @@ impl Trust {
         origin: &str,
         note: &str,
         fetch_proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
-    ) -> Result<Observed> {
+    ) -> Result<ObservedCheckpoint> {
         self.verify_and_remember(origin, note, fetch_proof)
     }
 

@@ -7,7 +7,7 @@ use super::explore_schedules;
 use super::harness::{ScheduleHarness, allow_errors, document_for_key, thread_body};
 use crate::embedded::group_insert::{CommitTurn, InsertGroup, InsertOutcome, InsertWithRequestId};
 use crate::error::Code;
-use crate::{Db, Keyed, Records, TransactionOptions};
+use crate::{Db, KeyedDocument, Records, TransactionOptions};
 
 /// The keys of two collections in one snapshot.
 fn snapshot_keys(db: &Db) -> [BTreeSet<String>; 2] {
@@ -142,7 +142,7 @@ fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
         for own_key in ["x", "y"] {
             threads.push(thread_body(move |harness| {
                 let keys = [own_key, "same"];
-                let item = |key: &str| Keyed {
+                let item = |key: &str| KeyedDocument {
                     key: Some(key.to_owned()),
                     document: document_for_key(key),
                 };

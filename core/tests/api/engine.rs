@@ -4,8 +4,8 @@
 
 use blockdb::api::group_insert::{InsertOutcome, InsertWithRequestId, insert_into_collection};
 use blockdb::{
-    Code, CollectionOptions, Db, Durability, InsertMany, Keyed, OnError, Options, RequestId,
-    TransactionOptions, VerifyOptions, doc,
+    Code, CollectionOptions, Db, Durability, InsertMany, KeyedDocument, OnError, Options,
+    RequestId, TransactionOptions, VerifyOptions, doc,
 };
 
 fn assert_verifies_clean(db: &Db) {
@@ -344,7 +344,7 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     locking_transaction.collection("events").insert(("held", doc! { "n": 2 })).unwrap();
 
     let insert = |key: &str, document, request| InsertWithRequestId {
-        item: Keyed { key: (!key.is_empty()).then(|| key.to_owned()), document },
+        item: KeyedDocument { key: (!key.is_empty()).then(|| key.to_owned()), document },
         request,
     };
     let inserts = vec![

@@ -96,7 +96,7 @@ mod tests {
     use std::time::Duration;
 
     use blockdb::api::group_insert::InsertWithRequestId;
-    use blockdb::{Db, Keyed, TransactionOptions, Value, doc};
+    use blockdb::{Db, KeyedDocument, TransactionOptions, Value, doc};
     use blockdb_test_support::wait;
     use tokio::time::{Instant, timeout_at};
 
@@ -161,7 +161,10 @@ mod tests {
         assert_eq!(wait_result.unwrap().unwrap().unwrap_err().code(), Code::LockTimeout);
         lock_holder.rollback();
         let decode_insert = || {
-            Ok(InsertWithRequestId { item: Keyed { key: None, document: doc! {} }, request: None })
+            Ok(InsertWithRequestId {
+                item: KeyedDocument { key: None, document: doc! {} },
+                request: None,
+            })
         };
         let insert_result = inserting_app.insert("notes".to_owned(), 10, decode_insert).await;
         assert_eq!(insert_result.unwrap_err().code(), Code::PreconditionFailed);

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use blockdb::api::bulk_input::{BatchTimer, BulkInput, BulkInsertOptions, SkipPolicy};
 use blockdb::unstable::system::RealClock;
-use blockdb::{BulkError, BulkResult, BulkStop, Code, Error, InsertMany, Keyed, Result, doc};
+use blockdb::{
+    BulkError, BulkResult, BulkStop, Code, Error, InsertMany, KeyedDocument, Result, doc,
+};
 
 use crate::app::App;
 
@@ -26,7 +28,7 @@ pub trait ImportDecoder {
 /// An element of a request.
 pub enum ImportElement {
     /// An item, or the reason why it is invalid.
-    Item(Result<Keyed>),
+    Item(Result<KeyedDocument>),
     /// The client has no item at the moment. Those before are committed, although their batch is not full.
     InputIdle,
 }
@@ -105,7 +107,7 @@ impl<D: ImportDecoder> ImportItems<D> {
     }
 
     /// Keeps the error of the current item, and returns an item that the engine refuses.
-    fn placeholder_item(&mut self, error: Error) -> Keyed {
+    fn placeholder_item(&mut self, error: Error) -> KeyedDocument {
         match error.code() {
             Code::InvalidArgument => {}
             Code::TooLarge => self.too_large_count += 1,
@@ -116,7 +118,7 @@ impl<D: ImportDecoder> ImportItems<D> {
         if self.decode_errors.len() < DECODE_ERRORS_MAX {
             self.decode_errors.push(DecodeError { index: self.item_count, error });
         }
-        Keyed { key: Some(String::new()), document: doc! {} }
+        KeyedDocument { key: Some(String::new()), document: doc! {} }
     }
 
     fn decode_error_at(&self, index: u64) -> Option<&Error> {

@@ -2,7 +2,7 @@
 
 use blockdb::internals::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, Keyed, LogBound, LogPosition, Object, RequestId, Result,
+    Aggregate, Document, KeyedDocument, LogBound, LogPosition, Object, RequestId, Result,
     TransactionOptions, Value,
 };
 
@@ -113,8 +113,8 @@ impl Arguments {
     }
 
     /// An item of the form `{"key"?, "document"}`.
-    pub fn take_item(&mut self) -> Keyed {
-        Keyed { key: self.take_string("key"), document: self.take_document() }
+    pub fn take_item(&mut self) -> KeyedDocument {
+        KeyedDocument { key: self.take_string("key"), document: self.take_document() }
     }
 
     pub fn take_request_id(&mut self) -> Option<Result<RequestId>> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use blockdb::{Document, Error, Keyed, RequestId};
+use blockdb::{Document, Error, KeyedDocument, RequestId};
 use clap::Args;
 
 use crate::args::Cli;
@@ -48,7 +48,8 @@ pub struct InsertCommand {
 
 impl InsertCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
-        let item = Keyed { key: self.key.clone(), document: parse_document(&self.document)? };
+        let item =
+            KeyedDocument { key: self.key.clone(), document: parse_document(&self.document)? };
         let request_id = self.request_id.parse()?;
         let record = cli.run_single_write(|db| {
             let collection = db.collection(&self.name);

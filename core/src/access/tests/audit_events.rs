@@ -77,7 +77,7 @@ fn errors_quote_records_only_for_callers_who_may_read_them() {
     let writer_mails = writer.collection("mails");
     let error = writer_mails.insert(("own", doc! { "mail": "a" })).unwrap_err();
     let options = crate::InsertMany { on_error: OnError::Skip, ..Default::default() };
-    let items = [crate::Keyed { key: None, document: doc! { "mail": "a" } }];
+    let items = [crate::KeyedDocument { key: None, document: doc! { "mail": "a" } }];
     let bulk_result = writer_mails.insert_many_with(items, options, &mut |_, _| {}).unwrap();
     let transaction = writer.begin(Default::default()).unwrap();
     let transaction_error =

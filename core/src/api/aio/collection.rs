@@ -19,7 +19,7 @@ use crate::shard::read::KeyRange;
 use crate::{
     AgainstReport, Aggregate, BlockInfo, BulkResult, Change, CollectionInfo, DueRecords, Erased,
     ErasureInfo, FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
-    Keyed, LogBound, Observed, QueryWarnings, Record, RequestId, VerifiedLeaf,
+    KeyedDocument, LogBound, ObservedCheckpoint, QueryWarnings, Record, RequestId, VerifiedLeaf,
 };
 
 /// A handle to a collection for async code. It is cheap to clone. [`crate::Collection`] describes the calls in detail, and
@@ -55,14 +55,14 @@ impl Collection {
     /// ([`crate::Collection::insert`]).
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
         let inner = self.0.clone();
-        let item = Keyed::try_from_item(item)?;
+        let item = KeyedDocument::try_from_item(item)?;
         offload_resumable(move || inner.insert(item.clone())).await
     }
 
     /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
     pub async fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
         let inner = self.0.clone();
-        let item = Keyed::try_from_item(item)?;
+        let item = KeyedDocument::try_from_item(item)?;
         let id = *id;
         offload_resumable(move || inner.insert_once(item.clone(), &id)).await
     }
@@ -128,7 +128,7 @@ impl Collection {
         /// Returns the newest revision of `key` after verifying that it is in the log ([`crate::Collection::get_verified`]).
         get_verified(key: by_ref str) -> Record;
         /// Signs the log, and verifies the checkpoint with the trusted keys ([`crate::Collection::checkpoint_verified`]).
-        checkpoint_verified() -> Observed;
+        checkpoint_verified() -> ObservedCheckpoint;
         /// Checks that the log contains everything that the checkpoint `note` has signed
         /// ([`crate::Collection::verify_against`]).
         verify_against(note: by_ref str) -> AgainstReport;

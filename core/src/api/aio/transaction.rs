@@ -13,7 +13,8 @@ use crate::error::{Code, Error, Result};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionState;
 use crate::{
-    Aggregate, CommitInfo, FindQuery, IntoFilter, IntoItem, KeyBounds, Keyed, Record, RequestId,
+    Aggregate, CommitInfo, FindQuery, IntoFilter, IntoItem, KeyBounds, KeyedDocument, Record,
+    RequestId,
 };
 
 /// An open transaction for async code, for one call at a time. It is rolled back when its last handle is dropped, which
@@ -173,7 +174,7 @@ impl TransactionCollection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). Returns the key, which must be new.
     pub async fn insert(&self, item: impl IntoItem) -> Result<String> {
         let TransactionCollection { transaction, collection_name } = self.clone();
-        let item = Keyed::try_from_item(item)?;
+        let item = KeyedDocument::try_from_item(item)?;
         offload_resumable(move || transaction.collection(&collection_name).insert(item.clone()))
             .await
     }

@@ -18,7 +18,7 @@ use crate::api::find::{Find, FindQuery, IntoFilter};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Operation, OperationControl};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::{IntoItem, ItemConverter, KeyBounds, Keyed};
+use crate::api::range::{IntoItem, ItemConverter, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
@@ -86,13 +86,13 @@ impl Collection {
     /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new
     /// UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_from_item(item)?, None)
+        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, None)
     }
 
     /// [`Collection::insert`] with the request id `id`. If the request is repeated, it has no second effect
     /// and returns the first result. Errors: `invalid_argument` if the id was used for a different request.
     pub fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_from_item(item)?, Some(id))
+        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, Some(id))
     }
 
     /// Appends the next revision of `key`, or revision 1 of a new key. The collection needs the setting

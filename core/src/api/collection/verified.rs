@@ -4,7 +4,7 @@ use super::Collection;
 use crate::api::engine::Records;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::record::Record;
-use crate::api::trust::Observed;
+use crate::api::trust::ObservedCheckpoint;
 use crate::api::trust::external_checkpoint::AgainstReport;
 use crate::api::witnessed;
 use crate::error::Result;
@@ -54,7 +54,7 @@ impl Collection {
     /// client's configuration. The log must continue the largest checkpoint that was verified before, which the
     /// state file remembers. Errors are those of [`Trust::verify_and_remember`](crate::Trust::verify_and_remember) and
     /// [`Trust::require_log`](crate::Trust::require_log).
-    pub fn checkpoint_verified(&self) -> Result<Observed> {
+    pub fn checkpoint_verified(&self) -> Result<ObservedCheckpoint> {
         self.trust.require_key()?;
         let note = self.checkpoint()?;
         // Only the first request of a call can wait without a thread.
@@ -62,7 +62,7 @@ impl Collection {
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
-    pub(crate) fn verify_checkpoint(&self, note: &str) -> Result<Observed> {
+    pub(crate) fn verify_checkpoint(&self, note: &str) -> Result<ObservedCheckpoint> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         // The origin must belong to this collection, and must not be older than another log seen with its name.
         self.trust.require_log(&origin, &self.name)?;
@@ -70,7 +70,7 @@ impl Collection {
     }
 
     /// Like [`Collection::verify_checkpoint`], also for a checkpoint of an earlier log of this collection.
-    fn check_consistency(&self, origin: &str, note: &str) -> Result<Observed> {
+    fn check_consistency(&self, origin: &str, note: &str) -> Result<ObservedCheckpoint> {
         self.trust.verify_and_remember(origin, note, |trusted_size, received_size| {
             let from_size = trusted_size.min(received_size);
             let to_size = trusted_size.max(received_size);

@@ -114,7 +114,7 @@ pub struct Trust {
 
 /// The result for a checkpoint that was verified.
 #[derive(Clone, Debug)]
-pub struct Observed {
+pub struct ObservedCheckpoint {
     /// The verified checkpoint.
     pub checkpoint: Arc<VerifiedCheckpoint>,
     /// Its relation to the largest checkpoint held; `None` if it is the first one of its history.
@@ -141,7 +141,7 @@ type CheckpointComparison = (Arc<VerifiedCheckpoint>, CheckpointRelation);
 enum ObserveStep {
     /// The new checkpoint must first be compared with this one.
     Compare(Arc<VerifiedCheckpoint>),
-    Done(Observed),
+    Done(ObservedCheckpoint),
 }
 
 impl Trust {
@@ -220,7 +220,7 @@ impl Trust {
         origin: &str,
         note: &str,
         mut fetch_proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
-    ) -> Result<Observed> {
+    ) -> Result<ObservedCheckpoint> {
         self.compare_with_pending_pinned(origin, note, &mut fetch_proof)?;
         if let Some(observed) = self.cached_result(origin, note) {
             return Ok(observed);
@@ -252,10 +252,10 @@ impl Trust {
     }
 
     /// Returns the result for a note that was verified before.
-    fn cached_result(&self, origin: &str, note: &str) -> Option<Observed> {
+    fn cached_result(&self, origin: &str, note: &str) -> Option<ObservedCheckpoint> {
         let logs = self.logs.read();
         let log = logs.get(origin)?;
-        let observed = |checkpoint: &Arc<_>, progress| Observed {
+        let observed = |checkpoint: &Arc<_>, progress| ObservedCheckpoint {
             checkpoint: Arc::clone(checkpoint),
             progress: Some(progress),
         };
@@ -365,7 +365,7 @@ impl Trust {
             log.last_verified = cache_entry(received, relation);
         }
         let checkpoint = Arc::clone(received);
-        Some(ObserveStep::Done(Observed { checkpoint, progress: Some(relation) }))
+        Some(ObserveStep::Done(ObservedCheckpoint { checkpoint, progress: Some(relation) }))
     }
 
     /// Stores and then holds the new checkpoint, or a larger one that another handle has stored meanwhile. The caller
@@ -432,7 +432,7 @@ impl Trust {
         self.logs
             .write()
             .insert(origin.clone(), TrustedLog { largest_verified: next_held, last_verified });
-        Ok(ObserveStep::Done(Observed {
+        Ok(ObserveStep::Done(ObservedCheckpoint {
             checkpoint: Arc::clone(received),
             progress: relation.or(related_log_relation),
         }))
@@ -580,3 +580,7 @@ pub use self::{
     is_state_file as is_state, save_evidence as keep_evidence,
     trusted_note_in_state_file as held_in_state,
 };
+
+// Programs for earlier versions use this name.
+#[doc(hidden)]
+pub use self::ObservedCheckpoint as Observed;

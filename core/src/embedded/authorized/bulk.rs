@@ -4,7 +4,7 @@ use super::{AuthorizedEngine, required_permission};
 use crate::access::BulkQuota;
 use crate::api::bulk_input::BulkInput;
 use crate::api::catalogue::{self, OperationTarget};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::error::{Error, Result};
 
 /// The items that the caller may insert.
@@ -16,7 +16,7 @@ pub struct AllowedItems<'a> {
     item_count: usize,
     quota: Option<BulkQuota>,
     /// An item that may not fit into the tenant. It waits until the earlier ones are committed.
-    held_item: Option<Keyed>,
+    held_item: Option<KeyedDocument>,
     /// Why the input has ended early.
     pub stop_error: Option<Error>,
 }

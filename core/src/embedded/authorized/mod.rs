@@ -20,7 +20,7 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::operation::{OperationExecution, OperationResponse};
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
@@ -209,7 +209,12 @@ impl Engine for AuthorizedEngine {
         Err(Error::new(Code::PermissionDenied, detail))
     }
 
-    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+    fn insert(
+        &self,
+        name: &str,
+        item: KeyedDocument,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
         check!(self, "insert", name);
         self.check_quota(name, &item.document)?;
         self.engine

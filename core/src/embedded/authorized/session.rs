@@ -9,7 +9,7 @@ use crate::access::{AUDIT_COLLECTION_NAME, AccessGuard, PlannedWrites};
 use crate::api::catalogue::{self, OperationTarget};
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::RetryTimer;
@@ -127,7 +127,7 @@ impl TransactionSession for AuthorizedSession {
         self.session.started_at()
     }
 
-    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String> {
         check_permission!(self, "insert", name);
         self.stage_write(name, item.document.len_bytes(), || self.session.insert(name, item))
     }

@@ -8,7 +8,7 @@ use blockdb_test_support::wait;
 
 use crate::api::bulk_input::BulkInput;
 use crate::error::Code;
-use crate::{Db, InsertMany, Keyed, OnError, doc};
+use crate::{Db, InsertMany, KeyedDocument, OnError, doc};
 
 const ITEM_COUNT: u64 = 100;
 const BATCH_SIZE: u64 = 10;
@@ -70,7 +70,7 @@ fn a_pause_of_the_source_ends_a_batch() {
     // The number of items before each pause.
     let run_lengths = [2, 0, 12, 10, 1];
     let items = run_lengths.into_iter().flat_map(|count| {
-        let items = (0..count).map(|n| BulkInput::Item(Keyed::of(doc! { "n": n })));
+        let items = (0..count).map(|n| BulkInput::Item(KeyedDocument::of(doc! { "n": n })));
         items.chain([BulkInput::Pause])
     });
     let mut progress = Vec::new();

@@ -27,7 +27,7 @@ use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::api::operation::{Operation, OperationExecution};
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::{RequestId, unknown_unless_refused};
 use crate::api::results::BulkResult;
@@ -279,7 +279,7 @@ impl Engine for ClusterEngine {
     }
 
     misdirected_methods! {
-        fn insert(Keyed, Option<&RequestId>) -> Record;
+        fn insert(KeyedDocument, Option<&RequestId>) -> Record;
         fn put(&str, Document, Option<u64>, Option<&RequestId>) -> Record;
         fn insert_by_rules(&mut dyn Iterator<Item = BulkInput>, BulkInsertOptions, OnBatchCommitted<'_>) -> BulkResult;
         fn get_as_of(&str, LogBound) -> Option<Record>;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::consistent_snapshot::SNAPSHOT_COMMIT_DELAY_MAX;
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
@@ -160,7 +160,7 @@ impl_non_idempotent_calls! {
     BranchWriteCall -> String: |call, context| {
         let (key, document) = (call.key.clone(), call.document.clone());
         call.scope.run(context, |branch, name| match call.put_precondition {
-            None => branch.insert(name, Keyed { key, document }),
+            None => branch.insert(name, KeyedDocument { key, document }),
             Some(expected_revision) => branch.put(name, &key.unwrap_or_default(), document, expected_revision),
         })
     }

@@ -17,7 +17,7 @@ use super::branch_calls::{
 use super::consistent_snapshot::{BeginSnapshotReadCall, ConsistentSnapshot};
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::{RequestId, unknown_unless_refused};
 use crate::api::retries::{RetryTimer, is_retryable_abort};
@@ -403,7 +403,7 @@ impl TransactionSession for TxnCoordinator {
         Timestamp::from_micros(self.started_us)
     }
 
-    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String> {
         self.write(name, item.key, item.document, None)
     }
 

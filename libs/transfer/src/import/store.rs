@@ -2,8 +2,8 @@
 //! their line number; any other error ends the import.
 
 use blockdb::{
-    BulkResult, BulkStop, Code, Collection, Db, Error, InsertMany, Keyed, OnError, OperationList,
-    Result, TransactionOptions, Value,
+    BulkResult, BulkStop, Code, Collection, Db, Error, InsertMany, KeyedDocument, OnError,
+    OperationList, Result, TransactionOptions, Value,
 };
 
 use super::existing_keys::{ExistingKeyMerger, OnExisting};
@@ -27,9 +27,9 @@ struct BatchSeries<'a> {
 }
 
 impl Iterator for BatchSeries<'_> {
-    type Item = Keyed;
+    type Item = KeyedDocument;
 
-    fn next(&mut self) -> Option<Keyed> {
+    fn next(&mut self) -> Option<KeyedDocument> {
         let item = self.items.next()?;
         // The engine only works ahead if it knows that a whole batch follows. A small batch size was chosen by the user.
         if self.items.as_slice().is_empty()
@@ -39,7 +39,7 @@ impl Iterator for BatchSeries<'_> {
             self.lines.extend(batch.items.iter().map(|item| item.line.clone()));
             self.items = batch.items.into_iter();
         }
-        Some(Keyed { key: item.key, document: item.document })
+        Some(KeyedDocument { key: item.key, document: item.document })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

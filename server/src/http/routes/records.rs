@@ -7,7 +7,9 @@ use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::version::{self, Version};
 use blockdb::unstable::access::{AccessRequirement, Permission};
 use blockdb::unstable::supervision;
-use blockdb::{Code, Document, Error, KeyRange, Keyed, LogBound, Object, Record, Result, Value};
+use blockdb::{
+    Code, Document, Error, KeyRange, KeyedDocument, LogBound, Object, Record, Result, Value,
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -152,12 +154,15 @@ struct NewRecord<'a> {
 
 /// Parses `{"key"?, "document"}`. The engine parses the document from its original text, so that it sees numbers and
 /// repeated fields as the client wrote them.
-pub fn parse_new_record(text: &str) -> Result<Keyed> {
+pub fn parse_new_record(text: &str) -> Result<KeyedDocument> {
     let new_record: NewRecord<'_> = parse_json_body(text).map_err(|error| match text.trim_start().starts_with('[') {
         true => Error::invalid(format!("found an array instead of a record; send many records to POST …/import as {NDJSON}, each line as {RECORD_SYNTAX}")),
         false => error.note(format!("send a record as {RECORD_SYNTAX}, without other fields")),
     })?;
-    Ok(Keyed { key: new_record.key, document: Document::from_json(new_record.document.get())? })
+    Ok(KeyedDocument {
+        key: new_record.key,
+        document: Document::from_json(new_record.document.get())?,
+    })
 }
 
 async fn insert_record(mut call: HttpCall) -> HttpResult {

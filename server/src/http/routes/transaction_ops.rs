@@ -3,7 +3,8 @@
 
 use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{
-    Aggregate, Document, Error, KeyRange, Keyed, Object, Records, Result, Transaction, Value,
+    Aggregate, Document, Error, KeyRange, KeyedDocument, Object, Records, Result, Transaction,
+    Value,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -191,7 +192,7 @@ impl TransactionOp {
         match self {
             TransactionOp::Insert { collection: name, key, document } => {
                 // `Keyed` is a document with an optional key.
-                let item = Keyed { key, document };
+                let item = KeyedDocument { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(write_result(name, key))
             }

@@ -10,7 +10,7 @@ use axum::http::{Method, Request};
 use blockdb::api::remote::wire;
 use blockdb::internals::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 use blockdb::internals::host::Host;
-use blockdb::{Code, CollectionOptions, Db, Document, Keyed, Options, doc};
+use blockdb::{Code, CollectionOptions, Db, Document, KeyedDocument, Options, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_test_support::wait;
@@ -119,7 +119,10 @@ fn options_without_seal_timer() -> CollectionOptions {
 }
 
 fn keyed_insert(key: &str, document: Document) -> Result<InsertWithRequestId> {
-    Ok(InsertWithRequestId { item: Keyed { key: Some(key.to_owned()), document }, request: None })
+    Ok(InsertWithRequestId {
+        item: KeyedDocument { key: Some(key.to_owned()), document },
+        request: None,
+    })
 }
 
 /// Sends a request over HTTP. The task fails unless it has created a record.
@@ -134,7 +137,7 @@ fn spawn_http_write(app: &App, method: Method, path: String, body: &'static str)
 fn spawn_grpc_insert_each(app: &App, names: &[String]) -> JoinHandle<()> {
     let insert = |(slot, name): (u8, &String)| v1::InsertRequest {
         collection: name.clone(),
-        item: Some(wire::encode_item(&Keyed { key: None, document: doc! {} })),
+        item: Some(wire::encode_item(&KeyedDocument { key: None, document: doc! {} })),
         transaction: None,
         request: Some(v1::RequestId { lane: vec![slot; 16].into(), number: 1, keep_seconds: 0 }),
     };

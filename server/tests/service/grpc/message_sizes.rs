@@ -6,7 +6,8 @@ use axum::body::Body;
 use axum::routing::post;
 use blockdb::api::remote::wire;
 use blockdb::{
-    CollectionOptions, Db, Keyed, OperationList, OperationResult, Record, TransactionOptions, doc,
+    CollectionOptions, Db, KeyedDocument, OperationList, OperationResult, Record,
+    TransactionOptions, doc,
 };
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_proto::{Message, v1};
@@ -393,7 +394,7 @@ fn items_that_arrive_slowly_are_stored_and_reported_before_their_batch_is_full()
         let responses = client.insert_many(UnboundedReceiverStream::new(receiver)).await;
         let mut responses = responses.unwrap().into_inner();
         for count in 1..=3 {
-            let items = vec![wire::encode_item(&Keyed { key: None, document: doc! {} })];
+            let items = vec![wire::encode_item(&KeyedDocument { key: None, document: doc! {} })];
             sender.send(v1::InsertManyRequest { options: None, items, pause: false }).unwrap();
             let response = responses.message().await.unwrap().unwrap();
             assert_eq!((response.items, response.done), (count, false));

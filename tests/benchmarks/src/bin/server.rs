@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use blockdb::api::remote::wire;
-use blockdb::{ConnectOptions, Db, Document, Keyed, doc};
+use blockdb::{ConnectOptions, Db, Document, KeyedDocument, doc};
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use command::ChildGuard;
@@ -271,7 +271,8 @@ fn main() -> Result<()> {
         &embedded_insert_rate,
     )?;
     let grpc_insert_call = |client, _, number| async move {
-        let item = Some(wire::encode_item(&Keyed { key: None, document: document(number) }));
+        let item =
+            Some(wire::encode_item(&KeyedDocument { key: None, document: document(number) }));
         let collection = "written".to_owned();
         BlockDbClient::new(client)
             .insert(v1::InsertRequest { collection, item, ..Default::default() })

@@ -106,14 +106,18 @@ impl FakeLog {
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has no more leaves.
-    pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<Observed> {
+    pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<ObservedCheckpoint> {
         trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(size, from, to)
         })
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has many more leaves.
-    pub fn present_checkpoint_of_longer_log(&self, trust: &Trust, size: u64) -> Result<Observed> {
+    pub fn present_checkpoint_of_longer_log(
+        &self,
+        trust: &Trust,
+        size: u64,
+    ) -> Result<ObservedCheckpoint> {
         trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(1 << 40, from, to)
         })

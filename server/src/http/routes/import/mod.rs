@@ -13,7 +13,9 @@ use blockdb::api::bulk_input::SkipPolicy;
 use blockdb::unstable::limits::BATCH_RECORDS_MAX;
 use blockdb::unstable::supervision;
 use blockdb::unstable::text::strip_bom;
-use blockdb::{BulkCause, BulkResult, Code, Document, Error, Keyed, OnError, Reason, Result};
+use blockdb::{
+    BulkCause, BulkResult, Code, Document, Error, KeyedDocument, OnError, Reason, Result,
+};
 use bytes::Bytes;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -239,7 +241,7 @@ impl ImportDecoder for LineDecoder {
     }
 }
 
-fn parse_line(line: &[u8], format: LineFormat) -> Result<Keyed> {
+fn parse_line(line: &[u8], format: LineFormat) -> Result<KeyedDocument> {
     // This fails if the result of the call is not needed any more.
     supervision::check_cancelled()?;
     supervision::begin_json_conversion(line.len())?;
@@ -254,7 +256,7 @@ fn parse_line(line: &[u8], format: LineFormat) -> Result<Keyed> {
         LineFormat::Plain if text.trim_start().starts_with("[{") => {
             Err(Error::invalid(format!("found an array instead of a document; send it as {JSON}")))
         }
-        LineFormat::Plain => Ok(Keyed { key: None, document: Document::from_json(text)? }),
+        LineFormat::Plain => Ok(KeyedDocument { key: None, document: Document::from_json(text)? }),
     }
 }
 

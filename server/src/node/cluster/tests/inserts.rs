@@ -1,7 +1,7 @@
 //! Tests that waiting inserts share one round of Raft.
 
 use blockdb::api::group_insert::{CommitTurn, InsertWithRequestId};
-use blockdb::{CollectionOptions, Keyed, doc};
+use blockdb::{CollectionOptions, KeyedDocument, doc};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
@@ -25,8 +25,12 @@ fn one_round_serves_the_waiting_inserts_of_all_collections() {
     let _entered = node.runtime.enter();
     let exclusive_committer = CommitTurn::new(db.database());
     let rounds_before = cluster.replication_stats().count;
-    let parse_insert =
-        || Ok(InsertWithRequestId { item: Keyed { key: None, document: doc! {} }, request: None });
+    let parse_insert = || {
+        Ok(InsertWithRequestId {
+            item: KeyedDocument { key: None, document: doc! {} },
+            request: None,
+        })
+    };
     let mut inserts =
         join_all(names.iter().map(|name| context.app.insert(name.clone(), 10, parse_insert)));
     assert!((&mut inserts).now_or_never().is_none(), "all of them wait in the queue");

@@ -3,7 +3,7 @@
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response, StatusCode};
 use blockdb::api::group_insert::InsertWithRequestId;
-use blockdb::{Code, CollectionOptions, Keyed, TransactionOptions, doc};
+use blockdb::{Code, CollectionOptions, KeyedDocument, TransactionOptions, doc};
 use blockdb_test_support::ports;
 use futures_util::FutureExt;
 use serde_json::Value;
@@ -64,7 +64,7 @@ fn a_change_that_was_already_made_is_confirmed() {
         let insert = || async {
             let item = || {
                 Ok(InsertWithRequestId {
-                    item: Keyed { key: None, document: doc! {} },
+                    item: KeyedDocument { key: None, document: doc! {} },
                     request: None,
                 })
             };

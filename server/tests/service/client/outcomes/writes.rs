@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use blockdb::api::BulkInput;
 use blockdb::{
-    BulkResult, Db, Document, InsertMany, Keyed, OperationList, RequestId, Result, Transaction,
-    TransactionOptions, doc,
+    BulkResult, Db, Document, InsertMany, KeyedDocument, OperationList, RequestId, Result,
+    Transaction, TransactionOptions, doc,
 };
 use blockdb_test_support::wait;
 
@@ -198,7 +198,7 @@ impl Caller<'_> {
     fn insert_many(&self, marks: Range<u64>) -> Result<BulkResult> {
         let batches = marks.step_by(BULK_BATCH_ITEMS as usize).flat_map(|first| {
             wait::let_time_pass(Duration::from_millis(3));
-            let item = |mark| BulkInput::Item(Keyed::of(marked(mark)));
+            let item = |mark| BulkInput::Item(KeyedDocument::of(marked(mark)));
             (first..first + BULK_BATCH_ITEMS).map(item).chain([BulkInput::Pause])
         });
         let collection = self.db.collection(self.collection);
