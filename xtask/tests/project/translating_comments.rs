@@ -23,7 +23,7 @@ const TRANSLATING_VERBS: &[&str] = &[
     "lists",
     "marks",
     "means",
-    "returns",
+    "returns the",
     "says",
     "stands for",
     "tests",

@@ -70,7 +70,7 @@ impl Stripe {
                     let scalar_column = column.scalar_column();
                     let element_range_of = column.element_ranges();
                     selection.mark_undecided(|row| {
-                        // Each value is stored as an integer code. `UNSTORED_CODE` stands for one that only the record has.
+                        // Only the record has the values without a stored code.
                         element_range_of(row)
                             .any(|element_row| scalar_column.code(element_row) == UNSTORED_CODE)
                     });

@@ -1,7 +1,5 @@
 //! Filters on columns. A condition is checked once for each distinct value, or at the few values of a binary
 //! search. Each row then costs only a comparison of its code, the integer that represents its value.
-//!
-//! `ValueTest::Moment` compares the event time of a record with an instant.
 
 use std::ops::Range;
 

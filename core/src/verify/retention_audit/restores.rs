@@ -1,5 +1,4 @@
-//! Describes what restores have cut out of a log: a span of time, and the rules that were set in it. A leaf of the kind
-//! `Incarnation` marks a restore or a recovery.
+//! Describes what restores have cut out of a log: a span of time, and the rules that were set in it.
 
 use super::{
     AdminLeaf, AuditInputs, CollectionAuditState, LogSummary, RetentionEvent, RetentionEventKind,

@@ -36,8 +36,7 @@ pub fn inclusion_root(leaf_hash: &Hash, index: u64, size: u64, path: &[Hash]) ->
     if index >= size {
         return Err(integrity_error(format!("leaf {index} is not in a tree of {size}")));
     }
-    // `position` is the index of the current node and `last_position` that of the tree's last node, both on
-    // the level that the path has reached.
+    // Both positions are on the level that the path has reached.
     let mut position = index;
     let mut last_position = size - 1;
     check_length(path, inclusion_length(index, size))?;
