@@ -513,7 +513,7 @@ pub struct CallRequest {
     /// The cluster, the number of the node, and the group.
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// The name of the call, and its arguments (`core/src/sharding/rpc/calls.rs`).
+    /// The name of the call, and its arguments (`core/src/multi_raft/rpc/calls.rs`).
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "3")]
