@@ -49,7 +49,7 @@ impl AccessGuard {
         let client_address = self.client_address.as_deref();
         AuditEvent {
             object: object_name,
-            client_address: client_address,
+            client_address,
             tenant,
             ..AuditEvent::new(Some(name), operation, outcome)
         }

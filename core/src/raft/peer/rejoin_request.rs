@@ -142,7 +142,7 @@ mod tests {
         let members = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
         let bytes = membership_to_bytes(&members).unwrap().into();
         MemberState {
-            identity: ReplicaIdentity { cluster_id: cluster_id, node_id: 1 },
+            identity: ReplicaIdentity { cluster_id, node_id: 1 },
             term: 3,
             epoch: WriteEpoch::default(),
             membership: EncodedMembership { position: RaftPosition { term: 2, index: 9 }, bytes },
@@ -191,8 +191,7 @@ mod tests {
     fn the_shown_ids_of_clusters_are_compared_like_the_secret_ones() {
         let earlier = [7; 16];
         let newer = next_cluster_id(earlier, [1; 10]);
-        let display_id =
-            |cluster_id| ReplicaIdentity { cluster_id: cluster_id, node_id: 1 }.display_id();
+        let display_id = |cluster_id| ReplicaIdentity { cluster_id, node_id: 1 }.display_id();
         assert!(
             is_successor_cluster(display_id(newer), display_id(earlier))
                 && !is_successor_cluster(display_id(earlier), display_id(newer))

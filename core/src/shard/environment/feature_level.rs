@@ -76,10 +76,7 @@ pub(in crate::shard) struct LevelRecord {
 /// The key of this record. It has the part of the cluster's id that a recovery keeps. A restored backup has the record
 /// of its original, which says nothing about the nodes of a new cluster.
 pub(crate) fn level_record_key(cluster_id: [u8; 16]) -> String {
-    format!(
-        "level/{}",
-        hex(&ReplicaIdentity { cluster_id: cluster_id, node_id: 0 }.display_id()[..4])
-    )
+    format!("level/{}", hex(&ReplicaIdentity { cluster_id, node_id: 0 }.display_id()[..4]))
 }
 
 /// The level of a cluster and those of its nodes, as one node knows them. All its groups share this.
