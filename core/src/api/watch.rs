@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// closed, or after an error.
 ///
 /// A watch that loses its server connects again, however long this takes, and misses no event. After 5 seconds it prints
-/// one warning to stderr. [`Watch::next_batch_or_warning`] returns the warning instead.
+/// one warning to stderr. [`Watch::page_or_warning`] returns the warning instead.
 pub struct Watch {
     feed: Option<Box<dyn ChangeFeed>>,
     /// The position after the last returned event, or the start.
