@@ -62,8 +62,6 @@ mod embedded;
 mod erasure;
 mod followed;
 mod host;
-#[cfg_attr(doc, doc(hidden))]
-pub mod hosting;
 #[cfg(feature = "internals")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod internals;
@@ -73,14 +71,16 @@ mod legacy_messages;
 mod limits;
 mod lsm;
 mod maps;
+#[cfg(all(feature = "cluster", feature = "client"))]
+mod multi_raft;
 mod query;
 #[cfg(feature = "cluster")]
 mod raft;
 mod schema;
 mod shard;
-#[cfg(all(feature = "cluster", feature = "client"))]
-mod sharding;
 mod transaction;
+#[cfg_attr(doc, doc(hidden))]
+pub mod unstable;
 mod verify;
 mod wal;
 
@@ -109,9 +109,9 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
     CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain, Find,
-    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound,
-    LogPosition, Model, Observed, OperationList, OperationResult, OperationResults, Page, Record,
-    RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
+    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, KeyedDocument, LogBound,
+    LogPosition, Model, ObservedCheckpoint, OperationList, OperationResult, OperationResults, Page,
+    Record, RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
     TransactionCollection, TransactionFind, Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness,
     WitnessReply, WrittenInfo, check, check_with, unpack,
 };
@@ -154,6 +154,12 @@ pub use verify::{
     ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
 };
 
-// Programs for version 0.1 use these names.
+// Programs for earlier versions use these names.
 #[doc(hidden)]
-pub use self::{BackupRetention as Keep, LogPosition as Place, QueryWarnings as Tally};
+pub use self::{
+    BackupRetention as Keep, KeyedDocument as Keyed, LogPosition as Place,
+    ObservedCheckpoint as Observed, QueryWarnings as Tally,
+};
+// Programs for version 0.2 can use this name.
+#[doc(hidden)]
+pub use unstable as hosting;

@@ -1,6 +1,6 @@
 //! The layout of the sources. Each module of the engine and of the server uses only modules that are listed before it,
 //! so that it can be understood and tested without the later ones. No folder has more files than a reader can survey.
-//! Other crates use the engine only through its public API and the module `hosting`. What the engine and the verifier
+//! Other crates use the engine only through its public API and the module `unstable`. What the engine and the verifier
 //! know of PostgreSQL is in one module of each.
 
 #![allow(clippy::disallowed_methods)] // The test reads the project's own sources.
@@ -34,8 +34,8 @@ const ENGINE_MODULES: &[&str] = &[
     "embedded",
     "followed",
     "legacy_api",
-    "sharding",
-    "hosting",
+    "multi_raft",
+    "unstable",
     "schedules",
 ];
 
@@ -423,7 +423,7 @@ fn no_product_code_outside_the_engine_reaches_its_internals() {
     }
     assert!(
         violations.is_empty(),
-        "use the public API or `blockdb::hosting`:\n{}",
+        "use the public API or `blockdb::unstable`:\n{}",
         violations.join("\n")
     );
 }
@@ -488,13 +488,13 @@ const FOLLOWED_COLLECTION_USERS: &[&str] = &[
     "core/src/embedded/soft_delete.rs",
     "core/src/erasure/subjects.rs",
     "core/src/erasure/subjects/search.rs",
-    "core/src/hosting/mod.rs",
+    "core/src/unstable/mod.rs",
     "core/src/shard/apply.rs",
     "core/src/shard/derived_files/maps/commitment.rs",
     "core/src/shard/maps/proof_metadata.rs",
     "core/src/shard/replica/feature_checks.rs",
-    "core/src/sharding/transactions/branch_calls.rs",
-    "core/src/sharding/transactions/coordinator.rs",
+    "core/src/multi_raft/transactions/branch_calls.rs",
+    "core/src/multi_raft/transactions/coordinator.rs",
     "core/src/transaction/branch_commit.rs",
     "core/src/transaction/commit.rs",
     "core/src/transaction/session/reads.rs",

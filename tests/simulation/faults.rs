@@ -167,7 +167,9 @@ fn check_error_code(error: &blockdb::Error) -> Result<(), String> {
     let is_optional = |path: &std::path::Path| path.ends_with("maps") || path.ends_with("columns");
     match error.code() {
         Code::StorageFailed | Code::StorageFull => Ok(()),
-        Code::Corrupt if error.place().is_some_and(|(path, _)| is_optional(path)) => Ok(()),
+        Code::Corrupt if error.file_and_offset().is_some_and(|(path, _)| is_optional(path)) => {
+            Ok(())
+        }
         _ => Err(format!("the disk failed and the code is not storage_failed: {error}")),
     }
 }

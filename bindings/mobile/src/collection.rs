@@ -128,7 +128,7 @@ impl NativeDatabase {
         let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
         let as_of = parse_log_bound(as_of.as_deref())?;
         crate::warning::report_warnings(self.0.collection(collection).warnings_at(as_of)?);
-        let record = self.0.collection(collection).get_given(key, revision, as_of)?;
+        let record = self.0.collection(collection).get_revision_or_as_of(key, revision, as_of)?;
         Ok(record.map(NativeRecord::from))
     }
 
@@ -161,8 +161,11 @@ impl NativeDatabase {
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         let warnings = QueryWarningGuard::new(collection);
-        let find =
-            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.sink);
+        let find = self
+            .0
+            .collection(collection)
+            .find_by_query(query.to_find_query()?)
+            .with_warnings(&warnings.sink);
         NativePage::from_records(warnings.attach_to(find.iter()?))
     }
 
@@ -174,17 +177,18 @@ impl NativeDatabase {
         limit: i64,
         cursor: Option<String>,
     ) -> Result<QueryPage> {
-        let find = self.0.collection(collection).find_as(query.to_find_query()?);
+        let find = self.0.collection(collection).find_by_query(query.to_find_query()?);
         let warnings = QueryWarningGuard::new(collection);
-        let page =
-            find.tallying(&warnings.sink).page(non_negative("limit", limit)?, cursor.as_deref())?;
+        let page = find
+            .with_warnings(&warnings.sink)
+            .page(non_negative("limit", limit)?, cursor.as_deref())?;
         let records = page.records.into_iter().map(NativeRecord::from).collect();
         Ok(QueryPage { records, next_cursor: page.next_cursor })
     }
 
     /// Runs a query and returns its plan.
     pub fn explain(&self, collection: &str, query: NativeQuery) -> Result<String> {
-        to_json(&self.0.collection(collection).find_as(query.to_find_query()?).explain()?)
+        to_json(&self.0.collection(collection).find_by_query(query.to_find_query()?).explain()?)
     }
 
     /// Returns the number of keys, or of records that match a filter.
@@ -200,7 +204,7 @@ impl NativeDatabase {
             .0
             .collection(collection)
             .find(parse_filter(matching.as_deref())?)?
-            .tallying(&warnings.sink);
+            .with_warnings(&warnings.sink);
         Ok(find.as_of(parse_log_bound(as_of.as_deref())?).all_revisions(all_revisions).count()?
             as i64)
     }
@@ -211,7 +215,7 @@ impl NativeDatabase {
         let groups = self
             .0
             .collection(collection)
-            .aggregate_tallying(&query, &QueryWarningGuard::new(collection).sink)?;
+            .aggregate_with_warnings(&query, &QueryWarningGuard::new(collection).sink)?;
         Ok(groups.iter().map(Document::to_json).collect())
     }
 

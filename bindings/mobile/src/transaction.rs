@@ -55,7 +55,7 @@ impl NativeTransaction {
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
         NativePage::from_records(
-            self.0.collection(collection).find_as(query.to_find_query()?).iter()?,
+            self.0.collection(collection).find_by_query(query.to_find_query()?).iter()?,
         )
     }
 
@@ -74,7 +74,7 @@ impl NativeTransaction {
 
     /// Commits all writes atomically.
     pub fn commit(&self) -> Result<String> {
-        to_json(&self.0.commit_now()?)
+        to_json(&self.0.commit_by_ref()?)
     }
 
     /// Commits all writes atomically. Returns the record that the transaction has written last under `key`.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::hosting::system::{Mutex, set_warning_handler};
+use blockdb::unstable::system::{Mutex, set_warning_handler};
 use blockdb::{Collection, QueryWarnings, Records, Warning};
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
@@ -141,7 +141,7 @@ impl Drop for QueryWarningGuard {
                 reported.clear();
             }
             // A warning about gaps in the captured history of a PostgreSQL table is reported every time.
-            if warning.field == blockdb::proof::answer::followed::GAPS
+            if warning.field == blockdb::proof::answer::followed::GAPS_FIELD
                 || reported.insert((self.collection.clone(), warning.field.clone()))
             {
                 drop(reported);

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use blockdb::api::calls::{CallExecutor, start_inline};
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::hosting::supervision::try_non_blocking;
+use blockdb::unstable::supervision::try_non_blocking;
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
@@ -162,7 +162,9 @@ impl Inside {
     #[napi]
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
-            NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().run_within(|| tx.inside()))),
+            NativeObject::Transaction(tx) => {
+                Ok(Inside(self.0.clone().run_within(|| tx.enclosing_transactions())))
+            }
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }
     }

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use blockdb::api::bulk_input::{BATCH_DELAY_US_MAX, BulkInput};
 use blockdb::api::calls::current_cancellation_flag;
-use blockdb::hosting::limits::BATCH_BYTES_MAX;
+use blockdb::unstable::limits::BATCH_BYTES_MAX;
 use blockdb::{
-    BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
+    BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, KeyedDocument, OnError,
+    Result,
 };
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyException;
@@ -119,7 +120,7 @@ impl BulkInsertCall {
         let items = items.into_bound(py);
         let rejected = RejectedItems::default();
         let partial_batch = PartialBatch::default();
-        let (batch_sender, batches) = sync_channel::<Vec<Keyed>>(QUEUED_BATCHES_MAX);
+        let (batch_sender, batches) = sync_channel::<Vec<KeyedDocument>>(QUEUED_BATCHES_MAX);
         let mut consumer = BatchConsumer {
             batches,
             partial_batch: partial_batch.clone(),
@@ -143,7 +144,7 @@ impl BulkInsertCall {
             let options = InsertMany { batch: batch_size, on_error };
             let items = std::iter::from_fn(|| consumer.next()).flatten();
             // A pause commits the items so far, even if their batch is not full.
-            let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
+            let insert = || collection.insert_bulk_input(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
             let _ = result_sender.send(open_transactions_of_caller.run_within(insert));
         })
@@ -179,7 +180,10 @@ impl BulkInsertCall {
             (Err(StopReason::InvalidItem(error)), Ok(result)) => {
                 let stop = BulkStop { item: Some(producer.next_index), inserted: result.inserted };
                 let end = producer.rejected.end_of(&result);
-                Err(to_py_err(py, &error.ending_bulk(stop).with_unknown_items(end..end)))
+                Err(to_py_err(
+                    py,
+                    &error.with_bulk_stop_and_remark(stop).with_unknown_items(end..end),
+                ))
             }
             (Ok(()), Ok(result)) => to_json(&producer.rejected.merge(result)).or_raise(py),
         }
@@ -188,10 +192,10 @@ impl BulkInsertCall {
 
 /// The items of the batch that is not complete yet.
 #[derive(Clone, Default)]
-struct PartialBatch(Arc<Mutex<Vec<Keyed>>>);
+struct PartialBatch(Arc<Mutex<Vec<KeyedDocument>>>);
 
 impl PartialBatch {
-    fn lock(&self) -> MutexGuard<'_, Vec<Keyed>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<KeyedDocument>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -199,7 +203,7 @@ impl PartialBatch {
 /// Receives batches on the writing thread.
 struct BatchConsumer {
     /// Receives the complete batches from the caller's thread.
-    batches: Receiver<Vec<Keyed>>,
+    batches: Receiver<Vec<KeyedDocument>>,
     /// The incomplete batch, which the caller's thread fills.
     partial_batch: PartialBatch,
     /// Whether this thread may take the incomplete batch after a timeout.
@@ -265,7 +269,7 @@ impl BatchProducer<'_> {
     fn send_all(
         &mut self,
         py: Python<'_>,
-        batches: &SyncSender<Vec<Keyed>>,
+        batches: &SyncSender<Vec<KeyedDocument>>,
     ) -> std::result::Result<(), StopReason> {
         loop {
             let mut batch = self.next_batch()?;
@@ -291,7 +295,7 @@ impl BatchProducer<'_> {
     }
 
     /// Takes as many items as the engine commits at once.
-    fn next_batch(&mut self) -> std::result::Result<Vec<Keyed>, StopReason> {
+    fn next_batch(&mut self) -> std::result::Result<Vec<KeyedDocument>, StopReason> {
         let py = self.items.py();
         let mut count = 0;
         let mut batch_bytes = 0;
@@ -325,9 +329,9 @@ impl BatchProducer<'_> {
     }
 }
 
-fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed> {
+fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<KeyedDocument> {
     let Ok(pair) = item.cast::<PyTuple>() else {
-        return Ok(Keyed { key: None, document: model.to_bulk_document(item)? });
+        return Ok(KeyedDocument { key: None, document: model.to_bulk_document(item)? });
     };
     let invalid_item_error =
         || Error::invalid("an item must be a document, or a pair of key and document");
@@ -342,7 +346,7 @@ fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed>
         Err(_) if key.is_none() => None,
         Err(_) => return Err(invalid_item_error()),
     };
-    Ok(Keyed { key, document: model.to_bulk_document(&document)? })
+    Ok(KeyedDocument { key, document: model.to_bulk_document(&document)? })
 }
 
 /// Items rejected before they reached the engine, whose own result does not include them.

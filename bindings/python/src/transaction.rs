@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::{Code, KeyRange, Keyed, RequestId, TransactionOptions, TransactionState, doc};
+use blockdb::{
+    Code, KeyRange, KeyedDocument, RequestId, TransactionOptions, TransactionState, doc,
+};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
@@ -88,7 +90,7 @@ pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions>
             let transaction = transaction?.cast_into::<Transaction>()?;
             // A transaction of a parent process holds no locks in this process.
             if let Ok(handle) = transaction.get().0.get() {
-                enclosing = enclosing.run_within(|| handle.transaction.inside());
+                enclosing = enclosing.run_within(|| handle.transaction.enclosing_transactions());
             }
         }
     }
@@ -210,7 +212,10 @@ impl Transaction {
         key: KeyArg<Option<String>>,
         model: Option<Py<PyAny>>,
     ) -> CallResult {
-        let item = Keyed { key: key.0, document: DocumentModel::new(model).to_document(document)? };
+        let item = KeyedDocument {
+            key: key.0,
+            document: DocumentModel::new(model).to_document(document)?,
+        };
         self.call_lightweight(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
     }
 
@@ -288,7 +293,7 @@ impl Transaction {
         let txn = self.0.get().or_raise(py)?.clone();
         let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
         Ok(ResultSet::from_records(txn.database.call_mode, &model, move |read_limit| {
-            let find = txn.transaction.collection(&collection.0).find_as(query.clone());
+            let find = txn.transaction.collection(&collection.0).find_by_query(query.clone());
             min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))
     }
@@ -300,7 +305,7 @@ impl Transaction {
         filter: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let query = build_query(filter, &[], &[], None).or_raise(py)?;
-        self.call(py, move |txn| txn.collection(&collection.0).find_as(query.clone()).count())
+        self.call(py, move |txn| txn.collection(&collection.0).find_by_query(query.clone()).count())
     }
 
     fn aggregate(
@@ -324,7 +329,7 @@ impl Transaction {
     }
 
     fn commit(&self, py: Python<'_>) -> CallResult {
-        self.call_commit(py, |txn| to_json(&txn.commit_now()?))
+        self.call_commit(py, |txn| to_json(&txn.commit_by_ref()?))
     }
 
     /// Commits, and returns the record that the transaction has written last under `key`.
@@ -378,6 +383,6 @@ impl Transaction {
 
     /// Starts the transaction again after it was aborted in favour of another one.
     fn again(&self, py: Python<'_>) -> CallResult {
-        self.call_begin(py, |txn| Ok(txn.following(txn.transaction.again()?)))
+        self.call_begin(py, |txn| Ok(txn.following(txn.transaction.begin_next_attempt()?)))
     }
 }

@@ -149,7 +149,7 @@ fn check_and_encode_receipt(options: &[u8], receipt: &[u8]) -> Result<Vec<u8>> {
     let options = VerifierOptions::parse(options)?;
     let keys = options.trusted_keys()?;
     let reader = Reader { collection: options.collection.as_deref(), ..Reader::new(&keys) };
-    let (mut verdict, assessment) = reader.receipt(receipt, options.check_options())?;
+    let (mut verdict, assessment) = reader.check_receipt(receipt, options.check_options())?;
     let document = take_document(&mut verdict)?;
     assessment.to_result()?;
     let mut result = Vec::new();

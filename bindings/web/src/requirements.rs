@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Error, Result};
-use crate::proof::answer::{AnswerOptions, Form};
+use crate::proof::answer::{AnswerOptions, ResultForm};
 use crate::proof::{Reader, VerifierKeys};
 
 /// The texts in the fields of the page. Each can be empty.
@@ -55,9 +55,9 @@ impl Requirements {
         }
         let mut filter = match &*fields.filter {
             "" => None,
-            json => {
-                Some(Document::from_json(json).map_err(|it| it.within("the filter"))?.to_object())
-            }
+            json => Some(
+                Document::from_json(json).map_err(|it| it.with_context("the filter"))?.to_object(),
+            ),
         };
         let field = if fields.time.is_empty() { "$time" } else { &fields.time };
         let is_period = filter.is_none() && !time_bounds.is_empty() && field == "$time";
@@ -81,7 +81,7 @@ impl Requirements {
 
     /// The result that must be complete, if any. The page shows whether it has records or totals.
     pub fn expected_query(&self) -> Option<AnswerOptions<'_>> {
-        let form = self.is_period.then_some(Form::History);
+        let form = self.is_period.then_some(ResultForm::History);
         self.filter.as_ref().map(|it| AnswerOptions {
             filter: Some(it),
             form,

@@ -47,10 +47,9 @@ impl AccessGuard {
         let Principal { name, tenant, .. } = &*self.principal;
         let tenant = tenant.as_ref().map(|tenant| tenant.name.as_str());
         let client_address = self.client_address.as_deref();
-        // `object_name` is what the operation acts on: a collection, a backup folder, a token, a role or a tenant.
         AuditEvent {
             object: object_name,
-            from: client_address,
+            client_address,
             tenant,
             ..AuditEvent::new(Some(name), operation, outcome)
         }
@@ -88,17 +87,14 @@ impl AccessGuard {
             return self.check(operation, AccessRequirement::Single(Permission::Audit), None);
         }
         let prefix_pattern = CollectionPattern::parse(&format!("{prefix}*"))?;
-        match self
+        if self
             .audited_read_patterns
             .iter()
             .any(|pattern| pattern.intersect(&prefix_pattern).is_some())
         {
-            true => self.audit_log.record(&self.build_event(
-                operation,
-                Some(prefix),
-                AuditOutcome::Begun,
-            )),
-            false => Ok(()),
+            self.audit_log.record(&self.build_event(operation, Some(prefix), AuditOutcome::Begun))
+        } else {
+            Ok(())
         }
     }
 
@@ -129,7 +125,6 @@ impl AccessGuard {
         }
         self.audit_log.check_not_throttled(&self.principal.name)?;
         if self.current_principal()?.meets_requirement(requirement, collection) {
-            // `Permission::Follow` allows reading the change feed.
             let is_read = matches!(
                 requirement,
                 AccessRequirement::Single(
@@ -261,9 +256,10 @@ impl AccessGuard {
     /// Fails unless [`AccessGuard::may_see_documents`]. An operation needs this if its proofs list documents, because
     /// `prove` alone only opens records whose keys the caller knows.
     pub fn check_may_see_documents(&self, operation: &str, name: &str) -> Result<()> {
-        match self.may_see_documents(name) {
-            true => Ok(()),
-            false => self.check(operation, AccessRequirement::Single(Permission::Read), Some(name)),
+        if self.may_see_documents(name) {
+            Ok(())
+        } else {
+            self.check(operation, AccessRequirement::Single(Permission::Read), Some(name))
         }
     }
 
@@ -277,7 +273,6 @@ impl AccessGuard {
             }
             _ => return error,
         };
-        // `reduced_to` replaces the message, and drops the reason, which would reveal the same.
-        error.reduced_to(detail)
+        error.with_redacted_detail(detail)
     }
 }

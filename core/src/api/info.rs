@@ -9,8 +9,7 @@ use crate::database::archive::ArchiveInfo;
 use crate::database::schema_and_indexes::{IndexProgress, index_build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
-// A `Definition` has the fields by which a map is sorted, and the field that it sums up.
-use crate::proof::answer::Definition;
+use crate::proof::answer::MapDefinition;
 use crate::proof::{BlockHeader, Hash};
 use crate::query::{EventTime, Warning};
 use crate::shard::derived_files::maps::schedule::MapProgress;
@@ -98,7 +97,7 @@ pub struct MapInfo {
 
 impl MapInfo {
     fn list(view: &CollectionView) -> Vec<MapInfo> {
-        let to_map_info = |map: &Definition| {
+        let to_map_info = |map: &MapDefinition| {
             let MapProgress { built_fraction, bytes, last_error: problem } =
                 view.collection.map_progress(map);
             // The key map has no fields, and is shown as `$key`.
@@ -254,8 +253,7 @@ pub struct SettingsInfo {
 impl SettingsInfo {
     /// Whether its revisions have the form and the times of a table that `follow` copies.
     pub fn is_followed(&self) -> bool {
-        // `ENDED` is the path of the field with which a follower marks deleted rows.
-        self.ended_field.as_deref() == Some(crate::proof::answer::followed::ENDED)
+        self.ended_field.as_deref() == Some(crate::proof::answer::followed::SOFT_DELETE_FIELD)
     }
 
     /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::query::Filter).

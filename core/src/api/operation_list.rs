@@ -8,12 +8,12 @@ use serde_json::value::RawValue;
 use crate::api::bounded_list::BoundedList;
 use crate::api::db::Db;
 use crate::api::engine::TransactionSession;
-use crate::api::range::{IntoItem, Keyed};
+use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
 use crate::document::Document;
-use crate::document::mistake::explain;
+use crate::document::mistake::explain_json_error;
 use crate::error::{Error, Result};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
@@ -94,12 +94,15 @@ impl OperationList {
         let text = strip_bom(text.as_bytes());
         let raw: BoundedList<&RawValue, BATCH_RECORDS_MAX> =
             serde_json::from_slice(text).map_err(|error| {
-                // `explain` describes why the JSON parser has refused the text.
-                Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
+                Error::invalid(format!(
+                    "not a list of operations: {}",
+                    explain_json_error(text, &error)
+                ))
             })?;
         let raw = raw.into_items("the number of operations in a transaction")?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
-            ListEntry::parse(raw.get()).map_err(|error| error.within(format!("operation {index}")))
+            ListEntry::parse(raw.get())
+                .map_err(|error| error.with_context(format!("operation {index}")))
         });
         Ok(OperationList { operations: operations.collect::<Result<_>>()?, result_bytes_max: None })
     }
@@ -392,8 +395,7 @@ impl ListEntry {
         let name = &self.collection;
         match &self.op {
             RecordOp::Insert(key, document) => {
-                // `Keyed` is a document to insert, with an optional key.
-                let item = Keyed { key: key.clone(), document: document.clone() };
+                let item = KeyedDocument { key: key.clone(), document: document.clone() };
                 session.insert(name, item).map(|_| None)
             }
             RecordOp::Put(key, document, expect) => {

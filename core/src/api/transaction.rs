@@ -11,7 +11,7 @@ use crate::api::db::Db;
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
 use crate::api::position::LogBound;
-use crate::api::range::{IntoItem, KeyBounds, Keyed};
+use crate::api::range::{IntoItem, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{ATTEMPTS_MIN, RetryState, is_retryable_abort};
@@ -230,7 +230,6 @@ impl Transaction {
         session: Box<dyn TransactionSession>,
         options: TransactionOptions,
     ) -> Self {
-        // `pace` returns the clock and the random source for the pauses between attempts.
         let retries = RetryState::begin(session.pace(), options.timeout_ms);
         Transaction { session, retries, write_order: Mutex::default(), name: None }
     }
@@ -338,7 +337,7 @@ impl Transaction {
     /// thread and this transaction. It is for asynchronous functions, which do not run on one thread. Run each
     /// call of the function with [`EnclosingTransactions::run_within`].
     #[cfg_attr(doc, doc(hidden))]
-    pub fn inside(&self) -> EnclosingTransactions {
+    pub fn enclosing_transactions(&self) -> EnclosingTransactions {
         EnclosingTransactions::current().run_within(|| {
             self.enter();
             EnclosingTransactions::current()
@@ -373,12 +372,12 @@ impl Transaction {
     /// `transaction_expired`, run the whole transaction again. After an error with
     /// [`outcome_unknown`](Error::outcome_unknown), this is safe only for a transaction of [`Db::begin_once`].
     pub fn commit(self) -> Result<CommitInfo> {
-        self.commit_now()
+        self.commit_by_ref()
     }
 
     /// [`Transaction::commit`] for callers that only borrow the transaction, such as bindings.
     #[cfg_attr(doc, doc(hidden))]
-    pub fn commit_now(&self) -> Result<CommitInfo> {
+    pub fn commit_by_ref(&self) -> Result<CommitInfo> {
         self.commit_with_id(None)
     }
 
@@ -409,7 +408,7 @@ impl Transaction {
     /// Begins a new attempt after a `conflict` or `deadlock`. It keeps the age of this transaction, so that
     /// it wins against younger ones.
     #[cfg_attr(doc, doc(hidden))]
-    pub fn again(&self) -> Result<Transaction> {
+    pub fn begin_next_attempt(&self) -> Result<Transaction> {
         suspension::run_blocking(|| self.begin_again(self.retries.clone()))
     }
 
@@ -434,7 +433,7 @@ pub struct TransactionCollection<'t> {
 impl<'t> TransactionCollection<'t> {
     /// Inserts a document under a new key, as [`Collection::insert`](crate::Collection::insert) does. Returns the key.
     pub fn insert(&self, item: impl IntoItem) -> Result<String> {
-        let key = self.session.insert(&self.name, Keyed::try_from_item(item)?)?;
+        let key = self.session.insert(&self.name, KeyedDocument::try_from_item(item)?)?;
         self.write_order.lock().add(&self.name);
         Ok(key)
     }
@@ -482,7 +481,7 @@ impl<'t> TransactionCollection<'t> {
     }
 
     /// [`TransactionCollection::find`] with an existing query.
-    pub fn find_as(&self, query: FindQuery) -> TransactionFind<'t> {
+    pub fn find_by_query(&self, query: FindQuery) -> TransactionFind<'t> {
         TransactionFind { session: self.session, name: self.name.clone(), query }
     }
 
@@ -508,7 +507,6 @@ fn reject_historical_query(as_of: LogBound, all_revisions: bool) -> Result<()> {
         LogBound::Open if all_revisions => Err(Error::invalid(
             "a transaction cannot search all revisions; make this call outside of it",
         )),
-        // `LogBound::Open` means that no moment is given, which is the present.
         LogBound::Open => Ok(()),
         _ => Err(Error::invalid(
             "a transaction cannot read an earlier point in time; make this call outside of it",

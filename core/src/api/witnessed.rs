@@ -131,7 +131,7 @@ pub(super) fn require_leaf_witnessed(
         let cosigned = cosigned.checkpoint();
         let origin = &cosigned.origin;
         trust.require_log(origin, collection.name())?;
-        if let Some(trusted) = trust.held(origin) {
+        if let Some(trusted) = trust.remembered_checkpoint(origin) {
             cosigned_size = common_size(collection, trusted.checkpoint(), cosigned)?;
         }
     }
@@ -197,7 +197,6 @@ fn common_size(
     let proof = needs_proof(trusted, received)
         .then(|| collection.consistency(min_size, max_size))
         .transpose()?;
-    // `held_size` is the size of the checkpoint that the client already trusts.
     let proof = proof.map(|proof| ConsistencyProof { held_size: trusted.size, ..proof });
     compare_in_history(trusted, received, proof.as_ref()).map(|_| min_size)
 }

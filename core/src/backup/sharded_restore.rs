@@ -4,7 +4,7 @@
 //!   restore: group 0 ──▶ its directory lists the other groups as awaited ──▶ nodes join ──▶ one node restores each group
 //! ```
 //!
-//! This file has the first two steps, and `sharding/fan_out/restore.rs` the others. An awaited group counts
+//! This file has the first two steps, and `multi_raft/fan_out/restore.rs` the others. An awaited group counts
 //! as founded, which means that it has had its first leader. So calls that need it fail, and none returns a
 //! result without its collections.
 //!
@@ -108,16 +108,15 @@ pub(super) fn register_pending_groups(
     let successors: BTreeMap<u32, u32> =
         restored_groups.zip(old_directory.last_group_number + 1..).collect();
     for (number, successor) in &successors {
-        // `wanted` is the replication factor, and `lead_in` the region that should have the leader.
-        let GroupRecord { wanted, lead_in, election_ms, .. } =
+        let GroupRecord { replication_factor, leader_region, election_ms, .. } =
             GroupRecord::clone(&old_directory.groups[number]);
         let restore = Some(PendingRestore { group: *number, ..pending_restore.clone() });
         let group = GroupRecord {
-            wanted,
-            lead_in,
+            replication_factor,
+            leader_region,
             election_ms,
             restore,
-            is_founded: true,
+            is_bootstrapped: true,
             ..GroupRecord::default()
         };
         DirectoryRecord::Group(*successor, group).commit(&admin_op)?;
@@ -125,14 +124,13 @@ pub(super) fn register_pending_groups(
     let generation = database.restore_generation();
     for (name, placement) in &old_directory.placements {
         let Some(&group) = successors.get(&placement.group) else { continue };
-        // The stamp is a fencing token that grows with each revision. The retirement has used the next one.
-        let stamp = placement.stamp + 2;
-        // `incarnation` is the log generation.
+        // The retirement has used the next fencing token.
+        let fencing_token = placement.fencing_token + 2;
         let placement = Placement {
             group,
-            incarnation: generation,
-            stamp,
-            moving: None,
+            log_generation: generation,
+            fencing_token,
+            active_move: None,
             failure: None,
             ..placement.clone()
         };

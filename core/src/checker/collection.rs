@@ -22,7 +22,7 @@ use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{CheckStatus, LeafKind, LogName, Removals, verify_consistency};
 use crate::text::hex;
 use crate::verify::evidence::VerifiedClaim;
-use crate::verify::maps::{AuditedLog, MapCheck};
+use crate::verify::maps::{AuditedLog, MapCheck, MapCheckInputs};
 use crate::verify::retention_audit::LogSummary;
 use crate::verify::scratch_folder::with_scratch_dir;
 use crate::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
@@ -145,8 +145,7 @@ impl LogChecker<'_> {
             let text = format!(
                 "{missing_count} documents of {name:?} are gone, but its erasures count only {erased_count}"
             );
-            // `CheckStatus::Open` means that nothing proves or contradicts the statement.
-            report.assessment.add_notice("erasures", CheckStatus::Open, text);
+            report.assessment.add_warning("erasures", CheckStatus::Open, text);
         }
         report.collections.push(VerifiedCollection {
             name: name.to_owned(),
@@ -181,9 +180,10 @@ impl LogChecker<'_> {
             return Ok(false);
         }
         if let Some(waiver_reason) = claim.waiver_reason(&checkpoint.origin, &self.keys) {
-            match claim.receipt_leaf.is_some() || claim.proven_result.is_some() {
-                true => report.add_not_compared(name, waiver_reason, false),
-                false => claim.report_waiver(&waiver_reason, report),
+            if claim.receipt_leaf.is_some() || claim.proven_result.is_some() {
+                report.add_not_compared(name, waiver_reason, false)
+            } else {
+                claim.report_waiver(&waiver_reason, report)
             }
             return Ok(false);
         }
@@ -320,17 +320,20 @@ impl LogChecker<'_> {
                 map_run_folder: None,
                 is_erased: &|seq| erased.contains(seq),
                 may_be_erased_after: &|end| {
-                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.meets(0, end))
+                    erasures.iter().any(|(seq, it)| *seq >= end && it.positions.overlaps(0, end))
                 },
-                leaf_count_and_bytes: (size, summary.document_bytes),
+                leaf_count: size,
+                document_bytes: summary.document_bytes,
+                is_intact: true,
+            };
+            let inputs = MapCheckInputs {
+                log: &audited_log,
+                host: &self.host,
+                options: self.options,
+                expected_result: Some(proven_result),
             };
             let mut faults = Vec::new();
-            map_check.finish(
-                (&audited_log, &self.host, self.options),
-                (Some(proven_result), true),
-                &mut faults,
-                report,
-            )?;
+            map_check.finish(inputs, &mut faults, report)?;
             report.faults.extend(faults);
             Ok(summary)
         })

@@ -123,15 +123,15 @@ impl LogChecker<'_> {
         for pinned in self.pinned_checkpoints.iter().filter(|it| it.collection() == log.name) {
             self.check_consistency(pinned, log, &mut report)?;
             if let Some(fault) = report.faults.pop() {
-                // `what` is the description of the fault, and `within` puts a context before the text of an error.
                 let error =
                     Error::new(Code::IntegrityViolation, fault.what).with_reason(fault.reason);
-                return Err(error.within("compared with the checkpoint in your file"));
+                return Err(error.with_context("compared with the checkpoint in your file"));
             }
         }
-        match audit_state.should_track(log)? {
-            true => log.read_new_leaves(audit_state, progress),
-            false => Ok(LogSummary::new(&log.name)),
+        if audit_state.should_track(log)? {
+            log.read_new_leaves(audit_state, progress)
+        } else {
+            Ok(LogSummary::new(&log.name))
         }
     }
 }

@@ -218,9 +218,8 @@ impl<'a> LogChecker<'a> {
         let faults_before = report.faults.len();
         self.pinned_checkpoints = keys::verify_claims(claims, &keys, report)?;
         if let Some(fault) = report.faults.get(faults_before) {
-            // `what` is the description of the fault. `within` puts the context before the message.
             return Err(Error::new(Code::IntegrityViolation, &*fault.what)
-                .within("a checkpoint in your file"));
+                .with_context("a checkpoint in your file"));
         }
         self.pinned_checkpoints.retain(|it| audit_state.expects_log(&it.checkpoint.origin));
 

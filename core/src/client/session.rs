@@ -11,7 +11,7 @@ use tonic::{Response, Status, Streaming};
 
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{RetryTimer, is_retryable_abort};
@@ -70,8 +70,11 @@ struct AbortState {
 
 impl AbortState {
     fn abort_error(&self) -> Option<Error> {
-        // `Error::again` clones an error.
-        self.abort_error.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
+        self.abort_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .as_ref()
+            .map(Error::duplicate)
     }
 
     /// Notes whether the error of a call has aborted the transaction, and returns the error for the caller.
@@ -98,7 +101,7 @@ impl AbortState {
         };
         if is_aborted {
             let mut abort = self.abort_error.lock().unwrap_or_else(PoisonError::into_inner);
-            abort.get_or_insert_with(|| error.again());
+            abort.get_or_insert_with(|| error.duplicate());
         }
         error
     }
@@ -158,7 +161,6 @@ impl RemoteSession {
         options: TransactionOptions,
         previous_id: Option<String>,
     ) -> Result<Box<dyn TransactionSession>> {
-        // `again` names the aborted attempt that this one repeats.
         let request = v1::BeginRequest {
             options: Some(wire::encode_transaction_options(&options)),
             again: previous_id,
@@ -283,7 +285,7 @@ impl TransactionSession for RemoteSession {
         Timestamp::from_micros(self.started_us)
     }
 
-    fn insert(&self, name: &str, item: Keyed) -> Result<String> {
+    fn insert(&self, name: &str, item: KeyedDocument) -> Result<String> {
         let request = v1::InsertRequest {
             collection: name.to_owned(),
             item: Some(wire::encode_item(&item)),

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use crate::api::find::FindQuery;
 use crate::api::info::BlockInfo;
 use crate::api::position::{Event, LogBound, LogPosition};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
-// `Keyed` is a document with an optional key.
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
@@ -122,20 +121,19 @@ pub fn decode_event(event: v1::Event) -> Result<Event> {
 }
 
 /// Converts an item to insert.
-pub fn encode_item(item: &Keyed) -> v1::Item {
+pub fn encode_item(item: &KeyedDocument) -> v1::Item {
     v1::Item { key: item.key.clone(), document: Some(document(&item.document)) }
 }
 
 /// Reads an item to insert.
-pub fn decode_item(item: v1::Item) -> Result<Keyed> {
-    Ok(Keyed { key: item.key, document: decode_document(item.document)? })
+pub fn decode_item(item: v1::Item) -> Result<KeyedDocument> {
+    Ok(KeyedDocument { key: item.key, document: decode_document(item.document)? })
 }
 
 /// Converts a position in a log. For a record it includes the plain sequence number, which is all that
 /// servers of earlier versions read.
 pub fn encode_log_bound(bound: LogBound) -> Option<v1::Place> {
     use v1::place::Place::{Seq, TimeUs};
-    // `Open` means that no bound is given. `Place` is a sequence number or a time, which is valid in any log.
     let (position, record) = match bound {
         LogBound::Open => return None,
         LogBound::Place(LogPosition::Seq(seq)) => (Seq(seq), None),

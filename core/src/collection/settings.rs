@@ -8,7 +8,7 @@ use crate::collection::declaration::IndexDeclaration;
 use crate::disk::compression::Compression;
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
-use crate::query::path::argument;
+use crate::query::path::function_argument;
 use crate::query::{EventTime, FieldPath};
 
 /// A block is sealed at this number of encoded bytes even if it has few records. This limits the
@@ -352,9 +352,8 @@ impl CollectionSettings {
 
 /// The value of a setting that names a field. Refuses values that are computed from a field.
 fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
-    // `argument` returns the text between the parentheses if the field has the form `name(...)`.
     let is_computed = |field: &str| {
-        ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
+        ["$number", "$time", "$each"].iter().any(|name| function_argument(name, field).is_some())
     };
     match parse_text(key, value)? {
         Some(field) if is_computed(&field) => Err(Error::invalid(format!(

@@ -210,7 +210,6 @@ impl Database {
             dropped_us: self.shard.env.commit_clock.now_us(),
             size: position.end_seq,
             root: proof::root_at(&view.collection.ledger.tiles(), position.end_seq)?,
-            // `erased` says that no file contains the documents any more.
             erased: false,
         };
         let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
@@ -281,13 +280,14 @@ impl Database {
 }
 
 pub(crate) fn check_not_reserved(name: &str, action: &str) -> Result<()> {
-    match is_reserved_name(name) {
-        true => Err(Error::new(
+    if is_reserved_name(name) {
+        Err(Error::new(
             Code::PermissionDenied,
             format!(
                 "collection {name:?} cannot be {action}: it records changes of the other collections"
             ),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

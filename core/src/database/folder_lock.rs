@@ -27,7 +27,6 @@ pub(super) fn no_database_error(dir: &Path) -> Error {
 /// Whether a process has the database open for writing.
 pub(crate) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
     let path = dir.join("LOCK");
-    // `during` adds the operation and the path to an I/O error.
     vfs.is_locked(&path).during("look at the lock", &path)
 }
 
@@ -63,11 +62,11 @@ fn acquire_lock_with_suffix(
             let is_this_process = format!("{holder} ").starts_with(&format!("{this_process} "));
             let advice = match (holder.ends_with(SHARED_SUFFIX), process_kind) {
                 _ if is_this_process => "which is this process: use the handle that is open, or close it first",
-                (true, ProcessKind::Program) => {
+                (true, ProcessKind::LibraryUser) => {
                     "and one process can write at a time: open it with the option `shared` in this process too, or \
                      read-only"
                 }
-                (false, ProcessKind::Program) => {
+                (false, ProcessKind::LibraryUser) => {
                     "and one process can write at a time: open it with the option `shared` in all processes, or \
                      read-only"
                 }
@@ -78,10 +77,11 @@ fn acquire_lock_with_suffix(
             };
             // A process that has just taken the lock, or is about to release it, may not be known. It counts as one
             // that shares, so that the caller looks again.
-            let reason = match holder.is_empty() || holder.ends_with(SHARED_SUFFIX) {
-                true => Reason::FolderShared,
-                false => Reason::FolderNotShared,
-            };
+            let reason = if holder.is_empty() || holder.ends_with(SHARED_SUFFIX) {
+Reason::FolderShared
+} else {
+Reason::FolderNotShared
+};
             Error::because(reason, format!("the database in {} is {error}, {advice}", dir.display()))
         }
         _ => Error::storage("lock", &path, error),
@@ -122,7 +122,7 @@ pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
 fn lock_text_suffix(options: &Options) -> String {
     let is_shared = options.local_client_server.is_some();
     let mut text = String::new();
-    if is_shared && options.process_kind != ProcessKind::Program {
+    if is_shared && options.process_kind != ProcessKind::LibraryUser {
         text += CLI_PROCESS_MARKER;
     }
     if options.durability != Durability::Sync {

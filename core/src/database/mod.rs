@@ -269,7 +269,6 @@ impl Database {
         defer_if_disk_full(env, self.shard.toml_renderer.render_at_opening(self.shard.context()))?;
         // This looks for lost checkpoint files. A purge makes a restart point, after which all of them count as
         // durable.
-        // `created` says whether this opening has created the database.
         self.shard.signer.queue_unsigned(&self.shard, self.recovery.created);
         defer_if_disk_full(env, self.shard.purger.resume_after_recovery(&self.shard))?;
         self.shard.removal_queue.complete_all_removals(&self.shard)?;
@@ -428,9 +427,12 @@ impl Database {
             return Ok(());
         }
         shard.env.check_healthy()?;
-        let deadline_us = || match should_sync_all_ledgers {
-            true => u64::MAX,
-            false => shard.env.host.clock.monotonic_us() + CLOSING_STEP_US_MAX,
+        let deadline_us = || {
+            if should_sync_all_ledgers {
+                u64::MAX
+            } else {
+                shard.env.host.clock.monotonic_us() + CLOSING_STEP_US_MAX
+            }
         };
         if shard.is_replica() {
             self.stop_workers();

@@ -64,9 +64,10 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     // Lock the folder, and read its restart point, or create the database.
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
-    let (lock, has_concurrent_writer) = match options.read_only {
-        true => (None, options.assumes_external_writer || is_locked(vfs, dir)?),
-        false => (Some(wait_for_lock(dir, options)?), false),
+    let (lock, has_concurrent_writer) = if options.read_only {
+        (None, options.assumes_external_writer || is_locked(vfs, dir)?)
+    } else {
+        (Some(wait_for_lock(dir, options)?), false)
     };
     let group_identity =
         options.parent_group.as_ref().map(|parent| parent.group_identity(options.group_id));
@@ -87,7 +88,6 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     };
     // Refuse options that do not fit the folder, and decide what has to be rebuilt.
     check_group_identity(dir, restart_point.parent_database, group_identity)?;
-    // `clean` reports whether the last process has closed the database.
     report.clean = restart_point.clean_shutdown;
     let is_cluster_folder = restart_point.member_state.is_some();
     if is_cluster_folder != options.is_cluster_member && !options.read_only {
@@ -139,7 +139,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     env.feature_levels = match &options.parent_group {
         Some(parent) => parent.feature_levels().clone(),
         None => Arc::new(FeatureLevels::new(
-            restart_point.member_state.as_ref().map(|member| member.identity.group_id),
+            restart_point.member_state.as_ref().map(|member| member.identity.cluster_id),
         )),
     };
     report.warnings.extend(encrypt::unused_key_warning(options, dir)?);
@@ -258,9 +258,10 @@ pub(super) fn finish_recovery(shard: &Shard, report: &mut RecoveryReport) -> Res
     }
     let write_result = shard.write_sealed_blocks().map(drop);
     // The ledgers of a running replica can be behind its log at any time.
-    match write_result.is_err() && (shard.is_replica() || has_required_blocks(shard)) {
-        true => defer_if_disk_full(env, write_result),
-        false => write_result,
+    if write_result.is_err() && (shard.is_replica() || has_required_blocks(shard)) {
+        defer_if_disk_full(env, write_result)
+    } else {
+        write_result
     }
 }
 
@@ -303,15 +304,16 @@ fn has_required_blocks(shard: &Shard) -> bool {
 /// group would be unknown to the other nodes.
 fn cluster_mismatch_error(dir: &Path, is_member: bool) -> Error {
     let dir = dir.display();
-    Error::invalid(match is_member {
-        true => format!(
+    Error::invalid(if is_member {
+        format!(
             "{dir} belongs to a node of a cluster; start it with `blockdb --db {dir} serve` and \
              connect to it, or open it read-only. If the administrator's token is lost, add `--new-admin` to `serve`"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{dir} belongs to no cluster; `blockdb --db {dir} cluster init` makes it the first node \
              of one"
-        ),
+        )
     })
 }
 
@@ -464,8 +466,7 @@ fn missing_file_as_corrupt(error: Error) -> Error {
     let is_not_found = source
         .and_then(|source| source.downcast_ref::<std::io::Error>())
         .is_some_and(|source| source.kind() == std::io::ErrorKind::NotFound);
-    // `place` returns the file and the byte offset that the error names.
-    match error.place() {
+    match error.file_and_offset() {
         Some((path, _)) if is_not_found => Error::corrupt(path, 0, "the file is missing"),
         _ => error,
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::api::engine::{RecordVisitor, Records};
 use crate::api::info::BlockInfo;
 use crate::api::position::{LogBound, LogPosition, LogSpan};
-use crate::api::range::{IntoItem, Keyed};
+use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::collection::name::is_reserved_name;
@@ -55,7 +55,6 @@ impl CollectionRef<'_> {
     /// [`CollectionRef::resolved_view`] for a read that ends at `until`. The records of a prepared transaction get
     /// later times and positions than all applied entries. So a read that ends within these entries does not wait.
     fn resolved_view_until(&self, scope: ReadScope<'_>, until: LogBound) -> Result<CollectionView> {
-        // `LogBound::Open` means that no bound was given, so the read goes up to the present.
         if until == LogBound::Open {
             return self.resolved_view(scope);
         }
@@ -64,7 +63,6 @@ impl CollectionRef<'_> {
         let view = state.by_name(self.name)?;
         let is_applied = match until {
             LogBound::Open => false,
-            // A `Place` is a bare time or sequence number. A `Record` or an `Event` names an entry of one log.
             LogBound::Place(LogPosition::Time(time)) => time.micros() <= state.last_time_us,
             LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => {
                 seq < view.end_seq
@@ -194,7 +192,7 @@ impl CollectionRef<'_> {
     }
 
     /// Inserts one item. With a `request_id`, a repeated request returns the first result.
-    pub fn insert(&self, item: Keyed, request_id: Option<&RequestId>) -> Result<Record> {
+    pub fn insert(&self, item: KeyedDocument, request_id: Option<&RequestId>) -> Result<Record> {
         let Some(request_id) = request_id else {
             return run_suspendable(|| self.execute_insert(item, None));
         };
@@ -205,7 +203,11 @@ impl CollectionRef<'_> {
     }
 
     /// The request id with a hash of the insert's content.
-    pub fn insert_idempotency_key(&self, item: &Keyed, request_id: &RequestId) -> IdempotencyKey {
+    pub fn insert_idempotency_key(
+        &self,
+        item: &KeyedDocument,
+        request_id: &RequestId,
+    ) -> IdempotencyKey {
         let key = item.key.as_deref().unwrap_or_default();
         let content = [b"insert", self.name.as_bytes(), key.as_bytes(), item.document.as_bytes()];
         idempotency::idempotency_key(request_id, &content)
@@ -213,7 +215,7 @@ impl CollectionRef<'_> {
 
     fn execute_insert(
         &self,
-        item: Keyed,
+        item: KeyedDocument,
         idempotency_key: Option<IdempotencyKey>,
     ) -> Result<Record> {
         let view = self.writable_view()?;

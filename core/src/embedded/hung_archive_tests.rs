@@ -13,8 +13,8 @@ use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
 use crate::host::{BackgroundMode, Host};
 use crate::{
-    ArchiveSettings, Code, CollectionOptions, Db, EraseOptions, IndexOptions, Keyed, Options,
-    Reason, Tuning, doc,
+    ArchiveSettings, Code, CollectionOptions, Db, EraseOptions, IndexOptions, KeyedDocument,
+    Options, Reason, Tuning, doc,
 };
 
 const DAY_US: u64 = 86_400_000_000;
@@ -99,8 +99,7 @@ impl Fixture {
         let collection = self.db.create_collection("another", Default::default()).unwrap();
         for round in 0..40 {
             insert_numbers(&self.db, "another", round * 10..round * 10 + 10);
-            // `rotate` flushes the memtables of the collection to tables.
-            self.db.rotate("another").unwrap();
+            self.db.rotate_memtable("another").unwrap();
         }
         collection.create_index("by_n", &["n"], IndexOptions::default()).unwrap();
         collection.prove("k399").unwrap();
@@ -122,7 +121,7 @@ fn insert_numbers(db: &Db, name: &str, numbers: Range<i64>) {
 fn grouped_inserts_return_archived_keys_and_values_for_an_individual_retry() {
     let fixture = Fixture::new(&CollectionOptions::new());
     let insert = |key: &str, n: i64| {
-        let item = Keyed { key: Some(key.to_owned()), document: doc! { "n": n } };
+        let item = KeyedDocument { key: Some(key.to_owned()), document: doc! { "n": n } };
         (Ok(InsertWithRequestId { item, request: None }), None)
     };
     let other_calls = || {
@@ -167,8 +166,7 @@ fn a_write_that_has_waited_for_the_archive_meets_the_rules_that_were_set_meanwhi
         old.create_index("by_new", &["new"], options).unwrap();
     };
     assert_eq!(fixture.while_hanging(revise, create_index).unwrap().revision, 2);
-    // `settle` waits until the background work has ended.
-    fixture.db.settle().unwrap();
+    fixture.db.wait_until_idle().unwrap();
     let index = old.indexes().unwrap().pop().unwrap();
     assert_eq!((&*index.name, &*index.state, index.entries), ("by_new", "ready", 201));
 }
@@ -196,7 +194,7 @@ fn index_builds_over_archived_records_leave_the_table_workers_free() {
         fixture.exercise_background_jobs();
     };
     fixture.while_hanging(|| start_index_build("old"), other_calls);
-    fixture.db.settle().unwrap();
+    fixture.db.wait_until_idle().unwrap();
 }
 
 #[test]
@@ -217,7 +215,6 @@ fn the_expiry_of_archived_records_delays_neither_blocks_nor_other_operations() {
     let expire = || {
         fixture.clock.advance_us(2 * DAY_US);
         // A round that ends just after this jump has seen no expired record, and the next one is due an hour later.
-        // `while_hanging` reports it if no request hangs.
         let _ = wait::retry_within(wait::TIMEOUT, || {
             fixture.check_hanging().inspect_err(|()| {
                 fixture.clock.advance_us(DAY_US / 24);

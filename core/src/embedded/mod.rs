@@ -40,7 +40,7 @@ use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::Keyed;
+use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
@@ -93,7 +93,6 @@ impl ServerEngine for EmbeddedEngine {
         guard: Option<&AccessGuard>,
     ) -> Result<()> {
         // After a stall, a server can receive a client's cancelled request together with its next one.
-        // `facts` returns the specification of the operation.
         if execution.facts().writes {
             supervision::check_caller_connected()?;
         }
@@ -172,7 +171,12 @@ impl Engine for EmbeddedEngine {
         self.database.close()
     }
 
-    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+    fn insert(
+        &self,
+        name: &str,
+        item: KeyedDocument,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
         self.collection(name).insert(item, request)
     }
 

@@ -11,8 +11,8 @@ use crate::host::{non_blocking, supervision};
 use crate::proof::LeafKind;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::{
-    Coverage, CoverageWarning, GAPS, Gap, JOURNAL_POSITION_KEY, JOURNAL_SOURCE_KEY, coverage_key,
-    is_journal_name,
+    Coverage, CoverageWarning, GAPS_FIELD, Gap, JOURNAL_POSITION_KEY, JOURNAL_SOURCE_KEY,
+    coverage_key, is_journal_name,
 };
 use crate::query::Warning;
 use crate::shard::commit::admin_op::AdminOp;
@@ -50,7 +50,6 @@ impl Database {
         let _collection_guard = view.collection.collection_lock.write();
         self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
         let journal = Some(journal.to_owned());
-        // `LogFacts` is the body of a leaf that states properties of the log for auditors.
         let body = LogFacts { journal: journal.clone(), ..LogFacts::default() }.to_document()?;
         let descriptor = CollectionDescriptor {
             follower_journal: journal,
@@ -113,7 +112,6 @@ impl Database {
                 .extend(self.find_undated_erasure(&view, time)?.map(CoverageWarning::Erased));
         }
         coverage_warnings.dedup();
-        // `Behind` has the time up to which the follower has captured changes.
         let to_warning = |coverage_warning| match coverage_warning {
             CoverageWarning::Behind(Some(end)) if has_ended => {
                 Warning::for_time_after_history_end(end, name)
@@ -130,7 +128,8 @@ impl Database {
             return Ok(None);
         }
         let undated_seqs = view.seqs_not_known_later_than(time)?;
-        let Some(seq) = erasures.positions.within(undated_seqs.start, undated_seqs.end).first()
+        let Some(seq) =
+            erasures.positions.restricted_to(undated_seqs.start, undated_seqs.end).first()
         else {
             return Ok(None);
         };
@@ -158,7 +157,7 @@ impl Warning {
         Warning {
             since: cause.period().since.map(|it| it.to_string()),
             until: cause.period().until.map(|it| it.to_string()),
-            ..Warning::new(cause.code(), GAPS, cause.message_for(name))
+            ..Warning::new(cause.code(), GAPS_FIELD, cause.message_for(name))
         }
     }
 
@@ -167,7 +166,10 @@ impl Warning {
         let message = format!(
             "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
         );
-        Warning { since: Some(end.to_string()), ..Warning::new("after_history", GAPS, message) }
+        Warning {
+            since: Some(end.to_string()),
+            ..Warning::new("after_history", GAPS_FIELD, message)
+        }
     }
 }
 

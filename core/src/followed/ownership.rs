@@ -7,12 +7,12 @@ use crate::collection::settings::CollectionSettings;
 use crate::collection::{CollectionDescriptor, IndexDescriptor};
 use crate::document::{Object, Value};
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::followed::{ENDED, GAPS_KEY};
+use crate::proof::answer::followed::{GAPS_KEY, SOFT_DELETE_FIELD};
 
 impl CollectionSettings {
     /// Whether the collection holds the changes of a table, or is a copy of such a collection.
     pub fn is_followed(&self) -> bool {
-        self.ended_field.as_deref() == Some(ENDED)
+        self.ended_field.as_deref() == Some(SOFT_DELETE_FIELD)
     }
 
     /// Refuses `next` settings by which the rows of a followed table would expire earlier.

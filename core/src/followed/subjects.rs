@@ -8,7 +8,7 @@ use crate::document::{Object, Value};
 use crate::erasure::subjects::identifier::{SubjectId, SubjectMatch};
 use crate::error::Result;
 use crate::host::supervision;
-use crate::proof::answer::followed::{ENDED, revision_author};
+use crate::proof::answer::followed::{SOFT_DELETE_FIELD, revision_author};
 use crate::shard::state::CollectionView;
 
 /// All names that each renamed column has had, by each of these names.
@@ -73,5 +73,5 @@ pub(crate) fn is_row_deletion(view: &CollectionView, seq: u64) -> Result<bool> {
     }
     let document =
         none_if_corrupt(view.collection.read(seq))?.and_then(|leaf| leaf.record_document());
-    Ok(document.map(|it| it.get(ENDED)).transpose()?.flatten().is_some())
+    Ok(document.map(|it| it.get(SOFT_DELETE_FIELD)).transpose()?.flatten().is_some())
 }

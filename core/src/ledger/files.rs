@@ -285,9 +285,12 @@ impl LedgerFiles {
         let file = self.pool.get_or_open_wrapped(path, FileAccess::Read, |file| {
             self.archived_segments().wrap_if_stub(path, file)
         });
-        file.map_err(|error| match error.is_not_found() {
-            true => Error::corrupt(path, 0, "the file is missing"),
-            false => error,
+        file.map_err(|error| {
+            if error.is_not_found() {
+                Error::corrupt(path, 0, "the file is missing")
+            } else {
+                error
+            }
         })
     }
 
@@ -388,7 +391,7 @@ impl LedgerFiles {
     /// Whether a read with a view of this replacement count may have failed only because files or objects were
     /// replaced since. If a file is being replaced at the moment, this waits for the new view.
     pub fn should_retry(&self, error: &Error, replacement_count: u64) -> bool {
-        // `needs_blocking_retry` means that a non-blocking attempt has given up, so that the read runs again anyway.
+        // After a non-blocking attempt has given up, the read runs again anyway.
         if !matches!(error.code(), Code::Corrupt | Code::Unavailable)
             || non_blocking::needs_blocking_retry()
         {

@@ -9,7 +9,7 @@ use super::{MapEntryBatch, MapEntryMeta};
 use crate::disk::varint;
 use crate::error::{Error, Result};
 use crate::proof::Hash;
-use crate::proof::answer::{Amount, Bound, Definition, Sum, Totals};
+use crate::proof::answer::{Amount, Bound, MapDefinition, Sum, Totals};
 
 /// The levels of the Merkle tree in one page.
 pub const MERKLE_LEVELS_PER_PAGE: u8 = 4;
@@ -81,10 +81,11 @@ pub fn corrupt_page_error(path: &Path, offset: u64) -> Error {
 pub fn encode_entries(
     batch: &MapEntryBatch,
     range: Range<usize>,
-    (definition, totals_before): (&Definition, Totals),
+    definition: &MapDefinition,
+    totals_before: Totals,
     out: &mut Vec<u8>,
 ) {
-    // The map of the records' keys has no totals. Only maps of fields have.
+    // Only maps of fields have totals.
     if !definition.is_key_map() {
         out.extend(totals_before.count.to_le_bytes());
         out.extend(totals_before.sum.to_bytes());
@@ -95,11 +96,9 @@ pub fn encode_entries(
         varint::encode(out, shared_len as u64);
         put_length_prefixed(&entry.value[shared_len..], out);
         varint::encode(out, meta.seq);
-        // `replaced_by` is the position of the next revision if the entry cancels a replaced record, and otherwise 0.
-        // `blinding` is the secret that hides the entry in its hash.
+        // The position is 0 unless the entry cancels a replaced record.
         varint::encode(out, meta.replaced_by << 1 | u64::from(meta.blinding.is_some()));
         out.extend(meta.blinding.iter().flatten());
-        // `sum` is the field whose values (the amounts) the map sums up. An amount is `digits` times a power of ten.
         if definition.sum().is_some() {
             let Amount { digits, power } = meta.amount;
             let zigzag = (digits << 1 ^ digits >> 127) as u128;
@@ -115,7 +114,7 @@ pub fn encode_entries(
 /// Replaces `batch` by the entries of a page. Returns the totals before them.
 pub fn decode_entries(
     mut input: &[u8],
-    definition: &Definition,
+    definition: &MapDefinition,
     batch: &mut MapEntryBatch,
 ) -> Option<Totals> {
     let input = &mut input;

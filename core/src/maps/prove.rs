@@ -1,9 +1,7 @@
 //! Makes the pages of an answer (a completeness proof) from the runs of a map. Of an entry next to the queried
 //! range, a page reveals only the shortest prefix that proves its position.
 //!
-//! A *window* is the range of map entries that a page covers. The `Shown` types are what a proof reveals of a
-//! run, an entry and a leaf. `is_key_map` is true for the map of the records' keys. A query's `Form` says
-//! whether it asks for the newest records, a history or totals.
+//! A *window* is the range of map entries that a page covers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,10 +13,10 @@ use super::reader::{DecodedPage, MapRunReader};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::ledger::{Ledger, LedgerBodySlot, StoredLeaf};
-use crate::proof::answer::hashes::{self, hash, secret_of};
+use crate::proof::answer::hashes::{self, hash, truncate_to_secret};
 use crate::proof::answer::{
-    Bound, Content, Entry, Form, Page, ProvenQuery, RunningTotals, ShownEntry, ShownLeaf, ShownRun,
-    StatedMap, after, results,
+    Bound, CommittedMap, DisclosedEntry, DisclosedLeaf, DisclosedRun, Entry, EntryContent, Page,
+    ProvenQuery, ResultForm, RunningTotals, bound_after_prefix, select_result_entries,
 };
 use crate::proof::multi::multi_path;
 use crate::proof::{Erasure, Erasures, Hash, NoteSignature, Opening, Positions};
@@ -105,13 +103,12 @@ impl<'a> MergeIterator<'a> {
 /// The signature line of the note that names the types in `runs` which the operands of `query` cannot match.
 pub fn mismatched_types_line(
     query: &ProvenQuery,
-    map: &StatedMap,
+    map: &CommittedMap,
     runs: &[Arc<MapRun>],
 ) -> Result<Option<NoteSignature>> {
     let readers: Vec<MapRunReader<'_>> = runs.iter().map(|run| MapRunReader::new(run)).collect();
     query.types_line(map, &|prefix| {
-        // `after` is the bound after all values that begin with the prefix.
-        let end = after(&prefix);
+        let end = bound_after_prefix(&prefix);
         let merged = MergeIterator::new(&readers, &(Bound::before(prefix)..end))?;
         Ok(merged.remaining.iter().any(|remaining| !remaining.is_empty()))
     })
@@ -124,7 +121,7 @@ impl MapProver<'_> {
             self.runs.iter().map(|run| MapRunReader::new(run)).collect();
         let mut leaves = PageLeaves::default();
         let window = match self.query.form {
-            Form::Totals => remaining_window.clone(),
+            ResultForm::Totals => remaining_window.clone(),
             _ => self.fill_page(&readers, remaining_window, &mut leaves)?,
         };
         let runs =
@@ -141,7 +138,7 @@ impl MapProver<'_> {
         leaves: &mut PageLeaves,
     ) -> Result<Range<Bound>> {
         let definition = &self.runs[0].footer.definition;
-        let needs_newest_only = definition.is_key_map() && self.query.form == Form::Records;
+        let needs_newest_only = definition.is_key_map() && self.query.form == ResultForm::Records;
         if needs_newest_only && self.query.key().is_some() {
             return self.fill_page_with_newest(readers, &remaining_window.start.bytes, leaves);
         }
@@ -161,9 +158,10 @@ impl MapProver<'_> {
                 next.take_if(|entry_ref| group_bound_of(entry_ref.entry()) == bound)
             {
                 if needs_newest_only && group.len() == self.records_max {
-                    return match bound == remaining_window.start {
-                        true => self.fill_page_with_newest(readers, &bound.bytes, leaves),
-                        false => Ok(remaining_window.start.clone()..bound),
+                    return if bound == remaining_window.start {
+                        self.fill_page_with_newest(readers, &bound.bytes, leaves)
+                    } else {
+                        Ok(remaining_window.start.clone()..bound)
                     };
                 }
                 leaves.bytes += ENTRY_OVERHEAD_BYTES + bound.bytes.len();
@@ -171,8 +169,7 @@ impl MapProver<'_> {
                 next = merged.next()?;
             }
             let entries: Vec<Entry<'_>> = group.iter().map(PageEntryRef::entry).collect();
-            // `results` selects the entries whose records answer the query.
-            results(self.query, definition, &entries)?
+            select_result_entries(self.query, definition, &entries)?
                 .iter()
                 .try_for_each(|it| self.add_record(it.seq, leaves))?;
         }
@@ -187,7 +184,8 @@ impl MapProver<'_> {
         leaves: &mut PageLeaves,
     ) -> Result<Range<Bound>> {
         let bound_after_seq = |seq: u64| Bound { bytes: key.to_vec(), seq: seq.saturating_add(1) };
-        let upper_bound = self.query.as_of_seq.map_or_else(|| after(key), bound_after_seq);
+        let upper_bound =
+            self.query.as_of_seq.map_or_else(|| bound_after_prefix(key), bound_after_seq);
         for reader in readers.iter().rev() {
             let (page, index_in_page) =
                 reader.entry(reader.count_entries_below(&upper_bound)?.saturating_sub(1))?;
@@ -203,9 +201,8 @@ impl MapProver<'_> {
     /// Adds the record at `seq`. If it is erased, also adds the leaf that says so.
     fn add_record(&self, seq: u64, leaves: &mut PageLeaves) -> Result<()> {
         let record = self.read_leaf(seq)?;
-        // `leaves_about` lists the erasure leaves that may name the record, newest first.
         let mut erasure_seqs =
-            self.erasures.leaves_about(seq).filter(|leaf| *leaf < self.tree_size);
+            self.erasures.candidate_leaves_for(seq).filter(|leaf| *leaf < self.tree_size);
         while record.is_erased() && !leaves.proven_erased.contains(seq) {
             let can_show_erased_record =
                 self.runs[0].footer.definition.is_key_map() && record.key.is_some();
@@ -234,7 +231,7 @@ impl MapProver<'_> {
             .ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {seq}")))
     }
 
-    fn prove_run(&self, reader: &MapRunReader<'_>, window: &Range<Bound>) -> Result<ShownRun> {
+    fn prove_run(&self, reader: &MapRunReader<'_>, window: &Range<Bound>) -> Result<DisclosedRun> {
         let footer = &reader.run.footer;
         let form = self.query.form;
         let first = reader.count_entries_below(&window.start)?;
@@ -242,55 +239,62 @@ impl MapProver<'_> {
         let predecessor_position = first.saturating_sub(1);
         let in_window_count = end.saturating_sub(first);
         let positions: Vec<u64> =
-            ShownRun::positions(predecessor_position, in_window_count, form).collect();
+            DisclosedRun::positions(predecessor_position, in_window_count, form).collect();
         let mut entries = Vec::with_capacity(positions.len());
         for position in positions.iter().copied() {
             let (page, index_in_page) = reader.entry(position)?;
             let (Entry { value, seq, by: replaced_by }, meta) = page.entries.get(index_in_page);
-            // The blinding is a secret in the hash of an entry, so that hidden values cannot be guessed. `hashes::blind`
-            // builds a message, and `secret_of` takes the first half of its hash.
+            // A secret in the hash of an entry ensures that hidden values cannot be guessed.
             let blinding = meta.blinding.unwrap_or_else(|| {
-                secret_of(&hash(&hashes::blind(&footer.map_key, &[0; 16], seq, replaced_by)))
+                truncate_to_secret(&hash(&hashes::blinding_message(
+                    &footer.map_key,
+                    &[0; 16],
+                    seq,
+                    replaced_by,
+                )))
             });
             let prefix_len = match position {
                 _ if position < first => prefix_len_proving_below(value, &window.start),
                 _ if position >= end => prefix_len_proving_at_or_above(value, &window.end),
-                _ if form != Form::Totals => None,
+                _ if form != ResultForm::Totals => None,
                 _ => prefix_len_proving_at_or_above(value, &window.start)
                     .zip(prefix_len_proving_below(value, &window.end))
                     .map(|(a, b)| a.max(b)),
             };
-            // `Cut` reveals a prefix of the value, and the hash chain of the rest.
+            // Disclose a prefix of the value, and the hash chain of the rest.
             let content = match prefix_len.map(|length| value.split_at(length)) {
-                Some((bytes, rest)) => {
-                    let rest =
-                        hashes::chain(rest, hash(&hashes::chain_end(&blinding, seq, replaced_by)));
-                    Content::Cut { bytes: bytes.to_vec(), rest }
+                Some((prefix, rest)) => {
+                    let rest = hashes::chain(
+                        rest,
+                        hash(&hashes::chain_end_message(&blinding, seq, replaced_by)),
+                    );
+                    EntryContent::Cut { bytes: prefix.to_vec(), rest }
                 }
-                None => {
-                    Content::Whole { value: value.to_vec(), seq, by: replaced_by, blind: blinding }
-                }
+                None => EntryContent::Whole {
+                    value: value.to_vec(),
+                    seq,
+                    by: replaced_by,
+                    blind: blinding,
+                },
             };
-            // `Open` reveals the totals and their mask, and `Hidden` only their hash.
             let running_totals = match footer.masks() {
                 None => RunningTotals::Absent,
                 Some(masks)
-                    if form == Form::Totals
+                    if form == ResultForm::Totals
                         && in_window_count > 0
                         && [predecessor_position, end - 1].contains(&position) =>
                 {
                     RunningTotals::Open(
-                        secret_of(&hash(&masks.mask_message(position))),
+                        truncate_to_secret(&hash(&masks.mask_message(position))),
                         page.running_totals.totals[index_in_page],
                     )
                 }
                 Some(_) => RunningTotals::Hidden(page.running_totals.masked_hashes[index_in_page]),
             };
-            entries.push(ShownEntry { content, running: running_totals });
+            entries.push(DisclosedEntry { content, running: running_totals });
         }
         let path = multi_path(reader, &positions, footer.entry_count)?;
-        // `below` is the position of the entry before the window, and `inside` the number of entries in it.
-        Ok(ShownRun {
+        Ok(DisclosedRun {
             count: footer.entry_count,
             below: predecessor_position,
             inside: in_window_count,
@@ -331,27 +335,24 @@ pub fn prove_leaves<'l>(
     ledger: &Ledger,
     leaves: impl Iterator<Item = &'l StoredLeaf>,
     tree_size: u64,
-) -> Result<(Vec<ShownLeaf>, Vec<Hash>)> {
+) -> Result<(Vec<DisclosedLeaf>, Vec<Hash>)> {
     let mut revealed_leaves = Vec::new();
     let mut positions = Vec::new();
     for stored_leaf in leaves {
         let mut leaf = Vec::new();
         stored_leaf.encode(ledger.collection_id(), &mut leaf)?;
-        // An `Opening` is the salt and the body that the commitment in a leaf covers.
         let opening = match (&stored_leaf.body_slot, stored_leaf.body()) {
             (LedgerBodySlot::Live { salt, .. }, Some(body)) => {
                 Some(Opening { salt: *salt, body: body.into() })
             }
             _ => None,
         };
-        revealed_leaves.push(ShownLeaf { leaf, opening });
+        revealed_leaves.push(DisclosedLeaf { leaf, opening });
         positions.push(stored_leaf.seq);
     }
-    match positions.is_empty() {
-        true => Ok((revealed_leaves, Vec::new())),
-        false => Ok((
-            revealed_leaves,
-            multi_path(&ledger.tiles().proof_source(), &positions, tree_size)?,
-        )),
+    if positions.is_empty() {
+        Ok((revealed_leaves, Vec::new()))
+    } else {
+        Ok((revealed_leaves, multi_path(&ledger.tiles().proof_source(), &positions, tree_size)?))
     }
 }

@@ -15,14 +15,14 @@ use crate::disk::pool::FilePool;
 use crate::disk::{FileAccess, VfsFile, varint};
 use crate::error::{IoResultExt, Result};
 use crate::proof::answer::hashes::{Masks, Secret};
-use crate::proof::answer::{Definition, ValueKinds};
+use crate::proof::answer::{MapDefinition, ValueKinds};
 use crate::proof::{Hash, Positions};
 
 /// The description of a run. It is known before the entries are written.
 #[derive(Clone, Debug)]
 pub struct RunFooter {
     /// Its map.
-    pub definition: Definition,
+    pub definition: MapDefinition,
     /// The secret key of this map. With it, new runs do not need the first leaf, which may be archived.
     pub map_key: Secret,
     /// Its leaves.
@@ -64,7 +64,7 @@ pub(super) struct RootPage {
 impl RunFooter {
     /// The number of positions of `erased` that can concern the run.
     pub fn count_erased(&self, erased: &Positions) -> u64 {
-        erased.within(self.first_erasable_seq, self.seqs.end).count()
+        erased.restricted_to(self.first_erasable_seq, self.seqs.end).count()
     }
 
     /// The secrets that hide its running totals. The map of the keys has none.
@@ -131,7 +131,6 @@ impl MapRun {
                 put_length_prefixed(field.as_bytes(), out);
                 out.push(kinds.0);
             }
-            // `sum` is the field that the map sums up.
             put_length_prefixed(definition.sum().unwrap_or_default().as_bytes(), out);
             out.extend(map_key.iter().chain(log_root));
             pages::encode_child(&self.root_page.handle, out);
@@ -144,7 +143,8 @@ impl MapRun {
         pool: &Arc<FilePool>,
         collection_id: [u8; 16],
         path: &Path,
-        (seqs, erased_count): (Range<u64>, u64),
+        seqs: Range<u64>,
+        erased_count: u64,
     ) -> Result<MapRun> {
         let file = pool.get(path, FileAccess::Read)?;
         run_file_header(collection_id).read_and_check(&*file, path)?;
@@ -190,7 +190,7 @@ fn decode_footer(input: &mut &[u8]) -> Option<(RunFooter, Vec<ValueKinds>, RootP
     }
     let sum_field = Some(std::str::from_utf8(take_length_prefixed(input)?).ok()?)
         .filter(|sum_field| !sum_field.is_empty());
-    let definition = Definition::new(&fields, sum_field).ok()?;
+    let definition = MapDefinition::new(&fields, sum_field).ok()?;
     let footer = RunFooter {
         definition,
         map_key: take_array(input)?,

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use self::elem_match::ElemMatch;
 use self::matcher::TextMatcher;
 use self::type_mismatch::TypeMismatch;
-use super::decimal::TEXTS;
+use super::decimal::NUMBER_AND_TIME_TEXT_BOUNDS;
 use super::order::compare;
 use super::source::{RecordSource, time_value, u64_to_int_value};
 use super::words::Phrase;
@@ -37,7 +37,7 @@ use crate::error::Result;
 /// A condition that selects records of a collection.
 ///
 /// ```
-/// use blockdb::hosting::collections::{EncodedRecord, Filter};
+/// use blockdb::unstable::collections::{EncodedRecord, Filter};
 /// use blockdb::doc;
 ///
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;
@@ -58,7 +58,7 @@ pub(super) enum FilterNode {
     Or(Vec<FilterNode>),
     /// The node must not accept.
     Not(Box<FilterNode>),
-    /// One condition on one value. The `Target` is a field of the document, or metadata such as `$key`.
+    /// One condition on one value.
     Condition(Target, ValueTest),
     /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
     Words(Option<FieldPath>, Phrase),
@@ -146,8 +146,8 @@ impl Filter {
             FilterNode::Condition(Target::Field(field.clone()), ValueTest::Compare(op, text.into()))
         };
         Filter(FilterNode::and([
-            comparison(CompareOp::AtLeast, TEXTS.0),
-            comparison(CompareOp::LessThan, TEXTS.1),
+            comparison(CompareOp::AtLeast, NUMBER_AND_TIME_TEXT_BOUNDS.0),
+            comparison(CompareOp::LessThan, NUMBER_AND_TIME_TEXT_BOUNDS.1),
         ]))
     }
 

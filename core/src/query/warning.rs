@@ -67,7 +67,7 @@ impl Warning {
 /// use blockdb::{QueryWarnings, doc};
 /// payments.insert_many([doc! { "amount": "30.00" }, doc! { "amount": "1,200.00" }])?;
 /// let tally = QueryWarnings::default();
-/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.tallying(&tally).count()?, 1);
+/// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.with_warnings(&tally).count()?, 1);
 /// assert_eq!(tally.take()[0].count, 1);
 /// # Ok::<(), blockdb::Error>(())
 /// ```

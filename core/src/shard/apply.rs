@@ -11,7 +11,6 @@ use crate::collection::descriptor::SchemaVersion;
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-// `seeded_bug!` is true only in test builds that seed the named defect on purpose.
 use crate::host::bugs::seeded_bug;
 use crate::host::sync::atomic::Ordering;
 use crate::proof::{LeafKind, Positions};
@@ -36,14 +35,10 @@ impl Shard {
         commit_state: &mut CommitState,
         entries: Vec<StagedEntry>,
     ) -> Result<()> {
-        match entries.is_empty() {
-            true => Ok(()),
-            false => self.apply_entries(
-                commit_state,
-                ShardState::clone(&commit_state.state),
-                entries,
-                true,
-            ),
+        if entries.is_empty() {
+            Ok(())
+        } else {
+            self.apply_entries(commit_state, ShardState::clone(&commit_state.state), entries, true)
         }
     }
 
@@ -191,9 +186,10 @@ impl Shard {
         let mut progress = collection.progress.lock();
         let count = part.record_slots.len() as u64;
         if part.first_seq != progress.next_seq {
-            return match part.first_seq + count <= progress.next_seq {
-                true => Ok(None),
-                false => Err(gap_error(id, part.first_seq, progress.next_seq)),
+            return if part.first_seq + count <= progress.next_seq {
+                Ok(None)
+            } else {
+                Err(gap_error(id, part.first_seq, progress.next_seq))
             };
         }
         let tables = collection.tables.load();
@@ -255,7 +251,6 @@ impl Shard {
         let view = state.collections.get_mut(&id).expect("looked up above");
         view.end_seq = progress.next_seq;
         view.key_count = progress.key_count;
-        // `keys` counts the keys whose newest revision is erased.
         if changes_erasures {
             view.erased_key_count = collection.erasures.load().keys;
         }

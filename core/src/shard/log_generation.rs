@@ -204,7 +204,6 @@ pub(in crate::shard) fn record_lost_purges(
             let dropped_us = admin_op.shard.env.commit_clock.now_us();
             let size = view.end_seq;
             let root = proof::root_at(&view.collection.ledger.tiles(), size)?;
-            // `erased` would say that no file contains the documents any more.
             descriptor.tombstone = Some(Tombstone { dropped_us, size, root, erased: false });
         }
         admin_op.add_system_record(&mut batch, &descriptor.key(), &descriptor.to_document()?)?;
@@ -257,9 +256,10 @@ fn add_lost_erasure(
     let known_erasures = view.collection.erasures.load_full();
     let mut lost_positions = positions.clone();
     lost_positions.remove(&known_erasures.positions);
-    let superseded = match view.collection.has_personal_keys {
-        true => superseded_seqs(view, &lost_positions)?,
-        false => HashSet::new(),
+    let superseded = if view.collection.has_personal_keys {
+        superseded_seqs(view, &lost_positions)?
+    } else {
+        HashSet::new()
     };
     let mut record_count = 0;
     let mut key_count = 0;

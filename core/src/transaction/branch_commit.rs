@@ -1,4 +1,4 @@
-//! Commits the part that a transaction over several groups has in one of them. `sharding/transactions/coordinator.rs`
+//! Commits the part that a transaction over several groups has in one of them. `multi_raft/transactions/coordinator.rs`
 //! orders the steps.
 //!
 //! First all parts are *checked*. From then on each holds all its locks, and keeps scans away from what it writes.
@@ -31,7 +31,6 @@ impl TransactionSession {
         self.run_call(|inner| {
             inner.write_set.remove_empty_collections();
             let collections = inner.write_set.collections();
-            // A gate is the lock of a collection, held shared.
             let _gates = self.acquire_gates(inner, &collections).map_err(not_leader_to_conflict)?;
             for part in inner.write_set.iter() {
                 let replaced_documents = self.read_replaced_documents(part)?;

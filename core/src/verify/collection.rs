@@ -20,7 +20,7 @@ use crate::shard::derived_files::{DERIVED_KINDS, DerivedFileError};
 use crate::shard::state::CollectionView;
 use crate::text::hex;
 use crate::verify::erasures::{ErasureCheck, describe_pending_removals};
-use crate::verify::maps::{AuditedLog, MapCheck};
+use crate::verify::maps::{AuditedLog, MapCheck, MapCheckInputs};
 use crate::verify::pending::{HashedPending, PendingCheck};
 use crate::verify::retention_audit::{LogSummary, RetentionEvent};
 use crate::verify::tables::KeyTableCheck;
@@ -43,7 +43,6 @@ impl Verification<'_> {
         // which they refer.
         let mut signature_check =
             self.begin_signature_check(view, &pass.keys, &mut faults, report)?;
-        // A claim is a checkpoint, a receipt or an answer (a query result with its proof) of the caller.
         let collection_claims =
             || pass.claims.iter().filter(|(id, _)| *id == collection.id).map(|(_, claims)| claims);
         signature_check.add_expected_roots(
@@ -148,16 +147,18 @@ impl Verification<'_> {
                 map_run_folder: Some(&collection.maps.folder),
                 is_erased: &|seq| collection.erasures_including_pending().contains(seq),
                 may_be_erased_after: &|end| collection.may_be_erased_by_later_leaf(0..end),
-                leaf_count_and_bytes: (view.end_seq, view.body_bytes),
+                leaf_count: view.end_seq,
+                document_bytes: view.body_bytes,
+                is_intact,
             };
-            map_check.finish(
-                (&log, &self.shard.env.host, self.options),
-                (completeness_proof, is_intact),
-                &mut faults,
-                report,
-            )?;
+            let inputs = MapCheckInputs {
+                log: &log,
+                host: &self.shard.env.host,
+                options: self.options,
+                expected_result: completeness_proof,
+            };
+            map_check.finish(inputs, &mut faults, report)?;
         } else if let Some(answer) = completeness_proof {
-            // `covered` is the number of leaves for which the proof claims to be complete.
             let detail = format!(
                 "the answer given of {} leaves was not audited, because the collection was purged",
                 answer.claim.covered
@@ -304,8 +305,7 @@ impl Verification<'_> {
             let dropped_at = Timestamp::from_micros(tombstone.dropped_us);
             let purge_suffix = if purge.is_some() { ", and its documents were purged" } else { "" };
             let text = format!("the collection {name:?} was dropped at {dropped_at}{purge_suffix}");
-            // A notice does not count for the verdict. `CheckStatus::Open` means neither proven nor refuted.
-            report.assessment.add_notice("drops", CheckStatus::Open, text.as_str());
+            report.assessment.add_warning("drops", CheckStatus::Open, text.as_str());
             report.events.push((name.clone(), RetentionEvent::of_drop(&view.descriptor, text)));
         }
         if leaf_count > tombstone.size {

@@ -128,9 +128,10 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
 impl IndexCheck {
     /// Whether the tables must hold the entries of the record at `seq`.
     fn covers(&self, seq: u64) -> bool {
-        let is_in_tables = match seq < self.index.backfill_end_seq {
-            true => seq < self.built_end_seq,
-            false => seq < self.watermark_seq,
+        let is_in_tables = if seq < self.index.backfill_end_seq {
+            seq < self.built_end_seq
+        } else {
+            seq < self.watermark_seq
         };
         is_in_tables && !self.erasures.contains(seq)
     }
@@ -199,7 +200,6 @@ impl TableEntryCheck for IndexCheck {
         let has_key = index_keys.is_ok_and(|index_keys| {
             index_keys.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
         });
-        // In the tables of an index, the `rank` of an entry is its sequence number.
         Ok(has_key && entry.rank == entry.seq)
     }
 }

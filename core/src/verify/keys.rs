@@ -115,9 +115,9 @@ fn successor_keys(
     let is_same = |trusted_key: &VerifierKey, key: &VerifierKey| {
         trusted_key.kind() == key.kind() && trusted_key.public_bytes() == key.public_bytes()
     };
-    // `until` is the largest checkpoint size for which a revoked key is trusted, and `None` for other keys.
     let needs_no_successor = |trusted_key: &VerifierKey| {
-        is_same(trusted_key, new) || (is_same(trusted_key, old) && trusted_key.until().is_some())
+        is_same(trusted_key, new)
+            || (is_same(trusted_key, old) && trusted_key.trusted_until_size().is_some())
     };
     if trusted.iter().any(needs_no_successor) {
         return Ok(Vec::new());
@@ -149,8 +149,7 @@ impl Verification<'_> {
                 .and_then(|()| check_revocation(pair, later_pairs))
                 .and_then(|()| check_revisions(system, pair));
             let Err(error) = result else { continue };
-            // `place` is the file and the offset of a storage fault.
-            if error.place().is_some() {
+            if error.file_and_offset().is_some() {
                 // The ledger or a table is damaged. The verification of that file reports it.
                 continue;
             }
@@ -210,9 +209,10 @@ impl Verification<'_> {
     ) {
         let vfs = &*self.shard.env.host.vfs;
         if matches!(vfs.is_private(path), Ok(Some(false))) {
-            let advice = match cfg!(windows) {
-                true => "remove their permissions with `icacls`",
-                false => "set its mode to 0600",
+            let advice = if cfg!(windows) {
+                "remove their permissions with `icacls`"
+            } else {
+                "set its mode to 0600"
             };
             report.not_checked.push(format!(
                 "{}: other users can read the signing key; {advice}",
@@ -250,9 +250,10 @@ fn check_key_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()>
         return Err(integrity_error(format!("number {} is missing", index + 1)));
     }
     let mut names = std::iter::once(&pair.log).chain(&pair.cose).map(VerifierKey::name);
-    match names.all(|name| name == first.log.name()) {
-        true => Ok(()),
-        false => Err(integrity_error("its name differs from that of the first key")),
+    if names.all(|name| name == first.log.name()) {
+        Ok(())
+    } else {
+        Err(integrity_error("its name differs from that of the first key"))
     }
 }
 

@@ -117,8 +117,7 @@ impl Verification<'_> {
                 let system = &state.collections[&state.system_collection_id];
                 let name = &system.descriptor.name;
                 // Errors without a file come from parsing the records.
-                // `place` is the file and the offset of a storage fault.
-                let is_parse_error = error.place().is_none();
+                let is_parse_error = error.file_and_offset().is_none();
                 let error =
                     if is_parse_error { Error::new(Code::Corrupt, error.detail()) } else { error };
                 report.faults.push(error_to_fault(name, &system.collection.dir, error)?);
@@ -378,7 +377,6 @@ impl SignatureCheck {
                 is_from_caller,
             } = expected;
             let fault = |description: String| Fault {
-                // `OtherHistory` marks a fork: the checkpoint is of another log with the same name.
                 reason: fork_message.as_ref().map(|_| Reason::OtherHistory),
                 ..Fault::in_file(
                     view,
@@ -387,9 +385,12 @@ impl SignatureCheck {
                     fork_message.clone().unwrap_or(description),
                 )
             };
-            let mut report_skipped = |description: String| match is_from_caller {
-                true => report.add_not_compared(name, description, false),
-                false => report.not_checked.push(format!("{name}: {description}")),
+            let mut report_skipped = |description: String| {
+                if *is_from_caller {
+                    report.add_not_compared(name, description, false)
+                } else {
+                    report.not_checked.push(format!("{name}: {description}"))
+                }
             };
             let is_checkpoint_file = *file == checkpoint_note_path(&view.collection);
             let is_from_caller_or_collection_dir =
@@ -451,9 +452,10 @@ impl SignatureCheck {
         // loss.
         let was_closed = verification.database.is_unchanged_since_close()
             && !verification.shard.env.has_external_writer;
-        let is_overdue = match was_closed {
-            true => span_duration_us(self.unsigned_span.leaf_time_range_us) > SIGN_INTERVAL_US,
-            false => self.unsigned_span.longest_active_period_us > 3 * SIGN_INTERVAL_US,
+        let is_overdue = if was_closed {
+            span_duration_us(self.unsigned_span.leaf_time_range_us) > SIGN_INTERVAL_US
+        } else {
+            self.unsigned_span.longest_active_period_us > 3 * SIGN_INTERVAL_US
         };
         let is_live = view.descriptor.status == CollectionStatus::Live;
         // The signatures of a running follower are only in its log.
@@ -481,8 +483,7 @@ impl SignatureCheck {
             let text = format!(
                 "no signature covers the last {unsigned_count} entries of {name:?}, so anyone with access to the folder can have added them"
             );
-            // `add_notice` adds a warning. `Open` means neither proven nor refuted.
-            report.assessment.add_notice("signature", proof::CheckStatus::Open, text);
+            report.assessment.add_warning("signature", proof::CheckStatus::Open, text);
             // A process that was killed a moment ago signs them at its next start.
             let is_signature_required =
                 has_no_writer && (was_closed || age_us.unsigned_abs() > UNSIGNED_AGE_US_MAX);

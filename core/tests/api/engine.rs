@@ -4,8 +4,8 @@
 
 use blockdb::api::group_insert::{InsertOutcome, InsertWithRequestId, insert_into_collection};
 use blockdb::{
-    Code, CollectionOptions, Db, Durability, InsertMany, Keyed, OnError, Options, RequestId,
-    TransactionOptions, VerifyOptions, doc,
+    Code, CollectionOptions, Db, Durability, InsertMany, KeyedDocument, OnError, Options,
+    RequestId, TransactionOptions, VerifyOptions, doc,
 };
 
 fn assert_verifies_clean(db: &Db) {
@@ -28,7 +28,6 @@ fn records_survive_closing_and_reopening() {
     assert_eq!(events.count().unwrap_err().code(), Code::Closed);
 
     let db = Db::open(&path).unwrap();
-    // `clean` means that the last run has closed the database.
     assert!(db.recovery().unwrap().clean);
     let events = db.collection("events");
     assert_eq!(events.count().unwrap(), 3000);
@@ -96,8 +95,7 @@ fn an_unclosed_database_recovers_what_was_acknowledged() {
     let db = Db::open(&copy).unwrap();
     assert!(!db.recovery().unwrap().clean);
     assert_eq!(db.collection("events").count().unwrap(), 5000);
-    // `settle` waits for the background work.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_verifies_clean(&db);
 }
 
@@ -177,9 +175,8 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         // A record is cached by key when its block is in the ledger. The second read finds it.
         for is_flushed in [false, true] {
             if is_flushed {
-                // `rotate` starts a new memtable, and `settle` waits for the flush of the old one.
-                db.rotate("notes").unwrap();
-                db.settle().unwrap();
+                db.rotate_memtable("notes").unwrap();
+                db.wait_until_idle().unwrap();
             }
             for _ in 0..2 {
                 assert_eq!(notes.get("a").unwrap().unwrap().revision, revision);
@@ -192,8 +189,8 @@ fn a_cached_record_is_replaced_by_its_next_revision() {
         }
         // A flush of other records must not hide the cached one.
         notes.put("b", doc! {}, None).unwrap();
-        db.rotate("notes").unwrap();
-        db.settle().unwrap();
+        db.rotate_memtable("notes").unwrap();
+        db.wait_until_idle().unwrap();
         assert_eq!(notes.get("a").unwrap().unwrap().revision, revision);
     }
     drop(snapshots);
@@ -233,7 +230,7 @@ fn intervals_longer_than_the_clock_can_count_never_end() {
     let events =
         db.create_collection("events", with_max_intervals(CollectionOptions::new())).unwrap();
     events.insert(("a", doc! {})).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events.insert(("b", doc! {})).unwrap();
     assert_eq!(events.count().unwrap(), 2);
     assert_verifies_clean(&db);
@@ -248,7 +245,7 @@ fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
     let events = db.create_collection("events", options).unwrap();
     events.insert(("a", doc! {})).unwrap();
     events.seal().unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     events.insert(("b", doc! {})).unwrap();
     let error = Options::new().open_database(&path).unwrap_err();
     assert_eq!(error.code(), Code::Locked);
@@ -309,9 +306,10 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &to.join(entry.file_name())),
-            false => drop(std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy_dir(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
     }
 }
@@ -321,9 +319,10 @@ fn read_all_files(dir: &std::path::Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => files.extend(read_all_files(&path)),
-            false => files.push((path.clone(), std::fs::read(&path).unwrap())),
+        if path.is_dir() {
+            files.extend(read_all_files(&path))
+        } else {
+            files.push((path.clone(), std::fs::read(&path).unwrap()))
         }
     }
     files.sort();
@@ -345,7 +344,7 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     locking_transaction.collection("events").insert(("held", doc! { "n": 2 })).unwrap();
 
     let insert = |key: &str, document, request| InsertWithRequestId {
-        item: Keyed { key: (!key.is_empty()).then(|| key.to_owned()), document },
+        item: KeyedDocument { key: (!key.is_empty()).then(|| key.to_owned()), document },
         request,
     };
     let inserts = vec![

@@ -6,8 +6,8 @@ mod address;
 use std::time::Duration;
 
 use blockdb::api::witness::{CosignExchange, store_cosignatures};
-use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::proof::{Note, NoteSignature};
+use blockdb::unstable::limits::NOTE_BYTES_MAX;
 use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
 use blockdb_storage::https::{PostClient, Uri};
 use blockdb_storage::runtime::{block_on, run_blocking};
@@ -67,7 +67,7 @@ async fn cosign_all(
         Cosigned { note: String::new(), witnesses: Vec::new(), failures: Vec::new() };
     for (witness, response) in witnesses.iter().zip(responses) {
         let name = witness.key.name().to_owned();
-        match response.and_then(|signature| note.put(signature)) {
+        match response.and_then(|signature| note.add_or_replace_signature(signature)) {
             Ok(()) => cosigned.witnesses.push(name),
             Err(error) => cosigned.failures.push((name, error)),
         }

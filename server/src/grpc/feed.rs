@@ -39,7 +39,7 @@ pub async fn stream_feed(
     let to_status = |error: Error| status_from_error(&error);
     let after = wire::decode_log_bound(request.after.take()).map_err(to_status)?;
     let mut start = match after {
-        LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
+        LogBound::Open => LogBound::parse_optional(request.cursor.as_deref()).map_err(to_status)?,
         after => after,
     };
     if !request.follow {

@@ -5,9 +5,9 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use blockdb::hosting::Database;
-use blockdb::hosting::local_clients::{Listener as Socket, LocalClientServer, ProcessKind};
-use blockdb::hosting::system::check_runtime_fds_not_closed;
+use blockdb::unstable::Database;
+use blockdb::unstable::local_clients::{Listener as Socket, LocalClientServer, ProcessKind};
+use blockdb::unstable::system::check_runtime_fds_not_closed;
 use blockdb::{Code, Db, Error, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
@@ -89,7 +89,7 @@ impl LocalClientServer for LocalServerFactory {
         spawn_on(runtime.handle(), monitor::roll_back_abandoned_transactions(server.clone()));
         let shutdown_timeout = match owner_kind {
             ProcessKind::Command => COMMAND_SHUTDOWN_TIMEOUT,
-            ProcessKind::Program | ProcessKind::Server { .. } => SHUTDOWN_TIMEOUT,
+            ProcessKind::LibraryUser | ProcessKind::Server { .. } => SHUTDOWN_TIMEOUT,
         };
         let runtime = Some(runtime);
         let connections = Some(connections);

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::bulk_input::{BatchTimer, BulkInput, BulkInsertOptions, SkipPolicy};
-use blockdb::hosting::system::RealClock;
-use blockdb::{BulkError, BulkResult, BulkStop, Code, Error, InsertMany, Keyed, Result, doc};
+use blockdb::unstable::system::RealClock;
+use blockdb::{
+    BulkError, BulkResult, BulkStop, Code, Error, InsertMany, KeyedDocument, Result, doc,
+};
 
 use crate::app::App;
 
@@ -26,7 +28,7 @@ pub trait ImportDecoder {
 /// An element of a request.
 pub enum ImportElement {
     /// An item, or the reason why it is invalid.
-    Item(Result<Keyed>),
+    Item(Result<KeyedDocument>),
     /// The client has no item at the moment. Those before are committed, although their batch is not full.
     InputIdle,
 }
@@ -104,17 +106,17 @@ impl<D: ImportDecoder> ImportItems<D> {
     }
 
     /// Keeps the error of the current item, and returns an item that the engine refuses.
-    fn placeholder_item(&mut self, error: Error) -> Keyed {
+    fn placeholder_item(&mut self, error: Error) -> KeyedDocument {
         match error.code() {
             Code::InvalidArgument => {}
             Code::TooLarge => self.too_large_count += 1,
             // The item may be valid, so the import must not skip it. For example, the server is stopping.
-            _ => self.fatal_error = Some(error.again()),
+            _ => self.fatal_error = Some(error.duplicate()),
         }
         if self.decode_errors.len() < DECODE_ERRORS_MAX {
             self.decode_errors.push(DecodeError { index: self.item_count, error });
         }
-        Keyed { key: Some(String::new()), document: doc! {} }
+        KeyedDocument { key: Some(String::new()), document: doc! {} }
     }
 
     fn decode_error_at(&self, index: u64) -> Option<&Error> {
@@ -126,7 +128,8 @@ impl<D: ImportDecoder> ImportItems<D> {
 
     fn substitute_errors_in_result(self, mut result: BulkResult) -> Result<BulkResult> {
         if let Some(failure) = self.fatal_error {
-            return Err(failure.ending_bulk(BulkStop { item: None, inserted: result.inserted }));
+            return Err(failure
+                .with_bulk_stop_and_remark(BulkStop { item: None, inserted: result.inserted }));
         }
         for rejected in &mut result.errors {
             if let Some(error) = self.decode_error_at(rejected.index) {
@@ -143,8 +146,9 @@ impl<D: ImportDecoder> ImportItems<D> {
     }
 
     fn substitute_decode_error(self, error: Error) -> Error {
-        let original_error_at =
-            |stop: BulkStop| Some(self.decode_error_at(stop.item?)?.again().ending_bulk(stop));
+        let original_error_at = |stop: BulkStop| {
+            Some(self.decode_error_at(stop.item?)?.duplicate().with_bulk_stop_and_remark(stop))
+        };
         error.bulk_stop().and_then(original_error_at).unwrap_or(error)
     }
 }

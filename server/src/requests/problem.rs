@@ -62,7 +62,10 @@ impl HttpProblem {
     /// Adds how many records an import had inserted when this problem ended it.
     pub fn with_bulk_stop(self, stop: Option<BulkStop>) -> Self {
         let Some(stop) = stop else { return self };
-        HttpProblem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
+        HttpProblem {
+            error: self.error.with_bulk_stop_and_remark(BulkStop { item: None, ..stop }),
+            ..self
+        }
     }
 
     /// The problem document.
@@ -137,7 +140,7 @@ impl IntoResponse for HttpProblem {
         let body = self.to_json().to_string();
         let mut response = (self.status, [(CONTENT_TYPE, content_type)], body).into_response();
         if self.error.code() == Code::NotLeader {
-            response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
+            response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.duplicate())));
         }
         mark_full_tenant(&self.error, response.headers_mut());
         if self.error.retryable() {

@@ -3,7 +3,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists};
+use blockdb::unstable::system::{
+    FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists,
+};
 use blockdb::{Error, MasterKey, Result};
 
 use crate::config::read_file;
@@ -11,7 +13,9 @@ use crate::config::read_file;
 /// The text in the file at `path`. `purpose` names it in errors.
 pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
     let bytes = read_file(purpose, &path.as_ref().to_string_lossy())?;
-    Ok(blockdb::hosting::text::decode_text(&bytes).map_err(|error| error.within(purpose))?.into())
+    Ok(blockdb::unstable::text::decode_text(&bytes)
+        .map_err(|error| error.with_context(purpose))?
+        .into())
 }
 
 /// Who may read the file `path`. Only certificates and verifier keys are public.

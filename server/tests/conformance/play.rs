@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use blockdb::hosting::text::hex;
 use blockdb::proof::{CheckOptions, VerifierKeys};
+use blockdb::unstable::text::hex;
 use blockdb::{
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
     ErasedRevisions, Event, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
@@ -93,7 +93,7 @@ impl<'a> ScenarioRunner<'a> {
                     Ok(event.map_or(Value::Null, answer::event_to_value).into())
                 }
                 (Some(Variable::Transaction(transaction)), _) => match operation {
-                    "commit" => CommandOutput::from_serializable(&transaction.commit_now()?),
+                    "commit" => CommandOutput::from_serializable(&transaction.commit_by_ref()?),
                     "rollback" => {
                         transaction.rollback();
                         Ok(CommandOutput::Nothing)
@@ -308,7 +308,12 @@ impl<'a> ScenarioRunner<'a> {
             "get" => {
                 let key = args.take_required_string("key");
                 let revision = args.take_u64("revision");
-                record_or_null(collection.get_given(&key, revision, args.take_as_of())?).into()
+                record_or_null(collection.get_revision_or_as_of(
+                    &key,
+                    revision,
+                    args.take_as_of(),
+                )?)
+                .into()
             }
             "get_many" => {
                 let keys = args.take_strings("keys");

@@ -40,7 +40,7 @@ impl SimSession {
                     tx.rollback();
                     (Ok(()), 0)
                 } else {
-                    match tx.commit_now() {
+                    match tx.commit_by_ref() {
                         Ok(info) => (Ok(()), self.acknowledge_commit(&plan, writes, &info)?),
                         Err(error) => (Err(error), 0),
                     }

@@ -118,7 +118,7 @@ impl SimCluster {
             let Some(db) = self.ready_db(node).cloned() else { continue };
             let shard = &db.database().shard;
             let result = db
-                .rotate("letters")
+                .rotate_memtable("letters")
                 .and_then(|()| shard.run_background())
                 .and_then(|()| shard.make_restart_point());
             match result {

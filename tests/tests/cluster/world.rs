@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::hosting::local_clients::ProcessKind;
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
@@ -20,6 +19,7 @@ use blockdb::internals::raft::{
     AnnouncedCommitIndex, ApplyBudget, MemberAddresses, Membership, NodeId,
 };
 use blockdb::internals::shard::Shard;
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, CollectionOptions, Db, Error, IndexOptions, Options, Result, Tuning};
 use blockdb_tests::simulation::insert_outcomes::InsertOutcomes;
 use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
@@ -152,7 +152,7 @@ fn bootstrap_disks() -> Result<BTreeMap<NodeId, SimDisk>> {
 /// The options of a node with this disk and clock.
 fn options(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), seed);
-    Options::new().tuning(small_segment_tuning()).host(host).of_group(GROUP)
+    Options::new().tuning(small_segment_tuning()).host(host).group_number(GROUP)
 }
 
 /// Log segments of one page, so that segments are dropped often.

@@ -153,7 +153,7 @@ impl Fixture {
             client.recording.aborted();
             return Ok(());
         }
-        match tx.commit_now() {
+        match tx.commit_by_ref() {
             Ok(commit) => {
                 let revisions = commit.records.iter().map(|record| record.revision);
                 let revisions: Vec<u64> = revisions.take(client.register_write_count).collect();

@@ -92,7 +92,7 @@ impl ScriptedTxn {
     }
 
     fn commit(&mut self) -> CallOutcome {
-        self.call(|tx| tx.commit_now().map(|_| vec![]))
+        self.call(|tx| tx.commit_by_ref().map(|_| vec![]))
     }
 
     fn rollback(&mut self) {

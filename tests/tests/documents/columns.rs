@@ -24,7 +24,7 @@ fn create_filled_database(disk: &SimDisk) -> (Db, Collection) {
         (format!("k{n}"), doc! { "kind": n % 50, "name": name })
     };
     events.insert_many((0..600).map(event)).expect("inserted");
-    db.settle().expect("the columns are made");
+    db.wait_until_idle().expect("the columns are made");
     (db, events)
 }
 

@@ -81,7 +81,12 @@ fn register_groups(world: &SimCluster) -> Result<()> {
     let group_zero_leader = world.leader(0).expect("group 0 has a leader");
     for &number in &GROUPS[1..] {
         let replicas = replica_nodes_of_group(number).to_vec();
-        let group = GroupRecord { wanted: 2, replicas, is_founded: true, ..GroupRecord::default() };
+        let group = GroupRecord {
+            replication_factor: 2,
+            replicas,
+            is_bootstrapped: true,
+            ..GroupRecord::default()
+        };
         DirectoryRecord::Group(number, group)
             .commit(&AdminOp::begin(group_zero_leader.shard())?)?;
     }

@@ -13,7 +13,7 @@ use crate::world::SimCluster;
 /// Takes the steps of a move on the two leaders. Unlike the mover, this sends no calls that could reach other replicas.
 fn move_directly(source: &Shard, target: &Shard) -> Result<()> {
     let id = source.snapshot().by_name(MOVING_COLLECTION)?.descriptor.id;
-    let token = MoveToken { id, stamp: 10 };
+    let token = MoveToken { id, fencing_token: 10 };
     let descriptor = MoveSource(source).descriptor(id)?;
     MoveTarget(target).prepare(token, &descriptor)?;
     let handoff = MoveSource(source).stop_writes(token, &descriptor)?;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use blockdb::internals::multi_raft::GroupRouter;
 use blockdb::internals::shard::background::move_cleanup::is_fully_deleted;
 use blockdb::internals::shard::state::directory::Placement;
-use blockdb::internals::sharding::GroupRouter;
 use blockdb::{Code, Result};
 
 use crate::network::connection_error;
@@ -88,7 +88,7 @@ impl SimCluster {
     pub fn await_move_cleanup(&self) -> CheckResult {
         let directory = self.run_admin_command(|router| router.newest_directory())?;
         let await_move_end =
-            |name: &String| self.await_placement(name, |placement| placement.moving.is_none());
+            |name: &String| self.await_placement(name, |placement| placement.active_move.is_none());
         let placements: Vec<Placement> = directory.placements.keys().map(await_move_end).collect();
         let find_misplaced_files = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {

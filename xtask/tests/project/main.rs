@@ -12,4 +12,5 @@ mod promised_names;
 mod reference;
 mod sleeps;
 mod source_tree;
+mod translating_comments;
 mod wording;

@@ -14,7 +14,7 @@ pub fn execute(
     mut request: RequestDecoder<'_>,
 ) -> Result<NativeResponse> {
     Ok(match operation {
-        "commit" => ResponseWriter::new().json(&tx.commit_now()?).into(),
+        "commit" => ResponseWriter::new().json(&tx.commit_by_ref()?).into(),
         "id" => ResponseWriter::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
@@ -37,7 +37,7 @@ pub fn execute(
                 None => ().into(),
             }
         }
-        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.again()?)),
+        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.begin_next_attempt()?)),
         _ => return Err(unknown_operation_error(operation)),
     })
 }
@@ -84,7 +84,7 @@ pub fn execute_on_collection(
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "find" => {
-            let records = collection.find_as(request.query()?).iter()?;
+            let records = collection.find_by_query(request.query()?).iter()?;
             NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "count" => match request.read_optional(RequestDecoder::object)? {

@@ -14,12 +14,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::proofs::checkpoint_relation_name;
-use blockdb::hosting::system::Host;
-use blockdb::proof::assessment::{count_with_noun, relation};
+use blockdb::proof::assessment::{count_with_noun, describe_relation};
 use blockdb::proof::{
     Assessment, CheckOptions, CheckStatus, Checkpoint, CheckpointRelation, ConsistencyProof,
     LogName, Reader, Receipt, Replacement, TlogProof, VerifierKeys,
 };
+use blockdb::unstable::system::Host;
 use blockdb::{Checked, Code, Error, Reason, Record, Timestamp, Trust};
 #[cfg(feature = "server")]
 use blockdb_audit::timestamp::TimestampAuthority;
@@ -221,7 +221,7 @@ impl CheckCommand {
         output: &mut Output,
     ) -> CommandResult {
         let keys = reader.keys;
-        for skipped_key in keys.skipped() {
+        for skipped_key in keys.unsupported_keys() {
             print_note(
                 output.format(),
                 &format!("the verifier key {skipped_key} has an unknown type and was skipped"),
@@ -300,8 +300,8 @@ impl CheckCommand {
             .as_ref()
             .zip(signed_note.as_ref().ok())
             .is_some_and(|(it, note)| it.has_checkpoint_for(note));
-        let assessment_result =
-            Reader { has_state, ..request.checking_party }.receipt(request.bytes, request.options);
+        let assessment_result = Reader { has_state, ..request.checking_party }
+            .check_receipt(request.bytes, request.options);
         let checked =
             assessment_result.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
         let mut checked = checked.map_err(|error| match error.reason() {
@@ -448,7 +448,7 @@ impl StoredCheckpoints {
     /// Whether it has a checkpoint of the log of `note`.
     fn has_checkpoint_for(&self, note: &str) -> bool {
         checkpoint::parse_note(note).is_ok_and(|presented_checkpoint| {
-            self.trust.held(&presented_checkpoint.origin).is_some()
+            self.trust.remembered_checkpoint(&presented_checkpoint.origin).is_some()
         })
     }
 
@@ -464,9 +464,11 @@ impl StoredCheckpoints {
     ) -> CommandResult<Option<CheckpointRelation>> {
         let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
         let mut unproven_size = None;
-        let is_new_origin = self.trust.held(&origin).is_none();
-        let observed =
-            self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
+        let is_new_origin = self.trust.remembered_checkpoint(&origin).is_none();
+        let observed = self.trust.verify_and_remember(
+            &origin,
+            note,
+            |stored_size, presented_size| match proof {
                 Some(proof) if proof.held_size == stored_size => Ok(proof.path.clone()),
                 // The smaller checkpoint is one of an earlier log.
                 _ if is_new_origin
@@ -479,14 +481,15 @@ impl StoredCheckpoints {
                     unproven_size = Some(stored_size);
                     Err(Error::new(Code::Unavailable, "the file has no consistency proof"))
                 }
-            });
+            },
+        );
         match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
-                    assessment.add_required(
+                    assessment.add_requirement(
                         "history",
                         CheckStatus::Proven,
-                        relation(progress, "the stored"),
+                        describe_relation(progress, "the stored"),
                     );
                 }
                 Ok(observed.progress)
@@ -497,7 +500,7 @@ impl StoredCheckpoints {
                     "it is not compared with the stored checkpoint: it has no consistency proof between its {size} entries and the \
                      stored {stored_size}; request a new one made with `blockdb prove --since {file}`"
                 );
-                assessment.add_required("history", CheckStatus::Open, text);
+                assessment.add_requirement("history", CheckStatus::Open, text);
                 Ok(None)
             }
             (Err(error), None) if self.trust.successor(&origin).is_some() => {

@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::Host;
 use blockdb::proof::{KeyKind, VerifierKey, VerifierKeys};
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Db, Error, Result, Trust};
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
@@ -137,7 +137,7 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<VerifierKey>> {
     };
     let mut log_keys_by_origin = Vec::new();
     for name in names {
-        log_keys_by_origin.extend(keys.logs(&db.collection(&name).origin()?));
+        log_keys_by_origin.extend(keys.log_keys_for(&db.collection(&name).origin()?));
     }
     Ok(log_keys_by_origin)
 }
@@ -145,7 +145,7 @@ fn log_keys(db: &Db, name: &str) -> Result<Vec<VerifierKey>> {
 /// Prints one key per line.
 pub fn print_keys(output: &mut Output, keys: &[VerifierKey]) -> CommandResult {
     for key in keys {
-        match (output.is_json(), key.until()) {
+        match (output.is_json(), key.trusted_until_size()) {
             (true, _) => output.write_object(&key_json(key))?,
             (false, None) => output.write_line(&key.to_string())?,
             (false, Some(until)) => output.write_line(&format!("{key} until {until}"))?,
@@ -164,7 +164,7 @@ fn key_json(key: &VerifierKey) -> KeyJson<'_> {
         name: key.name(),
         id: format!("{:08x}", key.id()),
         key: key.to_string(),
-        until: key.until(),
+        until: key.trusted_until_size(),
         pem: None,
     }
 }

@@ -129,7 +129,7 @@ impl VerifyCommand {
         };
         if let Err(error) = &comparison {
             let is_failed = error.code() == Code::IntegrityViolation;
-            report.assessment.add_required(
+            report.assessment.add_requirement(
                 "history",
                 if is_failed { CheckStatus::Failed } else { CheckStatus::Open },
                 error.detail(),
@@ -144,14 +144,14 @@ impl VerifyCommand {
             for skipped_item in
                 published_report.not_checked.iter().filter(|_| options.verifier_keys.is_some())
             {
-                report.assessment.add_notice(
+                report.assessment.add_warning(
                     "history",
                     CheckStatus::Open,
                     format!("not compared: {skipped_item}"),
                 );
             }
 
-            report.assessment.add_required(
+            report.assessment.add_requirement(
                 "history",
                 CheckStatus::Proven,
                 "the logs contain the published checkpoints that were compared",
@@ -275,7 +275,7 @@ impl VerifyCommand {
                 options.verifier_keys = Some(keys);
                 let mut audit = folder.audit(monitor_options, options, progress)?;
                 let report = std::mem::take(&mut audit.report);
-                let db = audit.database.as_ref().cloned().map_err(Error::again);
+                let db = audit.database.as_ref().cloned().map_err(Error::duplicate);
                 return Ok(Verification {
                     report,
                     db,

@@ -1,6 +1,6 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
-use blockdb::hosting::collections::Coercion;
+use blockdb::unstable::collections::Coercion;
 use blockdb::{Aggregate as Query, Document, Period, QueryWarnings, Result, Value};
 use blockdb_transfer::presentation::RecordPresentation;
 use blockdb_transfer::spreadsheet::cell::format_cell as text_of;
@@ -134,7 +134,7 @@ impl AggregateCommand {
         };
         // Run the query, and print notes about records that it may have missed.
         let warning_sink = QueryWarnings::default();
-        let groups = collection.aggregate_tallying(&query, &warning_sink)?;
+        let groups = collection.aggregate_with_warnings(&query, &warning_sink)?;
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);

@@ -1,6 +1,6 @@
 //! `find` and `count`: read records that match a filter.
 
-use blockdb::hosting::collections::{FieldPath, Sort};
+use blockdb::unstable::collections::{FieldPath, Sort};
 use blockdb::{Document, Error, Object, QueryWarnings, Result, Value};
 use blockdb_transfer::suggestions;
 use clap::Args;
@@ -77,7 +77,7 @@ impl FindCommand {
         let warning_sink = QueryWarnings::default();
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
-        let find = collection.find(filter.clone())?.tallying(&warning_sink);
+        let find = collection.find(filter.clone())?.with_warnings(&warning_sink);
         let as_of = self.as_of.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
@@ -146,7 +146,7 @@ impl CountCommand {
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
         let warning_sink = QueryWarnings::default();
         let as_of = self.as_of.to_bound()?;
-        let count = find.as_of(as_of).tallying(&warning_sink).count()?;
+        let count = find.as_of(as_of).with_warnings(&warning_sink).count()?;
         if output.is_json() {
             output.write_object(&json!({ "count": count }))?
         } else {

@@ -1,6 +1,6 @@
 //! `search`: reads the records that contain some words. It is `find` with the operator `$words`, newest first.
 
-use blockdb::hosting::collections::{QUOTES, WORDS_OPERATOR};
+use blockdb::unstable::collections::{QUOTES, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result};
 use blockdb_transfer::fields::SearchPhrases;
 use blockdb_transfer::query_syntax::{self, join_filters};
@@ -73,7 +73,7 @@ impl SearchCommand {
         let parsed_query = self.query.combine_with(filter, &collection)?;
         let filter = self.period.filter_for(&collection, parsed_query.filter.clone())?;
         let warning_sink = blockdb::QueryWarnings::default();
-        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&warning_sink);
+        let find = collection.find(filter.clone())?.sort("-$seq")?.with_warnings(&warning_sink);
         let as_of = self.as_of.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         find = self.listing.select_shown_fields(&collection, find)?;

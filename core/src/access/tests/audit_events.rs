@@ -19,7 +19,6 @@ const SECOND_US: i64 = 1_000_000;
 impl Fixture {
     /// Creates a role with these permissions, and logs in with it.
     fn login_with_permissions(&self, name: &str, permissions: &[Permission]) -> Db {
-        // `may` lists the permissions, and `on` selects the collections in which they apply.
         let grants = vec![Grant { may: permissions.to_vec(), on: CollectionPattern::all() }];
         self.db.manage_access(&AccessRequest::SetRole { name: name.to_owned(), grants }).unwrap();
         self.login(&self.create_token(name, &[name], &[]))
@@ -78,7 +77,7 @@ fn errors_quote_records_only_for_callers_who_may_read_them() {
     let writer_mails = writer.collection("mails");
     let error = writer_mails.insert(("own", doc! { "mail": "a" })).unwrap_err();
     let options = crate::InsertMany { on_error: OnError::Skip, ..Default::default() };
-    let items = [crate::Keyed { key: None, document: doc! { "mail": "a" } }];
+    let items = [crate::KeyedDocument { key: None, document: doc! { "mail": "a" } }];
     let bulk_result = writer_mails.insert_many_with(items, options, &mut |_, _| {}).unwrap();
     let transaction = writer.begin(Default::default()).unwrap();
     let transaction_error =
@@ -323,7 +322,6 @@ fn a_verifier_key_names_only_the_collections_that_the_caller_sees() {
         collection.insert(doc! {}).unwrap();
         collection.checkpoint().unwrap();
     }
-    // `log` is the key of the pair that signs checkpoints.
     let first_key_id = fixture.db.database().keys().recorded_key_pairs().unwrap()[0].log.id();
     fixture.db.rotate_key().unwrap();
     fixture.db.database().keys().revoke(first_key_id).unwrap();

@@ -19,7 +19,7 @@ use crate::shard::read::KeyRange;
 use crate::{
     AgainstReport, Aggregate, BlockInfo, BulkResult, Change, CollectionInfo, DueRecords, Erased,
     ErasureInfo, FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
-    Keyed, LogBound, Observed, QueryWarnings, Record, RequestId, VerifiedLeaf,
+    KeyedDocument, LogBound, ObservedCheckpoint, QueryWarnings, Record, RequestId, VerifiedLeaf,
 };
 
 /// A handle to a collection for async code. It is cheap to clone. [`crate::Collection`] describes the calls in detail, and
@@ -55,14 +55,14 @@ impl Collection {
     /// ([`crate::Collection::insert`]).
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
         let inner = self.0.clone();
-        let item = Keyed::try_from_item(item)?;
+        let item = KeyedDocument::try_from_item(item)?;
         offload_resumable(move || inner.insert(item.clone())).await
     }
 
     /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
     pub async fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
         let inner = self.0.clone();
-        let item = Keyed::try_from_item(item)?;
+        let item = KeyedDocument::try_from_item(item)?;
         let id = *id;
         offload_resumable(move || inner.insert_once(item.clone(), &id)).await
     }
@@ -128,7 +128,7 @@ impl Collection {
         /// Returns the newest revision of `key` after verifying that it is in the log ([`crate::Collection::get_verified`]).
         get_verified(key: by_ref str) -> Record;
         /// Signs the log, and verifies the checkpoint with the trusted keys ([`crate::Collection::checkpoint_verified`]).
-        checkpoint_verified() -> Observed;
+        checkpoint_verified() -> ObservedCheckpoint;
         /// Checks that the log contains everything that the checkpoint `note` has signed
         /// ([`crate::Collection::verify_against`]).
         verify_against(note: by_ref str) -> AgainstReport;
@@ -336,7 +336,7 @@ impl Collection {
     /// Returns a range of the log, and verifies each record ([`crate::Collection::scan_verified`]).
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
         let inner = self.0.clone();
-        // `run_blocking` lets the waits of several requests block the thread, so that the call never runs again.
+        // With `run_blocking`, the call never runs again, although it waits for several requests.
         Stream::lazy(move || run_blocking(|| inner.scan_verified(after, until)))
     }
 
@@ -388,13 +388,13 @@ impl Collection {
     }
 
     /// Creates a query from a [`FindQuery`], which can be changed further.
-    pub fn find_as(&self, query: FindQuery) -> Find {
+    pub fn find_by_query(&self, query: FindQuery) -> Find {
         Find::new(self.0.clone(), query)
     }
 
     /// Groups records, and counts in `warnings` those whose values could not be used
-    /// ([`crate::Collection::aggregate_tallying`]).
-    pub async fn aggregate_tallying(
+    /// ([`crate::Collection::aggregate_with_warnings`]).
+    pub async fn aggregate_with_warnings(
         &self,
         query: &Aggregate,
         warnings: &QueryWarnings,
@@ -402,7 +402,7 @@ impl Collection {
         let inner = self.0.clone();
         let query = query.clone();
         let warnings = warnings.clone();
-        offload_resumable(move || inner.aggregate_tallying(&query, &warnings)).await
+        offload_resumable(move || inner.aggregate_with_warnings(&query, &warnings)).await
     }
 
     /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).

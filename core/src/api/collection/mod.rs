@@ -18,7 +18,7 @@ use crate::api::find::{Find, FindQuery, IntoFilter};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Operation, OperationControl};
 use crate::api::position::{LogBound, LogSpan};
-use crate::api::range::{IntoItem, ItemConverter, KeyBounds, Keyed};
+use crate::api::range::{IntoItem, ItemConverter, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
@@ -86,13 +86,13 @@ impl Collection {
     /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new
     /// UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_from_item(item)?, None)
+        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, None)
     }
 
     /// [`Collection::insert`] with the request id `id`. If the request is repeated, it has no second effect
     /// and returns the first result. Errors: `invalid_argument` if the id was used for a different request.
     pub fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_from_item(item)?, Some(id))
+        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, Some(id))
     }
 
     /// Appends the next revision of `key`, or revision 1 of a new key. The collection needs the setting
@@ -141,14 +141,14 @@ impl Collection {
         I::Item: IntoItem,
     {
         let mut items = ItemConverter::new(items.into_iter());
-        let result = self.insert_incoming(&mut items, options, on_commit)?;
+        let result = self.insert_bulk_input(&mut items, options, on_commit)?;
         items.finish(result)
     }
 
     /// [`Collection::insert_many_with`] for servers and bindings, whose items can come slowly. When `items` returns
     /// [`BulkInput::Pause`], the items before are committed and reported, although their batch is not full.
     #[doc(hidden)]
-    pub fn insert_incoming(
+    pub fn insert_bulk_input(
         &self,
         mut items: impl Iterator<Item = BulkInput>,
         options: InsertMany,
@@ -157,7 +157,7 @@ impl Collection {
         self.engine.insert_many(&self.name, &mut items, options, on_commit)
     }
 
-    /// [`Collection::insert_incoming`] with the options that only servers set.
+    /// [`Collection::insert_bulk_input`] with the options that only servers set.
     #[doc(hidden)]
     pub fn insert_by_rules(
         &self,
@@ -196,14 +196,13 @@ impl Collection {
 
     /// [`Collection::get`], [`Collection::get_revision`] or [`Collection::get_as_of`], for other interfaces.
     #[doc(hidden)]
-    pub fn get_given(
+    pub fn get_revision_or_as_of(
         &self,
         key: &str,
         revision: Option<u64>,
         as_of: LogBound,
     ) -> Result<Option<Record>> {
         match (revision, as_of) {
-            // `LogBound::Open` means that no moment is given, which is the present.
             (revision, LogBound::Open) => self.engine.get(&self.name, key, revision),
             (None, as_of) => self.engine.get_as_of(&self.name, key, as_of),
             (Some(_), _) => Err(Error::invalid(
@@ -251,7 +250,7 @@ impl Collection {
     }
 
     /// [`Collection::find`] with an existing query.
-    pub fn find_as(&self, query: FindQuery) -> Find {
+    pub fn find_by_query(&self, query: FindQuery) -> Find {
         Find { engine: self.engine.clone(), collection_name: self.name.clone(), query }
     }
 
@@ -264,11 +263,11 @@ impl Collection {
     /// values. All records are read in one snapshot. Errors: `invalid_argument` if a sum does not fit into 64 bits or has a
     /// value that is not a number; `too_large` if there are too many groups. [`Aggregate`] has an example.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        self.aggregate_tallying(query, &crate::QueryWarnings::default())
+        self.aggregate_with_warnings(query, &crate::QueryWarnings::default())
     }
 
     /// Like [`Collection::aggregate`]. `tally` receives the number of records whose values could not be compared or added.
-    pub fn aggregate_tallying(
+    pub fn aggregate_with_warnings(
         &self,
         query: &Aggregate,
         tally: &crate::QueryWarnings,
@@ -276,7 +275,6 @@ impl Collection {
         let collection = self.name.clone();
         let query = query.clone();
         let group_list = self.perform(&AggregateRecords { collection, query })?;
-        // `left_out` has the warnings about fields whose values were skipped.
         tally.add(group_list.left_out);
         Ok(group_list.groups)
     }

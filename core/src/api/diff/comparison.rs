@@ -74,9 +74,10 @@ impl RevisionComparison {
         let follows_erased = self.previous_revision + 1 < revision;
         let replaced_row = if follows_erased { &no_row } else { &self.previous_document };
         for Difference { field_path, .. } in differences(&self.previous_document, &document) {
-            let author = match self.is_followed {
-                true => column_author(replaced_row, &document, &field_path[0]),
-                false => ColumnAuthor::Transaction,
+            let author = if self.is_followed {
+                column_author(replaced_row, &document, &field_path[0])
+            } else {
+                ColumnAuthor::Transaction
             };
             let actor = actor.clone().filter(|_| author == ColumnAuthor::Transaction);
             let is_from_migration = author == ColumnAuthor::Migration;
@@ -98,7 +99,6 @@ impl RevisionComparison {
         };
         let kind = match self.from_revision {
             _ if is_soft_deleted(document) && !is_soft_deleted(&self.first_document) => {
-                // `Ended` means soft-deleted.
                 ChangeKind::Ended
             }
             0 => ChangeKind::Added,
@@ -121,9 +121,10 @@ impl RevisionComparison {
             let (before, after) = (before.cloned(), after.cloned());
             fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
         }
-        let unknown_fields = match self.is_followed {
-            true => unknown_columns(&self.first_document, document),
-            false => Vec::new(),
+        let unknown_fields = if self.is_followed {
+            unknown_columns(&self.first_document, document)
+        } else {
+            Vec::new()
         };
         let unknown_fields = unknown_fields.into_iter().map(str::to_owned).collect();
         Ok(Change {

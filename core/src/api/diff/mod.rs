@@ -159,8 +159,7 @@ impl Collection {
     /// is the state before the first one. Errors: `not_found` or `erased` for the revision `to`; `invalid_argument` if `from`
     /// is not below it.
     pub fn diff_revisions(&self, key: &str, from: Option<u64>, to: Option<u64>) -> Result<Change> {
-        // `get_given` reads the revision `to`, or the newest one. `LogBound::Open` means that no moment is given.
-        let Some(last) = self.get_given(key, to, LogBound::Open)? else {
+        let Some(last) = self.get_revision_or_as_of(key, to, LogBound::Open)? else {
             let revision = to.map(|to| format!("revision {to} of ")).unwrap_or_default();
             let detail = format!("there is no {revision}key {key:?} in {:?}", self.name());
             return Err(Error::new(Code::NotFound, detail));
@@ -205,7 +204,11 @@ impl Collection {
 
         let mut filter = key_filter(key);
         // The times of a followed collection are those of its source.
-        filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
+        filter.extend(condition_after(if is_followed {
+            self.resolve_source_time(after)?
+        } else {
+            after
+        }));
         // A follower lists the periods whose changes can be missing in the record with the key `GAPS_KEY`.
         let is_gaps_record = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
         let revisions = SortedRevisions::new(self, filter, until)
@@ -273,7 +276,7 @@ impl Collection {
 
 /// Gives a revision of a follower the time of its commit in the source, and the application's user.
 fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
-    if is_followed && let Some(time) = followed::committed(&record.document)? {
+    if is_followed && let Some(time) = followed::source_commit_time(&record.document)? {
         record.timestamp = time;
         record.actor = followed::revision_author(&record.document.try_to_object()?);
     }
@@ -302,7 +305,6 @@ fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
     let seq_operand = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
     let (name, value) = match after {
         LogBound::Open => return None,
-        // `Place` is a plain time or sequence number, and `Event` the cursor of an event in a feed.
         LogBound::Place(LogPosition::Time(time)) => ("$time", Value::Timestamp(time)),
         LogBound::Place(LogPosition::Seq(bound_seq)) | LogBound::Record { seq: bound_seq, .. } => {
             seq_operand(bound_seq)

@@ -19,7 +19,7 @@ pub use crate::database::proofs::period_file::PeriodCursor;
 use crate::database::proofs::time_query::provable_filter;
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::proof::answer::{Form, ProvenQuery};
+use crate::proof::answer::{ProvenQuery, ResultForm};
 use crate::proof::period;
 
 /// The operations of this file.
@@ -99,7 +99,7 @@ impl ProveFind {
     /// Returns the query to prove. A sum implies totals.
     pub fn proven_query(&self) -> Result<ProvenQuery> {
         // The form says whether the answer has records, the history of a key, or totals.
-        let form = Form::of(self.history, self.totals || self.sum.is_some())?;
+        let form = ResultForm::of(self.history, self.totals || self.sum.is_some())?;
         Ok(ProvenQuery { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
     }
 
@@ -135,7 +135,7 @@ impl Operation for ProveFind {
         Some(&self.collection)
     }
 
-    // `check_limits` also checks the further permissions that these arguments need.
+    // These arguments can need further permissions.
     fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         match self.proven_query()?.key() {
             Some(_) => Ok(()),
@@ -157,9 +157,10 @@ impl Operation for ProveFind {
             uses_last_commitment: self.last,
             cursor: self.cursor.as_deref(),
         };
-        let (bytes, next_cursor) = match self.period {
-            true => (context.database.prover().prove_period(&self.collection, &request)?, None),
-            false => context.database.prover().prove_find(&self.collection, &request)?,
+        let (bytes, next_cursor) = if self.period {
+            (context.database.prover().prove_period(&self.collection, &request)?, None)
+        } else {
+            context.database.prover().prove_find(&self.collection, &request)?
         };
         Ok(CompletenessProofChunk { answer: Base64(bytes), next_cursor })
     }
@@ -281,8 +282,7 @@ impl Operation for MakeProvable {
             context.database.make_provable(collection, index, sum.as_deref(), context.actor);
         result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
-            // `reduced_to` replaces the message, and drops the details that would reveal the record.
-            [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
+            [_, ..] if !context.may_see_documents(collection) => error.with_redacted_detail(&format!(
                 "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
             )),
             _ => error,

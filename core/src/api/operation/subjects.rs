@@ -43,7 +43,6 @@ impl EraseSubject {
         database: &Database,
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
-        // `FACTS` is the static specification of an operation: its name, its permission and its routes.
         let requirement = (Self::FACTS.name, Permission::Erase);
         let patterns =
             permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
@@ -51,8 +50,6 @@ impl EraseSubject {
     }
 }
 
-// `complete` fills the fields that the response of an earlier server lacks, and `hide` removes the keys that
-// the caller may not read.
 impl OperationResponse for SubjectReport {
     fn complete(&mut self) {
         legacy_messages::backfill_damaged_collections(
@@ -99,9 +96,10 @@ impl Operation for EraseSubject {
     fn run(&self, context: &OperationContext<'_>) -> Result<SubjectReport> {
         let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
-        match self.dry_run {
-            true => context.database.eraser().preview_subject_erasure(&query, &self.reason),
-            false => context.database.eraser().erase_subject(&query, &self.reason, context.actor),
+        if self.dry_run {
+            context.database.eraser().preview_subject_erasure(&query, &self.reason)
+        } else {
+            context.database.eraser().erase_subject(&query, &self.reason, context.actor)
         }
     }
 }
@@ -183,9 +181,10 @@ impl Operation for ExportSubject {
 
 /// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
 fn pattern_strings(patterns: Vec<CollectionPattern>) -> Vec<String> {
-    match patterns.iter().any(CollectionPattern::matches_all_collections) {
-        true => Vec::new(),
-        false => patterns.into_iter().map(String::from).collect(),
+    if patterns.iter().any(CollectionPattern::matches_all_collections) {
+        Vec::new()
+    } else {
+        patterns.into_iter().map(String::from).collect()
     }
 }
 

@@ -28,7 +28,6 @@ impl AgainstReport {
         current: &Checkpoint,
         keys: &VerifierKeys,
     ) -> Result<AgainstReport> {
-        // A `LogName` is an origin, split into its name and its `number`, which is the log generation.
         let external_log = LogName::of(&external.origin);
         let current_log = LogName::of(&current.origin);
         let mismatch_detail =
@@ -38,7 +37,9 @@ impl AgainstReport {
                 "{mismatch_detail}; use a checkpoint of this collection"
             )));
         }
-        if external_log != current_log && keys.separates(external_log, current_log) {
+        if external_log != current_log
+            && keys.accepts_as_separate_histories(external_log, current_log)
+        {
             let detail = format!(
                 "{mismatch_detail}, which you have accepted instead; use a checkpoint of it"
             );

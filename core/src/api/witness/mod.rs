@@ -12,7 +12,7 @@ use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Reason, Result};
 use crate::legacy_messages::names_accept_line;
-use crate::proof::witness::{cosignature_in, size_in};
+use crate::proof::witness::{parse_cosignature_reply, parse_size_reply};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
 };
@@ -84,8 +84,7 @@ impl Cosigned {
     pub fn check(&self, witnesses_min: usize) -> Result<()> {
         let is_violation = |(_, error): &&(String, Error)| error.code() == Code::IntegrityViolation;
         if let Some((_, error)) = self.failures.iter().find(is_violation) {
-            // `again` clones the error.
-            return Err(error.again());
+            return Err(error.duplicate());
         }
         let signed_count = self.witnesses.len();
         if signed_count >= witnesses_min {
@@ -154,8 +153,7 @@ impl Witness {
             let name = witness.key.name().to_owned();
             match witness.cosign(collection, &note.to_string()) {
                 Ok(signature) => {
-                    // `put` adds the signature line, or replaces that of the same key.
-                    note.put(signature)?;
+                    note.add_or_replace_signature(signature)?;
                     cosigned.witnesses.push(name);
                 }
                 Err(error) => cosigned.failures.push((name, error)),
@@ -272,31 +270,30 @@ impl CosignExchange {
         let other_history_error = || {
             let reason = "has cosigned another history of this log";
             // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = match names_accept_line(&quoted_response) {
-                true => {
-                    "only the witness's owner can add this line, to its file of logs".to_owned()
-                }
-                false => self.other_history_advice(),
+            let advice = if names_accept_line(&quoted_response) {
+                "only the witness's owner can add this line, to its file of logs".to_owned()
+            } else {
+                self.other_history_advice()
             };
             refusal_error(Code::IntegrityViolation, reason)
                 .with_reason(Reason::OtherHistory)
                 .note(advice)
         };
         match reply.status {
-            // `cosignature_in` and `size_in` parse the body of a response with this status.
-            200 => cosignature_in(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
+            200 => parse_cosignature_reply(&reply.body, &self.checkpoint_text, &self.witness).map(Some),
             409 => {
-                let size = size_in(&reply.body);
+                let size = parse_size_reply(&reply.body);
                 // Before version 1.0 of tlog-witness, this was the response if two roots of one size differ.
                 let is_other_size = matches!(size, Ok(size) if size != self.last_cosigned_size);
                 if self.last_cosigned_size == self.checkpoint.size && !is_other_size {
                     return Err(other_history_error());
                 }
                 self.last_cosigned_size = self.checked_size(size?)?;
-                match self.request_count < REQUESTS_MAX {
-                    true => Ok(None),
-                    false => Err(refusal_error(Code::Unavailable, "reports another size each time")),
-                }
+                if self.request_count < REQUESTS_MAX {
+Ok(None)
+} else {
+Err(refusal_error(Code::Unavailable, "reports another size each time"))
+}
             }
             403 | 404 => Err(refusal_error(Code::PermissionDenied, "does not accept this log").note(
                 "give its operator the lines of `blockdb verifier-key`; other software than BlockDB needs a key for each \
@@ -321,19 +318,20 @@ impl CosignExchange {
             None => 0,
         };
         let origin = &self.checkpoint.origin;
-        Err(match size <= newest_size {
-            true => Error::new(
+        Err(if size <= newest_size {
+            Error::new(
                 Code::Conflict,
                 format!("the witness {name} has cosigned a newer checkpoint of {origin} already"),
-            ),
-            false => Error::because(
+            )
+        } else {
+            Error::because(
                 Reason::OtherHistory,
                 format!(
                     "the witness {name} has cosigned {size} leaves of {origin}, but the log has only \
                      {newest_size}: it was rolled back"
                 ),
             )
-            .note(self.other_history_advice()),
+            .note(self.other_history_advice())
         })
     }
 
@@ -342,7 +340,6 @@ impl CosignExchange {
         let origin = &self.checkpoint.origin;
         let stale_copy_advice = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
                      make a backup of this one and restore it, which begins logs that the witness's owner can accept";
-        // `number` is the log generation, and an `Acceptance` is the line that accepts a later generation.
         match LogName::of(origin).number {
             1 => stale_copy_advice.to_owned(),
             _ => format!(

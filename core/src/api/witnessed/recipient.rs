@@ -43,7 +43,6 @@ impl ProofRecipient<'_> {
         options: &ProveOptions,
     ) -> Result<IssuedProof<Vec<u8>>> {
         let mut options = ProveOptions {
-            // `since` is the checkpoint that the reader already has, as a signed note.
             since: self.base_checkpoint(collection, &options.since)?,
             ..options.clone()
         };
@@ -68,7 +67,6 @@ impl ProofRecipient<'_> {
             ..options.clone()
         };
         self.issue_witnessed_proof(collection, |use_last_cosigned| {
-            // `last` requests the last map commitment that witnesses have cosigned, instead of a new one.
             options.last |= use_last_cosigned;
             let proof_bytes = collection.prove_find(filter.clone(), &options)?;
             let note = AnswerDecoder(&proof_bytes).read_header()?.checkpoint;
@@ -129,11 +127,10 @@ impl ProofRecipient<'_> {
 
     /// What the maker can do about missing witnesses.
     pub fn missing_witnesses_advice(&self) -> &'static str {
-        match self.has_server {
-            true => "check that the server reaches them, and make the file again",
-            false => {
-                "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
-            }
+        if self.has_server {
+            "check that the server reaches them, and make the file again"
+        } else {
+            "run `blockdb witness ask`, and make the file again with the reader's file as --verifier-key"
         }
     }
 
@@ -144,13 +141,14 @@ impl ProofRecipient<'_> {
         collection: &Collection,
         checkpoint: &Checkpoint,
     ) -> Result<Option<ConsistencyProof>> {
-        let Some(pinned) = self.keys.and_then(|keys| keys.checkpoint_for(&checkpoint.origin))
+        let Some(pinned) = self.keys.and_then(|keys| keys.kept_checkpoint_for(&checkpoint.origin))
         else {
             return Ok(None);
         };
         let trusted = &pinned.checkpoint;
-        let inconsistency_error =
-            |error: Error| error.within("the log is not shown to continue the reader's checkpoint");
+        let inconsistency_error = |error: Error| {
+            error.with_context("the log is not shown to continue the reader's checkpoint")
+        };
         let proof = needs_proof(trusted, checkpoint).then(|| {
             collection
                 .consistency(trusted.size.min(checkpoint.size), trusted.size.max(checkpoint.size))
@@ -173,7 +171,9 @@ impl ProofRecipient<'_> {
         explicit: &Option<String>,
     ) -> Result<Option<String>> {
         match self.keys.filter(|_| explicit.is_none()) {
-            Some(keys) => Ok(keys.checkpoint_for(&collection.origin()?).map(|it| it.note.clone())),
+            Some(keys) => {
+                Ok(keys.kept_checkpoint_for(&collection.origin()?).map(|it| it.note.clone()))
+            }
             None => Ok(explicit.clone()),
         }
     }

@@ -131,8 +131,8 @@ impl CatalogLog {
         if source.is_purged() && !self.source.is_purged() {
             self.pieces.clear();
         }
-        // `meets` is true if one of the positions is in this range.
-        self.pieces.retain(|first_seq, piece| !erased_positions.meets(*first_seq, piece.end_seq));
+        self.pieces
+            .retain(|first_seq, piece| !erased_positions.overlaps(*first_seq, piece.end_seq));
         if source.end_seq > self.source.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN
@@ -145,9 +145,12 @@ impl CatalogLog {
 
     /// Removes the copies of the first `archived_end_seq` leaves, which are archived, and the references to later ones.
     pub fn align_with_archive(&mut self, archived_end_seq: u64) {
-        self.pieces.retain(|first_seq, piece| match piece.is_archive_reference() {
-            true => piece.end_seq <= archived_end_seq,
-            false => *first_seq >= archived_end_seq,
+        self.pieces.retain(|first_seq, piece| {
+            if piece.is_archive_reference() {
+                piece.end_seq <= archived_end_seq
+            } else {
+                *first_seq >= archived_end_seq
+            }
         });
     }
 

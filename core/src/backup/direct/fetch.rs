@@ -93,15 +93,15 @@ impl Options {
         };
         let check_state = |catalog: &BackupCatalog, state: &BackupSnapshot| {
             let complete_us = catalog.last_complete_time_us(state.time_us);
-            // `partial` says what the state lacks, if its backup has skipped groups.
             self.check_partial_state_accepted(state.partial.as_ref(), state.time_us, complete_us)?;
-            match self.restore_cluster_node_count.is_some()
+            if self.restore_cluster_node_count.is_some()
                 && state.other_group_descriptors().is_empty()
             {
-                true => Err(Error::invalid(format!(
+                Err(Error::invalid(format!(
                     "the backup in {address} has no collections in shards; restore it without --nodes"
-                ))),
-                false => Ok(()),
+                )))
+            } else {
+                Ok(())
             }
         };
         let group = self.restore_cluster_node_count.map(|_| 0);
@@ -118,7 +118,7 @@ impl Options {
                 group: 0,
                 time_us: state.time_us,
                 sha256: snapshot_digest(&state),
-                nodes,
+                running_nodes_min: nodes,
                 has_erasures: self.erasure_file.is_some(),
             })
         });

@@ -94,9 +94,10 @@ impl Options {
         let system_end_seq = system_end_seq_of(&target_state);
         let mut losses = RestoreLosses::default();
         let mut latest_descriptors = read_descriptors(&open_ledger(&database_id), u64::MAX)?;
-        let mut descriptors = match system_end_seq == system_end_seq_of(&latest) {
-            true => latest_descriptors.clone(),
-            false => read_descriptors(&open_ledger(&database_id), system_end_seq)?,
+        let mut descriptors = if system_end_seq == system_end_seq_of(&latest) {
+            latest_descriptors.clone()
+        } else {
+            read_descriptors(&open_ledger(&database_id), system_end_seq)?
         };
         latest.merge_other_group_descriptors(&mut latest_descriptors);
         target_state.merge_other_group_descriptors(&mut descriptors);
@@ -168,7 +169,6 @@ impl Options {
         target_ledgers.store_restart_point(&restart_point, system_id)?;
 
         // Copy one ledger after the other, and collect their ends in the new restart point.
-        // `lacks` describes what the restored database is missing. `since` has the sentences about later changes.
         let time = Timestamp::from_micros(target_state.last_time_us).to_string();
         let missing_parts = target_state.partial_backup.as_ref().map(partial::describe_missing);
         let mut report = RestoreReport { time, lacks: missing_parts, ..RestoreReport::default() };
@@ -193,9 +193,10 @@ impl Options {
             let is_purged_since = (is_purged(&latest_descriptors, id) && retained_seqs.is_none()
                 || is_purged_by_file)
                 && !is_purged(&descriptors, id);
-            let end_seq = match is_purged_since {
-                true => source_ledger.position().end_seq,
-                false => requested_end_seqs.get(id).copied().unwrap_or(target_position.end_seq),
+            let end_seq = if is_purged_since {
+                source_ledger.position().end_seq
+            } else {
+                requested_end_seqs.get(id).copied().unwrap_or(target_position.end_seq)
             };
             let descriptor = descriptors.get(id).filter(|_| *id != database_id);
             // Apply the file of erasures to this collection.
@@ -218,9 +219,10 @@ impl Options {
                 }
             }
             // Copy the blocks up to `end_seq`, and note the documents that are missing.
-            let status = match is_purged_since {
-                true => Some(CollectionStatus::Purged),
-                false => descriptor.map(|descriptor| descriptor.status),
+            let status = if is_purged_since {
+                Some(CollectionStatus::Purged)
+            } else {
+                descriptor.map(|descriptor| descriptor.status)
             };
             let ledger_restore = LedgerRestore {
                 target_ledgers: &target_ledgers,
@@ -256,7 +258,6 @@ impl Options {
             }
             // A log that ends within a block gets a header of its own, in the place of a later leaf.
             let end_seq = copied_end.end_seq.min(end_seq);
-            // `is_earlier` means that the backup has later leaves than the restored state.
             report.is_earlier |= copied_end.head_hash != source_ledger.position().head_hash;
             if end_seq < target_position.end_seq && erased_seqs_if_truncated.is_some() {
                 // Its last checkpoint is for more leaves.
@@ -297,7 +298,8 @@ impl Options {
             if source_ledger.archived_end_seq()? > 0 && status != Some(CollectionStatus::Purged) {
                 // The objects may have documents that the log has erased, and lack some that it has not.
                 restart_point.first_unremoved_erasure_seqs.insert(*id, 0);
-                let mut erased_since = archive_losses.newly_missing_documents.within(0, end_seq);
+                let mut erased_since =
+                    archive_losses.newly_missing_documents.restricted_to(0, end_seq);
                 erasure_file.iter().for_each(|erasure_file| {
                     erased_since.remove(&erasure_file.erased_positions(*id))
                 });
@@ -310,7 +312,7 @@ impl Options {
                         count_records(&target_ledgers.ledger(*id, end), &erased_since)?,
                     );
                 }
-                seqs_to_erase.add(&archive_losses.missing.within(0, end_seq));
+                seqs_to_erase.add(&archive_losses.missing.restricted_to(0, end_seq));
             }
             seqs_to_erase.add(
                 &erased_seqs_if_truncated
@@ -506,7 +508,8 @@ pub(super) fn check_target_is_new(
 /// The records before `end_seq` that are erased by later leaves. Their documents are missing in the backup, too.
 fn erasures_after(ledger: &Ledger, end_seq: u64) -> Result<Positions> {
     // The erasures in archived segments are complete, so the objects show them.
-    Ok(erased_positions_from(ledger, end_seq.max(ledger.archived_end_seq()?))?.within(0, end_seq))
+    Ok(erased_positions_from(ledger, end_seq.max(ledger.archived_end_seq()?))?
+        .restricted_to(0, end_seq))
 }
 
 /// For each collection in `last_blocks`, the end of its ledger after the given block.

@@ -19,10 +19,10 @@ impl RestoreReport {
         if let Some(requested_time) =
             requested_time.filter(|requested_time| state_time_us < requested_time.micros())
         {
-            // `is_earlier` means that the backup has later leaves. `since` has the sentences about later changes.
-            let cause = match self.is_earlier {
-                true => "only the stored states of this backup are consistent",
-                false => "the backup ends there, and all of it was restored",
+            let cause = if self.is_earlier {
+                "only the stored states of this backup are consistent"
+            } else {
+                "the backup ends there, and all of it was restored"
             };
             self.since.insert(
                 0,
@@ -69,7 +69,6 @@ impl RestoreReport {
             for leaf in &collection.erasures.load_full().leaves {
                 let erased_record_count = collection.erasure_at(leaf.seq)?.records;
                 restored.records = restored.records.saturating_sub(erased_record_count);
-                // `leaves` counts the leaves of the restored state.
                 if leaf.seq >= restored.leaves {
                     later_erased_count += erased_record_count;
                 }

@@ -17,7 +17,7 @@ use crate::limits::{PAGE_RECORDS_MAX, PROOF_FRESHNESS_US};
 use crate::maps::{MapProver, mismatched_types_line, prove_leaves};
 use crate::proof::answer::followed::Coverage;
 use crate::proof::answer::{
-    AnswerHeader, Bound, Checker, Definition, Form, LogFacts, ProvenQuery, ValueKinds,
+    AnswerHeader, Bound, Checker, LogFacts, MapDefinition, ProvenQuery, ResultForm, ValueKinds,
     as_of_time_line, period,
 };
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
@@ -108,9 +108,10 @@ impl Prover<'_> {
             Some(_) => i64::MIN,
             None => self.shard.env.commit_clock.now_us() - PROOF_FRESHNESS_US,
         };
-        let commitment = match request.uses_last_commitment {
-            true => self.last_commitment(view)?,
-            false => self.fresh_commitment(view, commitment_time_us_min)?,
+        let commitment = if request.uses_last_commitment {
+            self.last_commitment(view)?
+        } else {
+            self.fresh_commitment(view, commitment_time_us_min)?
         };
         // Use the soft-delete field that was recorded with the commitment, which may differ from the current one.
         let soft_delete_field =
@@ -144,17 +145,18 @@ impl Prover<'_> {
         }
         if !note_lines.is_empty() {
             let mut signed_note = Note::parse(&note.text)?;
-            note_lines.into_iter().try_for_each(|line| signed_note.put(line))?;
+            note_lines
+                .into_iter()
+                .try_for_each(|line| signed_note.add_or_replace_signature(line))?;
             header.checkpoint = signed_note.to_string();
         }
-        // `since` is the consistency proof from the caller's checkpoint.
         header.since = caller_checkpoint
             .map(|caller_checkpoint| {
                 self.consistency_since(&view, &note.tree_head, &caller_checkpoint)
             })
             .transpose()?;
         let (page, cursor) =
-            self.prove_page(&view, &commitment, &header, (note.tree_head.size, None))?;
+            self.prove_page(&view, &commitment, &header, note.tree_head.size, None)?;
         Ok(([header.encode(), page].concat(), cursor))
     }
 
@@ -177,7 +179,8 @@ impl Prover<'_> {
             view,
             &commitment,
             &build_head(view, &commitment, request, tree_size)?,
-            (tree_size, Some(Bound { bytes: bound_bytes, seq: bound_seq })),
+            tree_size,
+            Some(Bound { bytes: bound_bytes, seq: bound_seq }),
         )
     }
 
@@ -242,7 +245,8 @@ impl Prover<'_> {
         view: &CollectionView,
         commitment: &LiveCommitment,
         header: &AnswerHeader,
-        (tree_size, start_bound): (u64, Option<Bound>),
+        tree_size: u64,
+        start_bound: Option<Bound>,
     ) -> Result<ProofChunk> {
         let collection = &view.collection;
         let ledger = &view.collection.ledger;
@@ -276,7 +280,6 @@ impl Prover<'_> {
             query: &header.question,
             records_max: PAGE_RECORDS_MAX.min(collection.leaves_per_shortest_run() as usize / 2),
         };
-        // `rest` is the range of the map that the query selects and that no page has shown yet.
         let page = prover.prove_page(checker.remaining_range())?;
         checker.verify_page(&page).map_err(explain_error)?;
         let cursor = (!checker.is_complete()).then(|| {
@@ -299,7 +302,7 @@ fn as_of_date_line(view: &CollectionView, as_of_seq: u64, tree_size: u64) -> Res
     }
     let (mut leaves, path) =
         prove_leaves(&collection.ledger, [collection.read(seq)?].iter(), tree_size)?;
-    // The opening is the salt and the body of a leaf. The date needs neither.
+    // The date needs neither the salt nor the body.
     leaves[0].opening = None;
     Ok(as_of_time_line(&leaves, &path))
 }
@@ -312,7 +315,6 @@ fn build_head(
     tree_size: u64,
 ) -> Result<AnswerHeader> {
     let collection = &view.collection;
-    // `end` is the number of leaves that the maps cover.
     let end_seq = commitment.content.end;
     let maps = commitment.content.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
     let map_index = request.choose_map(maps)?.ok_or_else(|| {
@@ -349,32 +351,29 @@ impl CompletenessProofRequest<'_> {
     /// error.
     pub(super) fn choose_map<'m>(
         &self,
-        maps: impl Iterator<Item = (&'m Definition, &'m [ValueKinds])>,
+        maps: impl Iterator<Item = (&'m MapDefinition, &'m [ValueKinds])>,
     ) -> Result<Option<usize>> {
-        let wants_totals = self.query.form == Form::Totals;
+        let wants_totals = self.query.form == ResultForm::Totals;
         let candidates = maps.enumerate().filter(|(_, (map, _))| {
             self.query.fits(map) && (self.sum_field.is_none() || self.sum_field == map.sum())
         });
         let best = candidates
             .min_by_key(|(_, (map, _))| (wants_totals && map.sum().is_none(), map.fields().len()));
-        // `window` computes the range of the map that the query selects, and fails if there is none.
         best.map(|(index, (map, kinds))| self.query.window(map, kinds).map(|_| index)).transpose()
     }
 
     /// Refuses a query whose result would count the records that `soft_delete_field` marks.
     fn refuse_soft_deleted(&self, name: &str, soft_delete_field: Option<&str>) -> Result<()> {
-        // In `counts_soft_deleted` and `ended_field`, "ended" means soft-deleted.
         let Some(field) = soft_delete_field.filter(|it| self.query.counts_soft_deleted(it)) else {
             return Ok(());
         };
-        let advice = match self.query.filter.to_object().contains("$key") {
-            true => {
-                "no index has the key, so ask for one key, or for the evidence file of a period"
-                    .to_owned()
-            }
-            false => format!(
+        let advice = if self.query.filter.to_object().contains("$key") {
+            "no index has the key, so ask for one key, or for the evidence file of a period"
+                .to_owned()
+        } else {
+            format!(
                 "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter"
-            ),
+            )
         };
         Err(Error::invalid(format!(
             "queries of collection {name:?} leave out soft-deleted records, but maps have them; {advice}"
@@ -386,7 +385,7 @@ impl CompletenessProofRequest<'_> {
         let name = &descriptor.name;
         let filter = self.query.filter.try_to_object()?;
         self.query.check()?;
-        if self.sum_field.is_some() && self.query.form != Form::Totals {
+        if self.sum_field.is_some() && self.query.form != ResultForm::Totals {
             return Err(Error::invalid("a sum is a part of totals; ask for these"));
         }
         if filter.contains("$time") {
@@ -416,7 +415,7 @@ impl CompletenessProofRequest<'_> {
                 "a filter with {operator} cannot be proven; use equalities, and at most one range"
             )));
         }
-        let describe_map = |map: &Definition| {
+        let describe_map = |map: &MapDefinition| {
             let fields = if map.is_key_map() {
                 "$key".to_owned()
             } else {
@@ -426,7 +425,7 @@ impl CompletenessProofRequest<'_> {
         };
         let requirement = match (self.sum_field, self.query.form) {
             (Some(sum), _) => format!(" and has the sum of {sum}"),
-            (None, Form::Totals) => " (totals need an index)".to_owned(),
+            (None, ResultForm::Totals) => " (totals need an index)".to_owned(),
             (None, _) => String::new(),
         };
         let detail = format!(

@@ -4,7 +4,7 @@ use super::{LeafInclusion, Prover};
 use crate::error::{Code, Result};
 use crate::ledger::LedgerBodySlot;
 use crate::limits::NOTE_BYTES_MAX;
-use crate::proof::answer::{ShownLeaf, erasure_signature_line};
+use crate::proof::answer::{DisclosedLeaf, erasure_signature_line};
 use crate::proof::multi::multi_path;
 use crate::proof::{Note, Opening};
 use crate::shard::entry::signed::SignedNote;
@@ -38,12 +38,11 @@ impl Prover<'_> {
             _ => return Ok(None),
         };
         let tree_head = erasure.checkpoint.tree_head;
-        // A multi-path is one inclusion proof for several leaves.
         let path =
             multi_path(&view.collection.ledger.tiles().proof_source(), &[seq], tree_head.size)?;
         let mut note = Note::parse(&erasure.checkpoint.text)?;
-        note.put(erasure_signature_line(
-            ShownLeaf { leaf: erasure.leaf_bytes, opening: Some(salted_body) },
+        note.add_or_replace_signature(erasure_signature_line(
+            DisclosedLeaf { leaf: erasure.leaf_bytes, opening: Some(salted_body) },
             &path,
         ))?;
         let note = SignedNote { tree_head, text: note.to_string() };
@@ -56,7 +55,7 @@ fn find_erasure_seq(view: &CollectionView, seq: u64) -> Result<Option<u64>> {
     for erasure_seq in view
         .collection
         .erasures_including_pending()
-        .leaves_about(seq)
+        .candidate_leaves_for(seq)
         .filter(|it| *it < view.end_seq)
     {
         if view.collection.erasure_at(erasure_seq)?.positions.contains(seq) {

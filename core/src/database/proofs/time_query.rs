@@ -13,8 +13,8 @@ use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation};
-use crate::proof::answer::{Bound, Definition, MapCommitment, ProvenQuery, ValueKinds};
-use crate::query::path::argument;
+use crate::proof::answer::{Bound, MapCommitment, MapDefinition, ProvenQuery, ValueKinds};
+use crate::query::path::function_argument;
 use crate::query::{
     EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
 };
@@ -86,7 +86,7 @@ impl<'a> TimeQuery<'a> {
         let event_field = event_time.as_ref().map(|it| it.field().as_str());
         let mut plain_time_fields = Vec::new();
         for name in &time_fields {
-            let field = argument("$time", name).unwrap_or(name);
+            let field = function_argument("$time", name).unwrap_or(name);
             // Metadata such as `$key` is not a field.
             if Some(field) != event_field
                 && let Ok(as_event_time) = EventTime::new(field, None, None).map(Arc::new)
@@ -124,9 +124,10 @@ impl<'a> TimeQuery<'a> {
         let Err(error) = self.request.validate(descriptor) else { return Ok(()) };
         let maps = descriptor.map_definitions()?;
         let mut spellings = maps.iter().filter_map(|map| self.request_for(map, &[]));
-        match spellings.any(|request| request.validate(descriptor).is_ok()) {
-            true => Ok(()),
-            false => Err(self.advise(view, error)?),
+        if spellings.any(|request| request.validate(descriptor).is_ok()) {
+            Ok(())
+        } else {
+            Err(self.advise(view, error)?)
         }
     }
 
@@ -172,7 +173,7 @@ impl<'a> TimeQuery<'a> {
     /// The request as a map sorts its values. `None` if the map cannot express it.
     fn request_for(
         &self,
-        definition: &Definition,
+        definition: &MapDefinition,
         kinds: &[ValueKinds],
     ) -> Option<CompletenessProofRequest<'a>> {
         let query = self.resolved.spelled_for(definition, kinds)?;
@@ -185,7 +186,7 @@ impl<'a> TimeQuery<'a> {
         &self,
         view: &CollectionView,
         spelled: &ProvenQuery,
-        definition: &Definition,
+        definition: &MapDefinition,
         kinds: &[ValueKinds],
     ) -> Result<Option<Error>> {
         let window = spelled.window(definition, kinds)?;
@@ -216,10 +217,10 @@ impl<'a> TimeQuery<'a> {
     /// Replaces the text of `refusal` by one that names the index which would prove the query, or says that none would.
     fn advise(&self, view: &CollectionView, refusal: Error) -> Result<Error> {
         let [time_field] = &self.resolved.time_fields()[..] else { return Ok(refusal) };
-        let plain_field = argument("$time", time_field).unwrap_or(time_field);
+        let plain_field = function_argument("$time", time_field).unwrap_or(time_field);
         let converted_field = format!("$time({plain_field})");
         let existing_maps = view.descriptor.map_definitions()?;
-        let exists = |wanted: &Definition| {
+        let exists = |wanted: &MapDefinition| {
             existing_maps.iter().any(|map| {
                 map.fields().eq(wanted.fields())
                     && wanted.sum().is_none_or(|it| map.sum() == Some(it))
@@ -231,7 +232,9 @@ impl<'a> TimeQuery<'a> {
             let mut kinds = vec![ValueKinds::default(); fields.len()];
             fields.push(field);
             kinds.push(ValueKinds(kind));
-            let Ok(definition) = Definition::new(&fields, self.request.sum_field) else { continue };
+            let Ok(definition) = MapDefinition::new(&fields, self.request.sum_field) else {
+                continue;
+            };
             let spelled = self.resolved.spelled_for(&definition, &kinds);
             let Some(spelled) = spelled.filter(|it| it.window(&definition, &kinds).is_ok()) else {
                 continue;

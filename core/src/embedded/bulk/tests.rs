@@ -8,7 +8,7 @@ use blockdb_test_support::wait;
 
 use crate::api::bulk_input::BulkInput;
 use crate::error::Code;
-use crate::{Db, InsertMany, Keyed, OnError, doc};
+use crate::{Db, InsertMany, KeyedDocument, OnError, doc};
 
 const ITEM_COUNT: u64 = 100;
 const BATCH_SIZE: u64 = 10;
@@ -70,14 +70,13 @@ fn a_pause_of_the_source_ends_a_batch() {
     // The number of items before each pause.
     let run_lengths = [2, 0, 12, 10, 1];
     let items = run_lengths.into_iter().flat_map(|count| {
-        let items = (0..count).map(|n| BulkInput::Item(Keyed::of(doc! { "n": n })));
+        let items = (0..count).map(|n| BulkInput::Item(KeyedDocument::of(doc! { "n": n })));
         items.chain([BulkInput::Pause])
     });
     let mut progress = Vec::new();
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
-    // `insert_incoming` is a bulk insert whose source can pause.
     let result = rooms
-        .insert_incoming(items, options, &mut |items_done, _| progress.push(items_done))
+        .insert_bulk_input(items, options, &mut |items_done, _| progress.push(items_done))
         .unwrap();
     assert_eq!(result.inserted, 25);
     assert_eq!(progress, [2, 12, 14, 24, 25]);

@@ -16,7 +16,6 @@ impl ErasureFile {
     pub(super) fn into_text(mut self) -> String {
         self.collections.size_optimized_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let mut lines = vec![FIRST_LINE.to_owned(), format!("database {}", self.database_id)];
-        // `postponed` has the records whose erasure a retention rule has postponed.
         for CollectionErasures { id, name, status, lineage, blocks, postponed } in &self.collections
         {
             let keyword =
@@ -38,9 +37,8 @@ impl ErasureFile {
             for (keyword, BlockErasures { block_number: id, hash, positions }) in
                 blocks.chain(postponed)
             {
-                let format_run = |(first, last): &(u64, u64)| match first == last {
-                    true => first.to_string(),
-                    false => format!("{first}-{last}"),
+                let format_run = |(first, last): &(u64, u64)| {
+                    if first == last { first.to_string() } else { format!("{first}-{last}") }
                 };
                 let runs: Vec<String> = positions.runs().iter().map(format_run).collect();
                 lines.push(format!("{keyword} {id} {} {}", hex(hash), runs.join(",")));

@@ -15,7 +15,7 @@ use crate::error::{Code, Error, Result};
 use crate::followed::subjects::{ColumnAliases, is_author, is_row_deletion};
 use crate::host::supervision;
 use crate::ledger::LedgerBodySlot;
-use crate::proof::answer::followed::{ENDED, with_all_columns};
+use crate::proof::answer::followed::{SOFT_DELETE_FIELD, with_all_columns};
 use crate::proof::{LeafKind, Positions};
 use crate::schema::DataSubjectMarks;
 use crate::shard::state::{CollectionView, ShardState};
@@ -120,13 +120,12 @@ impl Eraser<'_> {
                 .extend(missing.map(|version| format!("{name} (schema version {version})")));
             let mut schemas: Vec<Object> = versions.into_values().collect();
             schemas.retain(|schema| DataSubjectMarks::from_schema(schema).is_some());
-            match schemas.is_empty() {
-                true => not_searched.push(name.clone()),
-                false => {
-                    let renames = self.group_handle.column_renames(&view.descriptor)?;
-                    let aliases = ColumnAliases::from_renames(renames);
-                    marked.push(SearchableCollection { view, schemas, aliases });
-                }
+            if schemas.is_empty() {
+                not_searched.push(name.clone())
+            } else {
+                let renames = self.group_handle.column_renames(&view.descriptor)?;
+                let aliases = ColumnAliases::from_renames(renames);
+                marked.push(SearchableCollection { view, schemas, aliases });
             }
         }
         // The log of a dropped collection is closed, so it cannot get an erasure.
@@ -211,8 +210,7 @@ impl SearchableCollection<'_> {
                 Err(error) if error.code() == Code::Corrupt => {
                     if !collection.is_erased(seq) {
                         matches.damaged_leaf_count += 1;
-                        // `place` is the file and the offset of the damage.
-                        let file = error.place().map(|(file, _)| file.to_owned());
+                        let file = error.file_and_offset().map(|(file, _)| file.to_owned());
                         matches.first_errors.entry(file).or_insert(error);
                     }
                     reader = collection.ledger.reader();
@@ -247,7 +245,7 @@ impl SearchableCollection<'_> {
             };
             if is_authored
                 && leaf.prev_seq.is_some_and(replaces_own_row)
-                && document.get(ENDED)?.is_some()
+                && document.get(SOFT_DELETE_FIELD)?.is_some()
             {
                 best_match = SubjectMatch::Exact;
             }

@@ -38,8 +38,7 @@ pub struct ObjectRewrite<'a> {
 
 impl ObjectRewrite<'_> {
     fn affects(&self, first_seq: u64, end_seq: u64) -> bool {
-        // `meets` tests whether the set has a position in this half-open range.
-        self.should_renew_keys || self.to_erase.meets(first_seq, end_seq)
+        self.should_renew_keys || self.to_erase.overlaps(first_seq, end_seq)
     }
 }
 
@@ -119,7 +118,7 @@ impl Ledger {
             let prefix = archive.back_off_on_outage(ArchivePrefix::for_stub(archive, &stub))?;
             let listing = archive.back_off_on_outage(prefix.list())?;
             let is_erasure_complete = |it: &&StubObject| {
-                erased.meets(it.first_seq, it.end_seq)
+                erased.overlaps(it.first_seq, it.end_seq)
                     // Hidden records are erased, but their documents are still in the files.
                     && !files.hidden_records.overlaps(it.first_seq, it.end_seq)
             };
@@ -250,7 +249,7 @@ impl ArchivedSegments<'_> {
         let ObjectRewrite { to_erase, should_renew_keys, may_write, .. } = *rewrite;
         let mut allowed_missing =
             Positions::from_runs(object.missing_document_runs.iter().copied());
-        let mut still_present = to_erase.within(object.first_seq, object.end_seq);
+        let mut still_present = to_erase.restricted_to(object.first_seq, object.end_seq);
         still_present.remove(&allowed_missing);
         let needs_erasure =
             if to_erase.is_all() { !object.is_purged() } else { !still_present.is_empty() };
@@ -282,9 +281,10 @@ impl ArchivedSegments<'_> {
                 ..object.clone()
             }));
         }
-        match to_erase.is_all() {
-            true => allowed_missing = Positions::all(),
-            false => allowed_missing.add(&self.files.hidden_records.all()),
+        if to_erase.is_all() {
+            allowed_missing = Positions::all();
+        } else {
+            allowed_missing.add(&self.files.hidden_records.all())
         }
         let requirements = ObjectRequirements {
             to_erase,
@@ -298,14 +298,14 @@ impl ArchivedSegments<'_> {
 
     /// Adds advice to the error of an object store that the settings no longer name.
     fn add_former_store_hint(&self, object_store: &ArchiveStore, error: Error) -> Error {
-        // `place` is the address of the configured object store.
         let is_current =
             self.archive().is_ok_and(|it| it.settings().place == object_store.address());
-        match error.code() != Code::Corrupt && !is_current {
-            true => error.note(
+        if error.code() != Code::Corrupt && !is_current {
+            error.note(
                 "if this former destination is gone for good, `blockdb archive --clean --yes` forgets it",
-            ),
-            false => error,
+            )
+        } else {
+            error
         }
     }
 

@@ -18,7 +18,6 @@ use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_REA
 use crate::ledger::tree::stored_levels::SegmentKind;
 use crate::ledger::view::LedgerView;
 use crate::ledger::{Ledger, LedgerPosition};
-// `Positions` is a set of sequence numbers.
 use crate::proof::Positions;
 
 /// Local files are copied in units of this size. An encrypted file reports the damage of one as an error.
@@ -109,13 +108,10 @@ impl Ledger {
             .try_for_each(|index| self.files.finished_segment(&view, index).map(drop))?;
         let Some(active_segment) = &view.active_segment else { return Ok(()) };
         let window = self.files.open_window(active_segment.number, HEADER_BYTES)?;
-        match window.file_bytes() < view.end.offset {
-            true => Err(Error::corrupt(
-                window.path(),
-                window.file_bytes(),
-                "the segment ends too early",
-            )),
-            false => Ok(()),
+        if window.file_bytes() < view.end.offset {
+            Err(Error::corrupt(window.path(), window.file_bytes(), "the segment ends too early"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -234,17 +234,18 @@ impl ArchivedSegments<'_> {
         Stub::read_half(&*file, &path, first)?;
         let expected_bytes =
             Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
-        match file.size().during("size", &path)? == expected_bytes {
-            true => Ok(()),
-            false => Err(damaged_stub_error(&path, expected_bytes)),
+        if file.size().during("size", &path)? == expected_bytes {
+            Ok(())
+        } else {
+            Err(damaged_stub_error(&path, expected_bytes))
         }
     }
 
     /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
     pub(in crate::ledger) fn repair_stub(&self, number: u32) -> Result<Option<u64>> {
         let Err(error) = self.check_stub(number) else { return Ok(None) };
-        // `place` is the file and the offset of the damage.
-        let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
+        let Some((_, offset)) = error.file_and_offset().filter(|_| error.code() == Code::Corrupt)
+        else {
             return Err(error);
         };
         // The caller may have `rewrite_lock`. No other writer uses a file that it cannot read.

@@ -81,9 +81,8 @@ impl SegmentRewrite<'_> {
         let _guard = files.rewrite_lock.lock();
         let view = files.indexed_view()?;
         let seqs = files.segment_seqs(&view, number)?;
-        // `meets` tests whether the set has a position in this half-open range.
         if seqs.is_empty()
-            || !to_erase.meets(seqs.start, seqs.end)
+            || !to_erase.overlaps(seqs.start, seqs.end)
             || files.archived_segments().is_archived(&view, number)?
         {
             return Ok(());
@@ -124,7 +123,7 @@ fn has_any_document(
     while offset < blocks_end {
         let head = window.read_head(offset, blocks_end)?;
         let first_seq = head.first_seq();
-        if to_erase.meets(first_seq, head.end_seq() - 1) {
+        if to_erase.overlaps(first_seq, head.end_seq() - 1) {
             for index in 0..head.frame_count(FrameKind::Bodies) {
                 let frame = head.frame(FrameKind::Bodies, index);
                 let start = first_seq + frame.first_leaf_index;
@@ -179,30 +178,27 @@ impl<'a> SegmentCopy<'a> {
         let is_synced = self.read_offset == blocks_end && !is_finished;
         self.copy_blocks(&mut files.open_window(number, STREAM_READ_BYTES)?, blocks_end)?;
         // Describe the new file in the view. A finished segment also needs a new footer.
-        let old_file_id = match is_finished {
-            true => {
-                let old = files.finished_segment(&view, number as usize - 1)?;
-                let old_file_id = old.file_id;
-                let old_trailer = old.trailer;
-                let footer_offset = self.write_offset;
-                let index_entry_count = self.index.len();
-                let trailer = SegmentTrailer { footer_offset, index_entry_count, ..old_trailer };
-                let footer = self.index.encode_footer(&trailer);
-                self.file.write_all_at(&footer, self.write_offset).during("write", &self.path)?;
-                view.replace_segment(files.new_finished_segment(number, trailer));
-                old_file_id
-            }
-            false => {
-                let not_indexed_error =
-                    || Error::new(Code::Internal, "the unfinished segment is not indexed");
-                let active_segment = view.active_segment.as_mut().ok_or_else(not_indexed_error)?;
-                active_segment.index = Some(self.index.clone());
-                view.end.offset = self.write_offset;
-                std::mem::replace(
-                    &mut active_segment.file_id,
-                    files.cache().new_file_id(CacheKind::Frames),
-                )
-            }
+        let old_file_id = if is_finished {
+            let old = files.finished_segment(&view, number as usize - 1)?;
+            let old_file_id = old.file_id;
+            let old_trailer = old.trailer;
+            let footer_offset = self.write_offset;
+            let index_entry_count = self.index.len();
+            let trailer = SegmentTrailer { footer_offset, index_entry_count, ..old_trailer };
+            let footer = self.index.encode_footer(&trailer);
+            self.file.write_all_at(&footer, self.write_offset).during("write", &self.path)?;
+            view.replace_segment(files.new_finished_segment(number, trailer));
+            old_file_id
+        } else {
+            let not_indexed_error =
+                || Error::new(Code::Internal, "the unfinished segment is not indexed");
+            let active_segment = view.active_segment.as_mut().ok_or_else(not_indexed_error)?;
+            active_segment.index = Some(self.index.clone());
+            view.end.offset = self.write_offset;
+            std::mem::replace(
+                &mut active_segment.file_id,
+                files.cache().new_file_id(CacheKind::Frames),
+            )
         };
         // Make the copy durable, rename it, and publish the view.
         if !is_synced {
@@ -231,7 +227,7 @@ impl<'a> SegmentCopy<'a> {
             let (block_offset, head) =
                 window.next_head(offset, blocks_end, self.last_block, self.rewrite.on_damage)?;
             let follows_damage = block_offset > offset;
-            if follows_damage && self.to_erase.meets(self.next_seq, head.first_seq()) {
+            if follows_damage && self.to_erase.overlaps(self.next_seq, head.first_seq()) {
                 self.copy_bytes(window, unchanged_start, offset)?;
                 self.write(&vec![0; (block_offset - offset) as usize])?;
                 unchanged_start = block_offset;
@@ -240,16 +236,17 @@ impl<'a> SegmentCopy<'a> {
             (self.last_block, self.next_seq) = (Some(head.id()), head.end_seq());
             let first_seq = head.first_seq();
             let end = offset + head.block_bytes();
-            let should_erase = self.to_erase.meets(first_seq, head.end_seq() - 1);
+            let should_erase = self.to_erase.overlaps(first_seq, head.end_seq() - 1);
             if should_erase {
                 self.copy_bytes(window, unchanged_start, offset)?;
                 unchanged_start = offset;
             }
             let new_offset = self.write_offset + (offset - unchanged_start);
             let entry = BlockIndexEntry { first_seq, block_id: head.id(), offset: new_offset };
-            match follows_damage {
-                true => self.index.add_ignoring_stride(entry),
-                false => self.index.add_if_stride_reached(entry),
+            if follows_damage {
+                self.index.add_ignoring_stride(entry)
+            } else {
+                self.index.add_if_stride_reached(entry)
             }
             if should_erase {
                 let bytes = self.rewrite.rewrite_block(window, offset, &head, &mut None)?;

@@ -92,9 +92,10 @@ impl FileWindow {
     /// Reads all of an archived block into the buffer. Otherwise an outage between two frames would look like their
     /// damage.
     pub fn fetch_block(&mut self, offset: u64, head: &BlockHead) -> Result<()> {
-        match self.is_archived() {
-            true => self.get(offset, head.block_bytes() as usize).map(drop),
-            false => Ok(()),
+        if self.is_archived() {
+            self.get(offset, head.block_bytes() as usize).map(drop)
+        } else {
+            Ok(())
         }
     }
 
@@ -206,8 +207,7 @@ impl FileWindow {
             let mut size = (limit - offset).min(STREAM_READ_BYTES as u64) as usize;
             if let Err(error) = self.get(offset, size) {
                 // A chunk of an encrypted file is damaged. Search before it, and then after it.
-                // `place` is the file and the offset of the damage.
-                let location = error.place().filter(|_| error.code() == Code::Corrupt);
+                let location = error.file_and_offset().filter(|_| error.code() == Code::Corrupt);
                 let Some(damage_offset) = location.and_then(|(_, damage_offset)| damage_offset)
                 else {
                     return Err(error);

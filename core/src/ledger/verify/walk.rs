@@ -1,9 +1,9 @@
 //! Finds the blocks of a ledger for verification, and checks names, lengths, file headers, block
 //! heads and footers. The content of the blocks is checked by the workers.
 //!
-//! The *head* of a block has its header fields and the directory of its frames. A finished segment ends with
-//! a *footer*: the pages of its block index, and a *trailer* of fixed length. An archived segment is read
-//! from objects in *chunks*, and only a *stub* of it is local. A `FileWindow` is a buffered file reader.
+//! The *head* of a block has its header fields and the directory of its frames. A finished segment ends with a
+//! *footer*: the pages of its block index, and a *trailer* of fixed length. An archived segment is read from objects in
+//! *chunks*, and only a *stub* of it is local.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -226,8 +226,7 @@ impl SegmentWalker {
         on_fault: FaultSink<'_>,
     ) -> Result<()> {
         let offset = damage_offset(error, 0)?;
-        // `place` is the file and the byte offset of a storage error.
-        let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
+        let path = error.file_and_offset().map_or(self.window.path(), |(path, _)| path).to_owned();
         loss_location.get_or_insert((path.clone(), offset));
         if self.reported_archive_object.replace(path.clone()).as_ref() != Some(&path) {
             let block = self.last_head.as_ref().map(|last| last.id() + 1);
@@ -367,10 +366,11 @@ pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Resul
     };
     check_segments(files, &end, &names, last_segment_bytes, &mut add_fault)?;
     for name in tile_names.iter().filter(|name| tiles::parse_tile_file_name(name).is_none()) {
-        let (kind, detail) = match rebuild::is_leftover_tile_file(name) {
+        let (kind, detail) = if rebuild::is_leftover_tile_file(name) {
             // `Ledger::truncate_to_position` removes this file.
-            true => (LedgerFaultKind::BeyondEnd, "left by an interrupted repair"),
-            false => (LedgerFaultKind::Unknown, "not a file of tiles"),
+            (LedgerFaultKind::BeyondEnd, "left by an interrupted repair")
+        } else {
+            (LedgerFaultKind::ForeignFile, "not a file of tiles")
         };
         add_fault(kind, files.tiles_dir().join(name), 0, detail);
     }
@@ -450,7 +450,7 @@ fn check_segments(
             add_fault(LedgerFaultKind::BeyondEnd, files.dir().join(name), 0, detail);
         } else if parse_segment_number(name).is_none() {
             add_fault(
-                LedgerFaultKind::Unknown,
+                LedgerFaultKind::ForeignFile,
                 files.dir().join(name),
                 0,
                 "not a segment of the ledger",
@@ -508,10 +508,9 @@ pub(super) fn report_damage(error: &Error, path: &Path, on_fault: FaultSink<'_>)
 fn damage_offset(error: &Error, default_offset: u64) -> Result<u64> {
     match error.code() {
         Code::Corrupt | Code::Unsupported => {
-            Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(default_offset))
+            Ok(error.file_and_offset().and_then(|(_, offset)| offset).unwrap_or(default_offset))
         }
-        // `again` clones the error.
-        Code::Unavailable => Err(error.again()),
+        Code::Unavailable => Err(error.duplicate()),
         code => Err(Error::new(code, error.to_string())),
     }
 }

@@ -21,7 +21,7 @@ use crate::ledger::tree::hashing::HASH_BATCH_LEAVES;
 use crate::ledger::tree::leaf_hashes::stores_commitment;
 use crate::ledger::tree::tiles::{self, LevelHashes};
 use crate::proof::batch::LeafBatch;
-use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed};
+use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed_body};
 
 /// The limit for a stored body: twice the largest document, because the engine may add data to a
 /// document.
@@ -139,10 +139,10 @@ impl PreparedBlock {
             let builder = &mut scratch.builder;
             let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
-            // A slot is the entry of a leaf in a body frame: salt and document, or only the commitment.
-            let slot = match is_erased {
-                true => BodySlotRef::Erased(&leaf.commitment),
-                false => BodySlotRef::Live(&leaf.salt, leaf.body),
+            let slot = if is_erased {
+                BodySlotRef::Erased(&leaf.commitment)
+            } else {
+                BodySlotRef::Live(&leaf.salt, leaf.body)
             };
             builder.push_slot(slot, frame_bytes, options.compression);
         }
@@ -219,12 +219,11 @@ fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_erased: bool) ->
     }
     let text_lengths = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
     let text_lengths = text_lengths.map(|text| text.map(<[u8]>::len));
-    // A record that was erased in another group has lost a personal key with its body. `split_keyed` splits a
-    // body into such a key and the document.
+    // A record that was erased in another group has lost a personal key with its body.
     let has_key = leaf.kind != LeafKind::Record
         || is_erased
         || leaf.key.is_some()
-        || split_keyed(leaf.body).is_some();
+        || split_keyed_body(leaf.body).is_some();
     if !has_key || !is_encodable(leaf.kind, leaf.revision, leaf.schema_version, text_lengths) {
         return Err(Error::new(Code::Internal, "a leaf lacks fields of its kind or is too long"));
     }

@@ -4,8 +4,7 @@
 //! The audit first reads the new leaves, and checks what maps rely on (`log_scan.rs`). It then takes their commitments
 //! in order. Each uses the runs of the one before it, so a commitment costs little more than its new leaves.
 //!
-//! A *run* is a sorted Merkle tree over the entries of a range of leaves. A `StatedMap` is one map as a
-//! commitment describes it. `Positions` is a set of sequence numbers.
+//! A *run* is a sorted Merkle tree over the entries of a range of leaves.
 
 mod log_scan;
 
@@ -22,7 +21,7 @@ use crate::error::{Code, Result};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::ledger::Ledger;
-use crate::proof::answer::{AuditedCommitment, MapCommitment, StatedMap};
+use crate::proof::answer::{AuditedCommitment, CommittedMap, MapCommitment};
 use crate::proof::{LeafKind, Positions, hash_leaf, root_at};
 
 use log_scan::{AuditProgress, LogScan};
@@ -253,13 +252,13 @@ impl<'a> MapAudit<'a> {
     }
 
     /// Builds one map of the commitment at `seq`. Returns `None` if it is valid.
-    fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<MapAuditResult>> {
+    fn audit_map(&mut self, seq: u64, map: &CommittedMap) -> Result<Option<MapAuditResult>> {
         let definition = &map.definition;
         let erased = &self.applied_erasures.positions;
-        // `is_key_map` is true for the map of the records' keys. The other maps index fields.
-        let name = match definition.is_key_map() {
-            true => "the map of the keys".to_owned(),
-            false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),
+        let name = if definition.is_key_map() {
+            "the map of the keys".to_owned()
+        } else {
+            format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(","))
         };
         let unchecked_result = |missing_seq: u64| {
             MapAuditResult::Unchecked(
@@ -283,10 +282,9 @@ impl<'a> MapAudit<'a> {
         let mut runs = Vec::new();
         let build_result = map.runs().try_for_each(|seqs| {
             let run = match builder.build(seqs.clone(), &self.runs) {
-                // `place` returns the file and the offset of a storage fault.
                 Err(error)
                     if error
-                        .place()
+                        .file_and_offset()
                         .is_some_and(|(file, _)| file.starts_with(self.folder.dir()))
                         && error.code() == Code::Corrupt =>
                 {

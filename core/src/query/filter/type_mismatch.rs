@@ -11,7 +11,7 @@ use crate::query::aggregate::MinMaxKind;
 use crate::query::decimal::Decimal;
 use crate::query::event_time::{self, DAY_NANOS};
 use crate::query::order::{compare, same_type};
-use crate::query::reading::nanos;
+use crate::query::reading::to_unix_nanos;
 use crate::query::{EventTime, FieldPath, PathValues, Target};
 
 /// The texts of a list that are read as numbers. In a longer list, only the usual spelling of a number is looked up.
@@ -80,7 +80,6 @@ fn is_blank(value: &Value) -> bool {
 
 /// The field that a path such as `$time(at)` reads.
 pub(in super::super) fn unconverted_path(path: &FieldPath) -> Option<FieldPath> {
-    // `conversion` is `None` for a plain field.
     path.conversion()?;
     FieldPath::parse(path.as_str().split_once('(')?.1.strip_suffix(')')?).ok()
 }
@@ -143,7 +142,6 @@ impl ValueTest {
                     && !self.accepts_value_itself(value)
             }
             ValueTest::Compare(op, operand) => is_undecided(*op, value, operand),
-            // `Moment` compares the event time with an instant.
             ValueTest::Moment(_, bound_nanos, time) => time.cannot_compare(value, *bound_nanos),
             // The other tests search texts.
             _ => !matches!(value, Value::String(_) | Value::Object(_)),
@@ -192,7 +190,7 @@ fn equals_in_other_type(value: &Value, operands: &[Value]) -> bool {
                     Some((local_nanos, _)) => {
                         times.any(|time| (local_nanos - time).abs() <= DAY_NANOS)
                     }
-                    None => times.next().is_some() && nanos(value).is_none(),
+                    None => times.next().is_some() && to_unix_nanos(value).is_none(),
                 }
         }
         _ => false,
@@ -225,8 +223,8 @@ fn is_undecided(op: CompareOp, value: &Value, operand: &Value) -> bool {
             .iter()
             .any(|local_nanos| op.accepts(local_nanos.cmp(&bound_nanos)))
     };
-    // `nanos` reads a timestamp, a time text with an offset or a Unix time as nanoseconds since 1970.
-    nanos(value).is_none() && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
+    to_unix_nanos(value).is_none()
+        && event_time::local_time_span_nanos(text).is_none_or(may_be_inside)
 }
 
 /// Whether a text is surely a day such as `2026-01-28`. This is faster than parsing it.

@@ -136,7 +136,7 @@ pub fn bootstrap_node(
         LogId::new_term_index(position.term, position.index),
     )?;
     restart_point.member_state = Some(member::MemberState {
-        identity: ReplicaIdentity { group_id: cluster_id, node_id },
+        identity: ReplicaIdentity { cluster_id, node_id },
         term: position.term,
         epoch: WriteEpoch::default(),
         membership: EncodedMembership { position, bytes },
@@ -214,14 +214,14 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
             .ok_or_else(|| Error::new(Code::NotFound, "the database was deleted meanwhile"))?;
         end_states.push((restart_point.applied_index, restart_point.ledger_positions));
     }
-    match end_states.iter().all(|end| *end == end_states[0]) {
-        true => Ok(()),
-        false => Err(Error::new(Code::Internal, "the copies of the database differ")),
+    if end_states.iter().all(|end| *end == end_states[0]) {
+        Ok(())
+    } else {
+        Err(Error::new(Code::Internal, "the copies of the database differ"))
     }
 }
 
 fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
-    // `during` adds the operation and the path to an I/O error.
     vfs.create_dir(to).during("copy", from)?;
     let mut entries = vfs.list(from).during("copy", from)?;
     // With the keys of the folder, its other files are encrypted when they are written.

@@ -6,7 +6,7 @@
 //! (`shard/log_generation/forced_recovery.rs`). The cluster gets a new id, so that lost nodes that return are rejected.
 //!
 //! This concerns group 0. The best replica of a further group can be on any remaining node. So these nodes rejoin with
-//! their replicas, and the groups wait until an operator recovers them (`sharding/recovery`).
+//! their replicas, and the groups wait until an operator recovers them (`multi_raft/recovery`).
 //!
 //! The new id also shows which cluster it continues. So old nodes that start again with their old folders see that
 //! their database has a newer cluster, and stop (`peer/rejoin_request.rs`). An id has 4 random bytes that stay the
@@ -82,8 +82,7 @@ pub fn group_log_ends(dir: &Path, options: &Options) -> Result<BTreeMap<u32, Opt
     let _lock = recovery::acquire_folder_lock(&*options.host.vfs, dir, false)?;
     let group_and_log_end = |group: u32| {
         let dir = group_dir(dir, group);
-        // `of_group` sets the number of the Raft group that the folder belongs to.
-        let options = options.clone().of_group(group);
+        let options = options.clone().group_number(group);
         let (database_id, restart_point) = match load_restart_point(&dir, &options) {
             Err(error) if matches!(error.code(), Code::InvalidArgument | Code::NotFound) => {
                 return Ok((group, None));
@@ -174,9 +173,8 @@ fn assign_new_cluster_id(dir: &Path, options: &Options) -> Result<Membership> {
     if members.get_node(&member_state.identity.node_id).is_none() {
         return Err(removed_node_error(member_state.identity.node_id, dir));
     }
-    // The `group_id` of group 0 is the id of the cluster.
-    member_state.identity.group_id =
-        next_cluster_id(member_state.identity.group_id, options.host.random.random_bytes());
+    member_state.identity.cluster_id =
+        next_cluster_id(member_state.identity.cluster_id, options.host.random.random_bytes());
     restart_point.store(vfs, dir, database_id, recovery::SHARD_NUMBER)?;
     Ok(members)
 }
@@ -303,9 +301,10 @@ fn incomplete_copy_error(dir: &Path, old_node: Option<&member::MemberState>) -> 
             other_nodes.map(|(node_id, it)| format!("node {node_id} ({})", it.client_address())),
         );
     }
-    let others = match other_members.is_empty() {
-        true => String::new(),
-        false => format!(" The other members were {}.", other_members.join(", ")),
+    let others = if other_members.is_empty() {
+        String::new()
+    } else {
+        format!(" The other members were {}.", other_members.join(", "))
     };
     let dir = dir.display();
     Ok(Error::invalid(format!(

@@ -232,7 +232,6 @@ impl<C: GroupTypeConfig> RejoinTask<C> {
             voters.await.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
         let local_id = node.metrics().borrow_watched().id;
         let was_sole_voter = voters.iter().flatten().all(|voter| *voter == local_id);
-        // `seeded_bug!` is true only in test builds that seed this defect on purpose.
         let phase = if seeded_bug!("vote_before_asking") {
             RejoinPhase::Complete
         } else {
@@ -303,12 +302,11 @@ impl<C: GroupTypeConfig> RejoinTask<C> {
             // Wait for the next response, or until the state has to be checked again.
             let poll_interval =
                 if self.gate.is_complete() { SLOW_RETRY_DELAY } else { POLL_INTERVAL };
-            let response = match requests.is_empty() {
-                true => {
-                    C::sleep(poll_interval).await;
-                    None
-                }
-                false => C::timeout(poll_interval, requests.next()).await.ok().flatten(),
+            let response = if requests.is_empty() {
+                C::sleep(poll_interval).await;
+                None
+            } else {
+                C::timeout(poll_interval, requests.next()).await.ok().flatten()
             };
             // If this node has lost entries that it has acknowledged, it stops voting and begins
             // again.

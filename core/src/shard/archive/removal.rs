@@ -71,9 +71,9 @@ impl Archiver {
         to_remove: &Positions,
     ) -> Result<bool> {
         let finished_segments_end_seq = view.collection.ledger.finished_segments_end_seq()?;
-        // `meets` tells whether one of the positions is in this range.
-        let last_archived_erasure =
-            erasures.iter().rfind(|(_, positions)| positions.meets(0, finished_segments_end_seq));
+        let last_archived_erasure = erasures
+            .iter()
+            .rfind(|(_, positions)| positions.overlaps(0, finished_segments_end_seq));
         let Some((leaf_seq, _)) = last_archived_erasure else { return Ok(true) };
         let cancel = &|| {
             shard.env.worker_health.record_progress();
@@ -120,9 +120,10 @@ impl Archiver {
     /// Asks for the objects of all groups to be encrypted with the master key of the folder, if the database has an
     /// archive.
     pub(crate) fn request_encryption(&self, shard: &Shard) -> Result<()> {
-        match shard.env.archive.has_ever_had_object_store() || shard.has_archived_segments() {
-            true => shard.env.archive.request_encryption(),
-            false => Ok(()),
+        if shard.env.archive.has_ever_had_object_store() || shard.has_archived_segments() {
+            shard.env.archive.request_encryption()
+        } else {
+            Ok(())
         }
     }
 

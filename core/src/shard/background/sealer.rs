@@ -201,7 +201,6 @@ impl Sealer {
             write_result?;
             count += 1;
             cx.env.worker_health.record_progress();
-            // `log` in this file is the write-ahead log.
             cx.env.progress_signal.notify();
             if self.is_log_full(cx) && self.restart_point_frees_log(cx, restart_point) {
                 // Writers wait for a restart point. Make it for the blocks written so far. If an old record is in no
@@ -393,15 +392,16 @@ fn check_recent_header(collection: &OpenCollection, job: &SealJob) -> Result<()>
         Some((newest_id, hash)) if newest_id == block_id => Some(hash),
         _ => collection.ledger.header(block_id)?.map(|(_, hash)| hash),
     };
-    match local_hash == Some(expected) {
-        true => Ok(()),
-        false => Err(Error::new(
+    if local_hash == Some(expected) {
+        Ok(())
+    } else {
+        Err(Error::new(
             Code::Corrupt,
             format!(
                 "collection {}: block {block_id} differs from the header in its log",
                 collection.id
             ),
-        )),
+        ))
     }
 }
 

@@ -152,7 +152,7 @@ impl CollectionColumns {
 
 /// The number of erased records among some leaves.
 fn erased_count_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
-    erasures.positions.within(seqs.start, seqs.end).count()
+    erasures.positions.restricted_to(seqs.start, seqs.end).count()
 }
 
 impl OpenCollection {
@@ -255,7 +255,6 @@ impl OpenCollection {
     fn storable_field_ids(&self, settings: &CollectionSettings) -> Result<Vec<u64>> {
         let policy = ColumnPolicy::parse(settings.columns.as_deref())?;
         let named = policy.named_fields().iter().map(Target::as_str);
-        // `ended_field` is the setting that names the field which marks a record as soft-deleted.
         let named = named.chain(settings.ended_field.as_deref()).chain([REPLACED_DISTANCE_COLUMN]);
         let mut storable: Vec<u64> = named.map(field_id).collect();
         let files = self.column_files()?;

@@ -194,7 +194,6 @@ impl Shard {
         loop {
             let should_lead = match role {
                 WriterRole::AwaitResult => false,
-                // `WaitForGroup` means: wait for more writers, then commit the group unless another writer has done so.
                 WriterRole::WaitForGroup(group_number) => self.gather_writers(group_number),
                 WriterRole::Lead => true,
             };
@@ -220,9 +219,10 @@ impl Shard {
     /// result, and after any failure that has disabled writes.
     fn with_outcome(&self, ticket: &WriteTicket, error: Error) -> Error {
         let is_write = ticket.permit.is_some();
-        match is_write && (error.code() == Code::Timeout || self.env.check_healthy().is_err()) {
-            true => error.with_unknown_outcome(),
-            false => error,
+        if is_write && (error.code() == Code::Timeout || self.env.check_healthy().is_err()) {
+            error.with_unknown_outcome()
+        } else {
+            error
         }
     }
 
@@ -274,8 +274,7 @@ impl Shard {
             waiting
         };
         for ticket in group.iter().chain(&waiting) {
-            // `again` clones the error for another caller.
-            ticket.deliver(TicketMessage::Done(Err(error.again())));
+            ticket.deliver(TicketMessage::Done(Err(error.duplicate())));
         }
     }
 
@@ -332,7 +331,7 @@ impl Shard {
         });
         match results {
             Ok(results) => results,
-            Err(error) => (0..count).map(|_| Err(error.again())).collect(),
+            Err(error) => (0..count).map(|_| Err(error.duplicate())).collect(),
         }
     }
 
@@ -441,9 +440,10 @@ impl Shard {
 }
 
 pub(in crate::shard) fn not_writable_error(read_only: bool) -> Error {
-    match read_only {
-        true => Error::new(Code::ReadOnly, "the database was opened read-only"),
-        false => Error::new(Code::Closed, "the database was closed"),
+    if read_only {
+        Error::new(Code::ReadOnly, "the database was opened read-only")
+    } else {
+        Error::new(Code::Closed, "the database was closed")
     }
 }
 

@@ -119,7 +119,7 @@ pub fn postpone_erasure(
         return Ok(());
     }
     let record_count = positions.count();
-    // `keys` would count the keys whose newest revision is erased, which a request does not know yet.
+    // A request does not know yet how many keys lose their newest revision.
     let erasure = Erasure { positions, records: record_count, keys: 0, reason: reason.to_owned() };
     let mut body = Object::new();
     body.insert(REQUEST_FIELD, Value::Object(erasure.to_document()?.try_to_object()?));
@@ -167,14 +167,16 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
     }
     let Some(trusted_times) = admin_op.shard.clock_guard().trusted_times() else { return Ok(()) };
     let find_due_records = |view: &CollectionView| {
-        // `for_min_age_us` is the present without any clock jump that the database doubts.
         let retention =
             RetentionChecker::at_time(view, admin_op.shard, trusted_times.for_min_age_us)?;
         let protected_from_seq = first_protected_seq(view, trusted_times.for_min_age_us)?;
         let mut due_by_request = Vec::new();
         for request in unfinished_requests(view)? {
-            let due_records =
-                erasable_seqs(view, &request.positions.within(0, protected_from_seq), &retention)?;
+            let due_records = erasable_seqs(
+                view,
+                &request.positions.restricted_to(0, protected_from_seq),
+                &retention,
+            )?;
             let with_key = |seq| {
                 Ok((seq, view.collection.read_leaf_without_body(seq)?.key.unwrap_or_default()))
             };
@@ -199,9 +201,10 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
             newest_unfinished_seq = Some(request.seq);
         }
     }
-    match newest_unfinished_seq == view.descriptor.postponed_erasure_seq {
-        true => Ok(()),
-        false => set_postponed_seq(admin_op, view, newest_unfinished_seq),
+    if newest_unfinished_seq == view.descriptor.postponed_erasure_seq {
+        Ok(())
+    } else {
+        set_postponed_seq(admin_op, view, newest_unfinished_seq)
     }
 }
 
@@ -216,7 +219,7 @@ pub fn count_unprotected_postponed_records(
     if positions.is_empty() {
         return Ok(0);
     }
-    let positions = positions.within(0, first_protected_seq(view, now_us)?);
+    let positions = positions.restricted_to(0, first_protected_seq(view, now_us)?);
     let due_seqs =
         erasable_seqs(view, &positions, &RetentionChecker::at_time(view, shard, now_us)?)?;
     let first_unexpired_seq = match view.descriptor.settings.retain_max_days {

@@ -81,15 +81,14 @@ impl<'v> RetentionChecker<'v> {
     pub fn at_time(view: &'v CollectionView, shard: &Shard, now_us: i64) -> Result<Self> {
         let event_time_field = view.descriptor.settings.event_time()?;
         // `$words` matched differently in earlier versions. A record for which a filter is undecided stays held.
-        let make_compatible = |filter: Filter| match shard
-            .env
-            .feature_levels
-            .all_nodes_support(FeatureLevel::Queries)
-        {
-            true => filter
-                .including_legacy_word_matches()
-                .including_undecided(event_time_field.as_ref()),
-            false => filter.with_legacy_words(),
+        let make_compatible = |filter: Filter| {
+            if shard.env.feature_levels.all_nodes_support(FeatureLevel::Queries) {
+                filter
+                    .including_legacy_word_matches()
+                    .including_undecided(event_time_field.as_ref())
+            } else {
+                filter.with_legacy_words()
+            }
         };
         let to_active_hold = |hold: &'v LegalHold| {
             let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(make_compatible);
@@ -106,7 +105,6 @@ impl<'v> RetentionChecker<'v> {
     /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
     pub fn at_trusted_time(view: &'v CollectionView, shard: &Shard) -> Result<Self> {
         let now_us =
-            // `for_min_age_us` is the trusted time by which minimum ages are judged. It includes no doubted time.
             shard.clock_guard().trusted_times().map_or(i64::MIN, |times| times.for_min_age_us);
         let hint = if shard.env.trusted_clock.uses_cluster_time() {
             CLUSTER_CLOCK_HINT
@@ -119,9 +117,10 @@ impl<'v> RetentionChecker<'v> {
 
     /// Succeeds if the record at `seq` may be erased. Otherwise fails with `retained`, and names the rule.
     pub fn check_erasable(&self, seq: u64) -> Result<()> {
-        match self.min_age_us == 0 && self.holds.is_empty() {
-            true => Ok(()),
-            false => self.check_leaf(&self.view.collection.read(seq)?),
+        if self.min_age_us == 0 && self.holds.is_empty() {
+            Ok(())
+        } else {
+            self.check_leaf(&self.view.collection.read(seq)?)
         }
     }
 
@@ -265,8 +264,12 @@ impl<'v> RetentionChecker<'v> {
                 continue;
             }
             let leaf = match self.view.collection.read(seq) {
-                // The header of a block that is not written yet cannot be read. That error names no file (`place`).
-                Err(error) if error.code() == Code::Corrupt && error.place().is_none() => continue,
+                // The header of a block that is not written yet cannot be read. That error names no file.
+                Err(error)
+                    if error.code() == Code::Corrupt && error.file_and_offset().is_none() =>
+                {
+                    continue;
+                }
                 leaf => leaf?,
             };
             if leaf.kind != LeafKind::Record {
@@ -298,7 +301,7 @@ impl<'v> RetentionChecker<'v> {
         let newest = leaves.find(|leaf| match leaf {
             Ok(leaf) => leaf.kind == LeafKind::Record && !self.view.collection.is_erased(leaf.seq),
             // The header of a block that is not written yet cannot be read.
-            Err(error) => error.place().is_some(),
+            Err(error) => error.file_and_offset().is_some(),
         });
         newest.map_or(Ok(()), |leaf| self.check_age(&leaf?))
     }

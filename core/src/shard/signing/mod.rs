@@ -311,9 +311,8 @@ impl ShardSigner {
         let next_head = check()?;
         let damage_registry = shard.env.file_pool.damage_registry();
         damage_registry.report(&tile_error);
-        // `place` is the damaged path and the offset in it.
         damage_registry.mark_repaired(|file| {
-            tile_error.place().is_some_and(|(tiles_path, _)| file == tiles_path)
+            tile_error.file_and_offset().is_some_and(|(tiles_path, _)| file == tiles_path)
         });
         Ok(next_head)
     }
@@ -605,16 +604,17 @@ fn check_consistency(view: &CollectionView, next_head: &TreeHead) -> Result<()> 
         )
         .is_ok()
     };
-    match is_consistent {
-        true => Ok(()),
-        false => Err(Error::new(
+    if is_consistent {
+        Ok(())
+    } else {
+        Err(Error::new(
             Code::IntegrityViolation,
             format!(
                 "collection {}: the signed checkpoint of {} leaves does not match the log of {} \
                  leaves, so nothing is signed; run `blockdb verify`",
                 view.collection.id, last_signed.size, next_head.size
             ),
-        )),
+        ))
     }
 }
 

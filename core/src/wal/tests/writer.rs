@@ -39,7 +39,6 @@ fn acknowledged_frames_survive_the_loss_of_everything_unsynced() {
         log.write().unwrap();
         if index % 3 == 0 {
             log.sync().unwrap();
-            // `durable_image` has the content of the files that survives a power loss, and `image` their current content.
             let after_power_loss = MemoryVfs::from_image(&vfs.durable_image());
             assert_frames(&replay(&after_power_loss).unwrap().1, 0..index + 1);
         }
@@ -399,7 +398,7 @@ fn oversized_and_reserved_frames_are_refused_and_the_group_is_kept() {
 fn a_frame_is_laid_out_as_documented() {
     let (vfs, mut log) = new_log_with_segment_bytes(4096);
     let meta = FrameMeta {
-        shard: 0x0A0B0C0D,
+        shard_or_group: 0x0A0B0C0D,
         kind: WalFrameKind::Entry,
         term: 0x11,
         index: 0x22,

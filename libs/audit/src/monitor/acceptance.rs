@@ -1,6 +1,6 @@
 //! `auditor accept`: marks findings in the journal as accepted.
 
-use blockdb::hosting::system::Host;
+use blockdb::unstable::system::Host;
 use blockdb::{Code, Error, Result, Timestamp};
 
 use super::journal::{AuditCommand, Finding, FindingAcceptance, Journal, Severity};
@@ -82,7 +82,7 @@ impl AuditorFolder {
     fn require_later_log(&self, origin: &str) -> Result<()> {
         let mut keys = self.settings.trusted_keys()?;
         keys.add_rule(&format!("accept {origin}"))?;
-        match keys.logs(origin).is_empty() {
+        match keys.log_keys_for(origin).is_empty() {
             true => Err(Error::invalid(format!(
                 "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
             ))),

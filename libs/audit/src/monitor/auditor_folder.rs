@@ -6,9 +6,9 @@ use std::sync::atomic::AtomicBool;
 
 use blockdb::api::trust::notes_in_state_file;
 use blockdb::api::witnessed::ProofRecipient;
-use blockdb::hosting::system::{Host, read_if_exists};
 use blockdb::proof::assessment::{self, HistoryMatch, count_with_noun};
 use blockdb::proof::{Acceptance, Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
+use blockdb::unstable::system::{Host, read_if_exists};
 use blockdb::{Code, Error, Result, Timestamp};
 
 use super::auditor_settings::{AuditorSettings, DatabaseAddress};
@@ -75,7 +75,7 @@ impl AuditorFolder {
         }
         for checkpoint in checkpoints {
             if !trusted.checkpoints().contains(&checkpoint) {
-                trusted.keep(&checkpoint.note)?;
+                trusted.keep_checkpoint(&checkpoint.note)?;
             }
         }
         settings.keys = trusted.to_string();
@@ -113,7 +113,8 @@ impl AuditorFolder {
         if let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? {
             for note in notes_in_state_file(&bytes, &path)? {
                 if keys.checkpoints().iter().all(|it| it.note != note) {
-                    keys.keep(&note).map_err(|error| error.within(path.display().to_string()))?;
+                    keys.keep_checkpoint(&note)
+                        .map_err(|error| error.with_context(path.display().to_string()))?;
                 }
             }
         }
@@ -175,7 +176,7 @@ impl AuditorFolder {
         address: &DatabaseAddress,
     ) -> Result<bool> {
         let keys = self.trusted_keys()?;
-        let trusted = keys.checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
+        let trusted = keys.kept_checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
         if !trusted.is_some_and(|it| it.origin == checkpoint.origin && it.size <= checkpoint.size) {
             return Ok(false);
         }
@@ -209,7 +210,7 @@ impl assessment::VerifiedHistory for AuditorFolder {
     /// that newer leaves are verified first.
     fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<HistoryMatch> {
         let Some(address) = self.database_address() else {
-            return Ok(match self.trusted_keys()?.checkpoint_for(&checkpoint.origin) {
+            return Ok(match self.trusted_keys()?.kept_checkpoint_for(&checkpoint.origin) {
                 Some(_) => HistoryMatch::Unknown(EXPORT_ADVICE.to_owned()),
                 None => HistoryMatch::First,
             });

@@ -5,11 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, if_exists, replace_file};
-use blockdb::hosting::text::hex;
 use blockdb::proof::{
     Checkpoint, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
 };
+use blockdb::unstable::system::{Host, if_exists, replace_file};
+use blockdb::unstable::text::hex;
 use blockdb::{Error, Reason, Result};
 
 use super::AuditorFolder;
@@ -33,7 +33,7 @@ impl AuditorFolder {
             let is_known = self.database_address().is_none()
                 || self.history_contains(&checkpoint)? == Some(true);
             if is_new && is_known && VerifiedCheckpoint::verify(&note, keys).is_ok() {
-                keys.keep(&note)?;
+                keys.keep_checkpoint(&note)?;
             }
         }
         Ok(())
@@ -116,7 +116,7 @@ pub fn read_checkpoints(folder: &Path) -> Result<Vec<(PathBuf, KeptCheckpoint)>>
         if path.extension().is_some_and(|it| it == EXTENSION) {
             let parsed =
                 KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?)
-                    .map_err(|error| error.within(path.display().to_string()))?;
+                    .map_err(|error| error.with_context(path.display().to_string()))?;
             checkpoints.extend(parsed.into_iter().map(|it| (path.clone(), it)));
         }
     }

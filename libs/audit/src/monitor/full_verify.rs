@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::RetentionEventKind;
 use blockdb::proof::{Assessment, CheckStatus, LogName, Requirement};
+use blockdb::unstable::checker::RetentionEventKind;
 use blockdb::{Code, Db, Error, Fault, Reason, Result, Timestamp, VerifyOptions, VerifyReport};
 
 use super::journal::{AuditCommand, CheckRecord, Finding, FindingKind, Journal, Severity};
@@ -53,7 +53,7 @@ impl FullVerification<'_> {
         if is_usage_error(&error) {
             return Err(error);
         }
-        let error_copy = error.again();
+        let error_copy = error.duplicate();
         self.report = Err(error);
         Ok(error_copy)
     }
@@ -131,7 +131,7 @@ impl AuditorFolder {
                 FindingKind::Erasure | FindingKind::Unchecked => "erasures",
                 _ => "restores",
             };
-            notes.add_caveat(topic, CheckStatus::Proven, &*note.text);
+            notes.add_note(topic, CheckStatus::Proven, &*note.text);
         }
         let mut lines = notes.requirements;
         lines.extend(round_lines(&monitor));
@@ -139,11 +139,11 @@ impl AuditorFolder {
         lines.extend(report_lines(&report, is_history_described));
         let mut assessment = verdict::assess(&findings, &state, lines);
         if let Some(error) = error.filter(|_| !state.has_failures()) {
-            assessment.add_required("records", CheckStatus::Open, error.detail());
+            assessment.add_requirement("records", CheckStatus::Open, error.detail());
         }
         if !findings.is_empty() && !state.has_rollback() {
             let advice = "ask the operator, and if the explanation satisfies you, run `blockdb auditor accept`";
-            assessment.add_caveat("next step", CheckStatus::Open, advice);
+            assessment.add_note("next step", CheckStatus::Open, advice);
         }
         journal.mark_shown(AuditCommand::Verify)?;
 

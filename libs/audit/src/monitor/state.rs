@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::CollectionAuditStates;
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::{Assessment, CheckStatus, Checkpoint, LogName};
+use blockdb::unstable::checker::CollectionAuditStates;
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -271,7 +271,8 @@ impl MonitorState {
             matches!(it.kind, FindingKind::BrokenRule | FindingKind::SuspiciousRemoval)
         };
         if !journal.open().any(is_removal) {
-            let removals = self.collection_audits.values_mut().flat_map(|watch| &mut watch.waiting);
+            let removals =
+                self.collection_audits.values_mut().flat_map(|watch| &mut watch.deferred_removals);
             removals.for_each(|removal| removal.has_alarm = false);
         }
         new_alarms
@@ -412,10 +413,10 @@ impl MonitorState {
     pub fn assess(&self, assessment: &mut Assessment) {
         for (subject, OngoingFailure { why, .. }) in &self.failures {
             let text = format!("{}: {why}", LogName::of(subject).collection());
-            assessment.add_required("history", CheckStatus::Open, text);
+            assessment.add_requirement("history", CheckStatus::Open, text);
         }
         if self.alarms.iter().any(|alarm| alarm.is_webhook_pending) {
-            assessment.add_required(
+            assessment.add_requirement(
                 "alarms",
                 CheckStatus::Open,
                 "the webhook has not received all alarms",

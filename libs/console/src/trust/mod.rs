@@ -14,8 +14,8 @@
 mod verifications;
 mod wording;
 
-use blockdb::hosting::{CollectionSnapshot, Database};
 use blockdb::proof::{Assessment, CheckStatus, Note, NoteSignature, timestamp};
+use blockdb::unstable::{CollectionSnapshot, Database};
 use blockdb::{Error, Result, Timestamp};
 use serde::Serialize;
 
@@ -189,7 +189,7 @@ fn assess(protections: &[Protection; 5]) -> Assessment {
             Coverage::Failed if topic == "records" => CheckStatus::Failed,
             _ => CheckStatus::Open,
         };
-        assessment.add_required(topic, check_status, &protection.detail);
+        assessment.add_requirement(topic, check_status, &protection.detail);
     }
     assessment
 }

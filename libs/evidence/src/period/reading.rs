@@ -6,13 +6,13 @@ use std::io::{ErrorKind, Read};
 use std::ops::Range;
 use std::path::Path;
 
-use blockdb::hosting::system::{Host, Workers};
 use blockdb::proof::assessment::PresentedCheckpoint;
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::proof::period::stream::{
     FRAME_BYTES_MAX, PERIOD_FILE_MAGIC, StreamCheck, is_period_file,
 };
 use blockdb::proof::{Assessment, CheckStatus, LeafRef, LogName, Reader, VerifierKeys};
+use blockdb::unstable::system::{Host, Workers};
 use blockdb::{AnswerOptions, Code, Document, Error, Record, Result};
 
 use crate::reader::proofs::fingerprints_of_signers;
@@ -112,21 +112,23 @@ impl<R: Read> PeriodReader<R> {
         period.add_unmet_requirements(&mut assessment, required_query);
         match required_query.expect {
             None => {}
-            Some(_) if has_receipt_record => {
-                assessment.add_required("receipt", CheckStatus::Proven, "the file has its record")
-            }
+            Some(_) if has_receipt_record => assessment.add_requirement(
+                "receipt",
+                CheckStatus::Proven,
+                "the file has its record",
+            ),
             Some(_) if period.uses_source_times() => {
                 let text = "the period lacks the record of the receipt; see in its `_change.time` whether PostgreSQL committed it then";
-                assessment.add_required("receipt", CheckStatus::Open, text);
+                assessment.add_requirement("receipt", CheckStatus::Open, text);
             }
             Some(receipt) if period.times().contains(&receipt.leaf.time_us) => {
-                assessment.add_required(
+                assessment.add_requirement(
                     "receipt",
                     CheckStatus::Open,
                     "the period lacks the record of the receipt; keep both files",
                 );
             }
-            Some(_) => assessment.add_required(
+            Some(_) => assessment.add_requirement(
                 "receipt",
                 CheckStatus::Proven,
                 "its record is not of this period",
@@ -184,7 +186,7 @@ impl<R: Read> PeriodReader<R> {
             })
         });
         // Tampering is reported before a missing end, because tampering can make the end look missing.
-        result.map_err(|error| error.within(TAMPERED_MESSAGE)).and(has_more)
+        result.map_err(|error| error.with_context(TAMPERED_MESSAGE)).and(has_more)
     }
 
     /// Fills the buffer, and adds the byte range of each frame to `frames`. Returns false at the end of the file.

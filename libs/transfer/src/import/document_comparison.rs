@@ -3,7 +3,7 @@
 
 use std::cell::OnceCell;
 
-use blockdb::hosting::collections::Schema;
+use blockdb::unstable::collections::Schema;
 use blockdb::{Collection, CollectionInfo, Document, Object, Result, Timestamp, Value};
 
 use super::parse::ImportItem;
@@ -89,7 +89,7 @@ impl DocumentComparer {
                 row.apply_to_document(&Document::from_value(&Object::new())?, self.examples()?)
             }
             Some(row) => match &row.conversion_error {
-                Some(conversion_error) => Err(conversion_error.again()),
+                Some(conversion_error) => Err(conversion_error.duplicate()),
                 None => Ok(item.document.clone()),
             },
             None => Ok(item.document.clone()),

@@ -2,8 +2,8 @@
 //! their line number; any other error ends the import.
 
 use blockdb::{
-    BulkResult, BulkStop, Code, Collection, Db, Error, InsertMany, Keyed, OnError, OperationList,
-    Result, TransactionOptions, Value,
+    BulkResult, BulkStop, Code, Collection, Db, Error, InsertMany, KeyedDocument, OnError,
+    OperationList, Result, TransactionOptions, Value,
 };
 
 use super::existing_keys::{ExistingKeyMerger, OnExisting};
@@ -27,9 +27,9 @@ struct BatchSeries<'a> {
 }
 
 impl Iterator for BatchSeries<'_> {
-    type Item = Keyed;
+    type Item = KeyedDocument;
 
-    fn next(&mut self) -> Option<Keyed> {
+    fn next(&mut self) -> Option<KeyedDocument> {
         let item = self.items.next()?;
         // The engine only works ahead if it knows that a whole batch follows. A small batch size was chosen by the user.
         if self.items.as_slice().is_empty()
@@ -39,7 +39,7 @@ impl Iterator for BatchSeries<'_> {
             self.lines.extend(batch.items.iter().map(|item| item.line.clone()));
             self.items = batch.items.into_iter();
         }
-        Some(Keyed { key: item.key, document: item.document })
+        Some(KeyedDocument { key: item.key, document: item.document })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -257,7 +257,8 @@ impl BatchWriter {
         // The message must count from the beginning of the batch that has failed.
         if let Some(stop) = error.bulk_stop().filter(|_| processed_count > 0) {
             let item = stop.item.map(|item| item % batch_size as u64);
-            error = error.without_bulk_stop().ending_bulk(BulkStop { item, inserted: 0 });
+            error =
+                error.without_bulk_stop().with_bulk_stop_and_remark(BulkStop { item, inserted: 0 });
         }
         let failed_batch_start = processed_count.min(lines.len() - batch_size);
         Err(add_line_range(
@@ -296,7 +297,7 @@ impl BatchWriter {
                     error
                 };
                 if self.on_error == OnError::Stop {
-                    return Err(error.within(item.line));
+                    return Err(error.with_context(item.line));
                 }
                 skipped.add(Rejection::new(item.line, &error));
                 Ok(false)
@@ -348,7 +349,7 @@ pub(super) fn add_line_range(error: Error, first: &InputLine, last: &InputLine) 
         None => error.without_bulk_stop(),
     };
     if is_item_error(error.code()) {
-        error.within(format!("in {}", first.describe_range_to(last)))
+        error.with_context(format!("in {}", first.describe_range_to(last)))
     } else {
         error
     }
@@ -388,7 +389,7 @@ mod tests {
     fn a_full_disk_is_reported_with_its_file_and_without_the_count_of_one_call() {
         let line = |number| InputLine { number, ..InputLine::default() };
         let full = Error::storage("write", Path::new("log/wal_1"), ErrorKind::StorageFull.into());
-        let full = full.ending_bulk(blockdb::BulkStop { item: None, inserted: 0 });
+        let full = full.with_bulk_stop_and_remark(blockdb::BulkStop { item: None, inserted: 0 });
         let error = add_line_range(full, &line(1), &line(1000));
         assert_eq!(error.code(), Code::StorageFull);
         assert_eq!(error.detail_with_place(), "write failed: no storage space (log/wal_1)");

@@ -16,7 +16,7 @@
 use super::checkpoint::{Checkpoint, CheckpointRelation, ConsistencyProof, VerifiedCheckpoint};
 use super::cose::CoseReceipt;
 use super::header::{BlockHeader, HEADER_SALT};
-use super::history::{LogName, compare_in_history, second_history, succession};
+use super::history::{LogName, compare_in_history, forked_history_error, order_by_log_generation};
 use super::keys::VerifierKeys;
 use super::leaf::keyed_body::strip_key_from_body;
 use super::leaf::{Leaf, LeafKind, LeafRef, decode_leaf};
@@ -122,7 +122,6 @@ pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> 
     check_not_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
     let receipt = Receipt::read(receipt).map_err(|error| part_error("receipt", error))?;
     let verdict = verify_parts(&receipt, keys, options)?;
-    // The opening is the salt and the body, which match the commitment in the leaf.
     let body = receipt.opening.map(|opening| strip_key_from_body(&verdict.leaf, opening.body));
     Ok(Verdict { body, ..verdict })
 }
@@ -299,7 +298,7 @@ fn check_cose(
         return Err(integrity_error(detail));
     }
     // These are the keys that may sign COSE receipts of this origin.
-    let keys = keys.cose(&checkpoint.origin);
+    let keys = keys.cose_keys_for(&checkpoint.origin);
     if keys.is_empty() {
         return Ok(CoseStatus::PathHolds);
     }
@@ -357,9 +356,10 @@ pub(super) fn check_since(
     let trusted_checkpoint = VerifiedCheckpoint::verify(trusted_checkpoint, keys)
         .map_err(|error| part_error("the checkpoint you hold", error))?;
     let trusted_checkpoint = trusted_checkpoint.checkpoint();
-    if let Some((earlier, later)) = succession(trusted_checkpoint, checkpoint) {
-        // `separates` is true if a line `accept` in the key file declares the two logs different histories.
-        if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
+    if let Some((earlier, later)) = order_by_log_generation(trusted_checkpoint, checkpoint) {
+        if keys
+            .accepts_as_separate_histories(LogName::of(&earlier.origin), LogName::of(&later.origin))
+        {
             let origin = &checkpoint.origin;
             let trusted_origin = &trusted_checkpoint.origin;
             let detail = format!(
@@ -371,13 +371,12 @@ pub(super) fn check_since(
         if earlier == trusted_checkpoint
             && replaces.is_some_and(|replacement| !replacement.may_contain(trusted_checkpoint.size))
         {
-            return Err(second_history(trusted_checkpoint, &checkpoint.origin));
+            return Err(forked_history_error(trusted_checkpoint, &checkpoint.origin));
         }
     }
     // Two checkpoints of one size are compared by their roots. The receipt may contain a proof for
     // an earlier checkpoint, which is not needed then.
     let is_needed = |consistency_proof: &&ConsistencyProof| {
-        // `held_size` is the size of the checkpoint that the caller holds.
         trusted_checkpoint.size != checkpoint.size || consistency_proof.held_size == checkpoint.size
     };
     compare_in_history(trusted_checkpoint, checkpoint, proof.filter(is_needed)).map(Some)
@@ -405,7 +404,7 @@ pub(super) fn part_error(part: &str, error: Error) -> Error {
         Code::Unverified => Code::Unverified,
         _ => Code::IntegrityViolation,
     };
-    error.within(part).with_code(code)
+    error.with_context(part).with_code(code)
 }
 
 // Programs for version 0.1 use this name.

@@ -238,8 +238,7 @@ impl CoseReceipt {
     /// if they are still valid up to a size.
     pub fn verify_leaf(&self, leaf: &[u8], origin: &str, keys: &VerifierKeys) -> Result<Hash> {
         let root = self.compute_root_from_leaf(leaf, origin)?;
-        // `keys.cose` returns the keys that may sign COSE receipts of this log.
-        self.verify_root(&root, None, &keys.cose(origin), &[EDDSA, ED25519])?;
+        self.verify_root(&root, None, &keys.cose_keys_for(origin), &[EDDSA, ED25519])?;
         Ok(root)
     }
 
@@ -297,7 +296,7 @@ impl CoseReceipt {
             return Err(integrity_error("the COSE receipt is of another log"));
         }
         verify_consistency(old.0, old.1, new.0, new.1, path)?;
-        self.verify_root(new.1, Some(new.0), &keys.cose(origin), &[EDDSA, ED25519])
+        self.verify_root(new.1, Some(new.0), &keys.cose_keys_for(origin), &[EDDSA, ED25519])
     }
 
     /// Verifies that one of `keys` signed the root with one of `algorithms`. `size` is the size of
@@ -317,18 +316,18 @@ impl CoseReceipt {
             |algorithm: &i64| sig_structure(&protected_header(&self.headers, *algorithm), root);
         let messages: Vec<Vec<u8>> = algorithms.iter().map(message).collect();
         let kid = self.headers.kid.as_deref();
-        // `until` is the largest log size for which a revoked key is still trusted.
         let is_signed = keys.iter().any(|key| {
             key.kind() == KeyKind::Cose
                 && kid.is_none_or(|kid| kid == key.id().to_be_bytes())
-                && key.until().is_none_or(|until| size.is_some_and(|size| size <= until))
+                && key
+                    .trusted_until_size()
+                    .is_none_or(|until| size.is_some_and(|size| size <= until))
                 && messages.iter().any(|message| key.verify(message, &self.signature).is_ok())
         });
-        match is_signed {
-            true => Ok(()),
-            false => {
-                Err(integrity_error("no configured key for COSE receipts has signed this root"))
-            }
+        if is_signed {
+            Ok(())
+        } else {
+            Err(integrity_error("no configured key for COSE receipts has signed this root"))
         }
     }
 }

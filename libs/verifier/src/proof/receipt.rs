@@ -157,12 +157,13 @@ impl Receipt {
     /// files about a log.
     pub(super) fn check_is_not_checkpoint(bytes: &[u8]) -> Result<()> {
         let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
-        match is_checkpoint {
-            true => Err(Error::invalid(
+        if is_checkpoint {
+            Err(Error::invalid(
                 "this is a checkpoint of a log, and not a receipt of a record: `prove` makes receipts, and `check --since` \
                  compares one with this checkpoint",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -354,21 +355,40 @@ struct JsonReceipt {
     v: u64,
     leaf: String,
     proof: String,
-    // `given` accepts a missing field, but not `null`.
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     body: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     salt: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     cose: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     block: Option<(String, String, String)>,
-    #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "given")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        default,
+        deserialize_with = "deserialize_non_null"
+    )]
     since: Option<(u64, Vec<String>)>,
 }
 
 /// Refuses `null`, which would be a second way to omit a part.
-fn given<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
+fn deserialize_non_null<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,

@@ -83,8 +83,9 @@ async fn get_verifier_key(call: HttpCall) -> HttpResult {
     let lines = call.run(move |app| {
         let all_keys = app.db.verifier_key()?;
         let Some(name) = collection else { return Ok(all_keys) };
-        let keys = VerifierKeys::parse(&all_keys)?.logs(&app.db.collection(&name).origin()?);
-        let lines = keys.iter().map(|key| match key.until() {
+        let keys =
+            VerifierKeys::parse(&all_keys)?.log_keys_for(&app.db.collection(&name).origin()?);
+        let lines = keys.iter().map(|key| match key.trusted_until_size() {
             Some(size) => format!("{key} until {size}\n"),
             None => format!("{key}\n"),
         });

@@ -5,9 +5,11 @@ use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::response::Response;
 use blockdb::api::group_insert::InsertWithRequestId;
 use blockdb::api::version::{self, Version};
-use blockdb::hosting::access::{AccessRequirement, Permission};
-use blockdb::hosting::supervision;
-use blockdb::{Code, Document, Error, KeyRange, Keyed, LogBound, Object, Record, Result, Value};
+use blockdb::unstable::access::{AccessRequirement, Permission};
+use blockdb::unstable::supervision;
+use blockdb::{
+    Code, Document, Error, KeyRange, KeyedDocument, LogBound, Object, Record, Result, Value,
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -152,12 +154,15 @@ struct NewRecord<'a> {
 
 /// Parses `{"key"?, "document"}`. The engine parses the document from its original text, so that it sees numbers and
 /// repeated fields as the client wrote them.
-pub fn parse_new_record(text: &str) -> Result<Keyed> {
+pub fn parse_new_record(text: &str) -> Result<KeyedDocument> {
     let new_record: NewRecord<'_> = parse_json_body(text).map_err(|error| match text.trim_start().starts_with('[') {
         true => Error::invalid(format!("found an array instead of a record; send many records to POST …/import as {NDJSON}, each line as {RECORD_SYNTAX}")),
         false => error.note(format!("send a record as {RECORD_SYNTAX}, without other fields")),
     })?;
-    Ok(Keyed { key: new_record.key, document: Document::from_json(new_record.document.get())? })
+    Ok(KeyedDocument {
+        key: new_record.key,
+        document: Document::from_json(new_record.document.get())?,
+    })
 }
 
 async fn insert_record(mut call: HttpCall) -> HttpResult {
@@ -331,7 +336,9 @@ async fn scan_records(call: HttpCall) -> HttpResult {
             let find = app.db.collection(&name).find(filter)?.sort(order)?.as_of(as_of);
             let query_warnings = blockdb::QueryWarnings::default();
             Ok(add_skipped_field(
-                records_page_json(&find.tallying(&query_warnings).page(limit, cursor.as_deref())?),
+                records_page_json(
+                    &find.with_warnings(&query_warnings).page(limit, cursor.as_deref())?,
+                ),
                 &query_warnings,
             ))
         })

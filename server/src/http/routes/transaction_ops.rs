@@ -1,9 +1,10 @@
 //! Operations in an open transaction. Each is read from a JSON object without unknown fields, and returns its result
 //! as JSON.
 
-use blockdb::hosting::limits::PAGE_BYTES_MAX;
+use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{
-    Aggregate, Document, Error, KeyRange, Keyed, Object, Records, Result, Transaction, Value,
+    Aggregate, Document, Error, KeyRange, KeyedDocument, Object, Records, Result, Transaction,
+    Value,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -191,7 +192,7 @@ impl TransactionOp {
         };
         match self {
             TransactionOp::Insert { collection: name, key, document } => {
-                let item = Keyed { key, document };
+                let item = KeyedDocument { key, document };
                 let key = transaction.collection(&name).insert(item)?;
                 Ok(write_result(name, key))
             }

@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use blockdb::api::witness::{CosignExchange, store_cosignatures};
-use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Note, VerifierKey};
+use blockdb::unstable::system::Mutex;
+use blockdb::unstable::{CollectionId, TreeHead};
 use blockdb::{Code, Collection, Db, Error, Result};
 use blockdb_audit::cosigning::request_cosignature;
 use blockdb_storage::https::PostClient;
@@ -215,7 +215,7 @@ async fn cosign_with_witness(witnesses: Arc<WitnessSet>, cosign_request: CosignR
     };
     let cosigned = response.and_then(|line| {
         let mut note = note.lock();
-        note.put(line)?;
+        note.add_or_replace_signature(line)?;
         Ok(note.to_string())
     });
     let name = witness.name();

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use blockdb::hosting::access::{AccessRequirement, AuditEvent, AuditOutcome, Permission};
+use blockdb::unstable::access::{AccessRequirement, AuditEvent, AuditOutcome, Permission};
 use blockdb::{Error, Result};
 
 use super::{Authenticator, audit_panic_error, bearer_token, unauthenticated_error};
@@ -41,7 +41,7 @@ impl Authenticator {
         let is_leader = self.db.database().is_leader();
         if has_certificate {
             let event = AuditEvent::new(None, JOIN_OPERATION, AuditOutcome::Begun);
-            let event = AuditEvent { from: Some(&address), ..event };
+            let event = AuditEvent { client_address: Some(&address), ..event };
             return if is_leader { self.audit.record(&event) } else { Ok(()) };
         }
         let missing_token_error = || {

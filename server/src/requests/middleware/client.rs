@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::access::AccessGuard;
+use blockdb::unstable::access::AccessGuard;
 use blockdb::{Code, Error, Result};
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -74,7 +74,7 @@ impl RequestClient {
     /// Fails if an operation has to end. Some operations only end if the caller has lost its rights.
     pub fn check_may_continue(&self, cancel_on_disconnect: bool) -> Result<()> {
         if let Some(refusal) = self.revocation.get() {
-            return Err(refusal.again());
+            return Err(refusal.duplicate());
         }
         let is_gone = cancel_on_disconnect && self.is_gone.load(Ordering::Acquire);
         if is_gone { Err(client_gone_error()) } else { self.check_writes_not_cancelled() }
@@ -117,7 +117,7 @@ impl RequestClient {
             let refusal = self.check_token_valid().err();
             if let Some(error) = refusal.filter(|error| error.code() == Code::Unauthenticated) {
                 // Only one task checks the token at a time, so this is the first reason.
-                let _ = self.revocation.set(error.again());
+                let _ = self.revocation.set(error.duplicate());
                 self.changed.notify_waiters();
                 return error;
             }

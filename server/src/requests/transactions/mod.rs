@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::api::transaction::already_committed_error;
-use blockdb::hosting::access::AccessGuard;
-use blockdb::hosting::node::raft::EpochWritePermit;
-use blockdb::hosting::system::Mutex;
+use blockdb::unstable::access::AccessGuard;
+use blockdb::unstable::node::raft::EpochWritePermit;
+use blockdb::unstable::system::Mutex;
 use blockdb::{
     Code, CommitInfo, Db, Error, Reason, RequestId, Result, Transaction, TransactionState,
 };
@@ -305,7 +305,7 @@ impl OpenTransactions {
     /// Restarts a transaction that ended with `conflict` or `deadlock`. The new one is as old as the first, so that it
     /// has priority now.
     pub fn restart(&self, id: &str) -> Result<Transaction> {
-        let next = self.acquire(id)?.again()?;
+        let next = self.acquire(id)?.begin_next_attempt()?;
         self.registry.open.lock().remove(id);
         Ok(next)
     }

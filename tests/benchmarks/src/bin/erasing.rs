@@ -47,7 +47,7 @@ fn main() -> Result<()> {
     let events = db.create_collection("events", Default::default())?;
     events.create_index("by_n", &["n"], IndexOptions::default())?;
     events.insert_many((0..records).map(record))?;
-    db.settle()?;
+    db.wait_until_idle()?;
     let singly_erased_count = erase_single_records(&events, records, erase_count)?;
 
     let (phase, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));

@@ -47,7 +47,7 @@ fn populate_database(
     let started = Instant::now();
     let items = (0..record_count).map(|number| (format!("{number:016x}"), document(number)));
     collection.insert_many(items)?;
-    db.settle()?;
+    db.wait_until_idle()?;
     Ok((collection, started.elapsed().as_secs_f64()))
 }
 

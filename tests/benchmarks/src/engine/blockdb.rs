@@ -98,7 +98,7 @@ impl Engine for Blockdb {
     }
 
     fn wait_for_background_work(&self) -> Result<()> {
-        Ok(self.db.settle()?)
+        Ok(self.db.wait_until_idle()?)
     }
 
     fn close(self: Box<Self>) -> Result<()> {

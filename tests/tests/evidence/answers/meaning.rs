@@ -6,7 +6,7 @@
 
 use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
 use blockdb::proof::answer::{
-    Answer, AnswerHeader, AnswerVerdict, Form, LogFacts, ProvenQuery, check_answer,
+    Answer, AnswerHeader, AnswerVerdict, LogFacts, ProvenQuery, ResultForm, check_answer,
 };
 use blockdb::proof::period::{self, Period};
 use blockdb::proof::{Assessment, LeafKind, Note, Signer, VerifierKeys};
@@ -49,7 +49,7 @@ fn an_idle_collection_answers_up_to_the_present_and_grows_only_when_it_is_asked(
     assert_eq!(prove_and_check(&db).claim, first);
     machine.clock.advance_us(90 * DAY_US);
     // Waits until all writes are sealed and no background work is left.
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     assert_eq!(log_size(&db), size_before);
 
     let fresh = prove_and_check(&db).claim;
@@ -120,14 +120,14 @@ fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_change
     let committed = log.commit_maps(&map_definitions(), &[]);
     let keys = VerifierKeys::parse(&log.signers.verifier_key_file()).unwrap();
     let error_code = |filter, edit: fn(&mut Vec<u8>)| {
-        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        let query = ProvenQuery { filter, form: ResultForm::Records, as_of_seq: None };
         let Answer { head, pages } = log.honest_proof(&committed, 0, &query, 9);
         let (leaves, path) = log.leaves_with_proof(&[seq]);
         let mut note = Note::parse(&head.checkpoint).unwrap();
         // The leaf with the facts and its proof travel as a signature line of the checkpoint's note.
         let mut signature_line = LogFacts::line(&leaves, &path);
         edit(&mut signature_line.signature);
-        note.put(signature_line).unwrap();
+        note.add_or_replace_signature(signature_line).unwrap();
         let proof = Answer { head: AnswerHeader { checkpoint: note.to_string(), ..head }, pages };
         check_answer(&proof.encode(), &keys, Default::default()).err().map(|it| it.code())
     };
@@ -147,7 +147,7 @@ fn after_an_erasure_an_auditor_signs_each_map_that_it_can_still_build() {
     log.put("k2", doc! { "customer": 2 });
     let committed = log.commit_maps(&map_definitions(), &[]);
     let proofs = [(0, doc! { "$key": "k9" }), (1, doc! { "customer": 9 })].map(|(map, filter)| {
-        let query = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
+        let query = ProvenQuery { filter, form: ResultForm::Records, as_of_seq: None };
         log.honest_proof(&committed, map, &query, 9).encode()
     });
     log.erase(&[erased_seq]);
@@ -195,7 +195,7 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
             since: None,
         };
         let period =
-            Period::of(&period::decode(&period::encode(&head))?, &log.checkpoint(log.size()))?;
+            Period::verify(&period::decode(&period::encode(&head))?, &log.checkpoint(log.size()))?;
         Ok::<_, blockdb::Error>((
             Vec::from_iter(period.records),
             period.is_closed,
@@ -203,10 +203,13 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
         ))
     };
     let all_seqs = [2, 3, 4, 5, 6, 7, replacing_seq, erasure_seq];
-    assert_eq!(check(&all_seqs, Form::Records).unwrap(), (vec![3], true, true));
-    assert_eq!(check(&all_seqs, Form::History).unwrap(), (vec![3, 5], true, true));
-    assert_eq!(check(&all_seqs[..6], Form::Records).unwrap(), (vec![3, 4, 5], true, true));
+    assert_eq!(check(&all_seqs, ResultForm::Records).unwrap(), (vec![3], true, true));
+    assert_eq!(check(&all_seqs, ResultForm::History).unwrap(), (vec![3, 5], true, true));
+    assert_eq!(check(&all_seqs[..6], ResultForm::Records).unwrap(), (vec![3, 4, 5], true, true));
     // After a gap, the proof is complete only up to an earlier time.
-    assert_eq!(check(&[2, 3, 5, 6, 7], Form::Records).unwrap(), (vec![3], false, false));
-    assert_eq!(check(&all_seqs[1..], Form::Records).unwrap_err().code(), Code::IntegrityViolation);
+    assert_eq!(check(&[2, 3, 5, 6, 7], ResultForm::Records).unwrap(), (vec![3], false, false));
+    assert_eq!(
+        check(&all_seqs[1..], ResultForm::Records).unwrap_err().code(),
+        Code::IntegrityViolation
+    );
 }

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::checkpoint_relation_name;
-use blockdb::hosting::collections::EventTime;
-use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, Form};
+use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, ResultForm};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
+use blockdb::unstable::collections::EventTime;
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object, Reason};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
@@ -166,7 +166,7 @@ impl AnswerRequirements {
         // A monitor that has not met a statement yet has an empty file.
         Ok(Some((
             key,
-            blockdb::hosting::text::decode_text(&input::read_bytes(audits)?)?.into_owned(),
+            blockdb::unstable::text::decode_text(&input::read_bytes(audits)?)?.into_owned(),
         )))
     }
 
@@ -210,13 +210,13 @@ impl CheckCommand {
             options,
             |options| {
                 Reader { has_state, ..verifier_trust }
-                    .answer(bytes, options)
+                    .check_answer(bytes, options)
                     .map_err(to_command_failure)
             },
         )?;
         let mut checkpoint_relation = None;
         if let Some(state) = state.filter(|_| assessment.is_proven()) {
-            let stored_checkpoint = state.trust.held(&verdict.checkpoint.origin);
+            let stored_checkpoint = state.trust.remembered_checkpoint(&verdict.checkpoint.origin);
             let consistency_proof = head.since.as_ref();
             let replaced_log = verdict.replaces.as_ref();
             checkpoint_relation = state.compare_and_store(
@@ -230,7 +230,7 @@ impl CheckCommand {
             if let Err(stale_error) =
                 verdict.claim.require_for(stored_size, self.answer_requirements.as_of_seq)
             {
-                assessment.add_required("time", CheckStatus::Open, stale_error.detail());
+                assessment.add_requirement("time", CheckStatus::Open, stale_error.detail());
             }
         }
         request.remember_checkpoint(&head.checkpoint, &assessment, output);
@@ -269,9 +269,9 @@ pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)
     let filter = &claim.question.filter;
     let as_of = as_of.unwrap_or_default();
     let form_text = match claim.question.form {
-        Form::History => "all revisions",
-        Form::Totals => "totals of the newest revisions",
-        Form::Records => "the newest revisions",
+        ResultForm::History => "all revisions",
+        ResultForm::Totals => "totals of the newest revisions",
+        ResultForm::Records => "the newest revisions",
     };
     let record_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;
     let result =

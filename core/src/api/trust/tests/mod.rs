@@ -106,15 +106,19 @@ impl FakeLog {
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has no more leaves.
-    pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+    pub fn present_checkpoint(&self, trust: &Trust, size: u64) -> Result<ObservedCheckpoint> {
+        trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(size, from, to)
         })
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has many more leaves.
-    pub fn present_checkpoint_of_longer_log(&self, trust: &Trust, size: u64) -> Result<Observed> {
-        trust.observe(self.origin, &self.signed_checkpoint_note(size), |from, to| {
+    pub fn present_checkpoint_of_longer_log(
+        &self,
+        trust: &Trust,
+        size: u64,
+    ) -> Result<ObservedCheckpoint> {
+        trust.verify_and_remember(self.origin, &self.signed_checkpoint_note(size), |from, to| {
             self.consistency_proof(1 << 40, from, to)
         })
     }
@@ -141,8 +145,7 @@ pub fn new_disk() -> SimDisk {
 }
 
 pub fn trusted_tree_size(trust: &Trust, origin: &str) -> Option<u64> {
-    // `held` is the largest verified checkpoint that the trust remembers for this log.
-    trust.held(origin).map(|held| held.checkpoint().size)
+    trust.remembered_checkpoint(origin).map(|held| held.checkpoint().size)
 }
 
 pub fn state_text(disk: &SimDisk) -> String {

@@ -27,7 +27,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
         let other = create("other");
         dropped.insert(("a", doc! { "n": 1 })).unwrap();
         // Waits until all records are in blocks and no background work is left.
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         let shard = &db.database().shard;
         let dir = shard.snapshot().by_name("dropped").unwrap().collection.dir.clone();
         // A purge cannot pass over a damaged file header.
@@ -45,7 +45,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
             (_, result) => panic!("{result:?}"),
         }
         other.insert(("b", doc! {})).unwrap();
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
 
         let reopened = open(disk.process_crash_image(), 2);
         assert!(reopened.collection("other").get("b").unwrap().is_some());
@@ -137,7 +137,7 @@ fn populate_collections(db: &Db) {
             kept.insert((format!("k-{round}-{number}"), doc! { "n": number as i64 })).unwrap();
         }
         // Freezes the memtables, so that background work flushes them to tables.
-        db.rotate("erased").unwrap();
+        db.rotate_memtable("erased").unwrap();
         db.run_background().unwrap();
     }
     erased.insert(("newest", sentinel_document(0))).unwrap();
@@ -157,7 +157,6 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
     let dir = db.database().shard.snapshot().by_name("erased").unwrap().collection.dir.clone();
 
     let dropped = db.drop_collection("erased", true).unwrap();
-    // `erased` says that no file of the database contains the documents any more.
     assert!(dropped.erased);
     assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
     let is_table = |path: &PathBuf| {
@@ -217,9 +216,10 @@ fn after_a_crash_at_any_step_the_collection_exists_or_no_file_has_its_documents(
         let reopened = open_small(image, 2 + step as u64);
         let is_live = reopened.collections("").unwrap().iter().any(|info| info.name == "erased");
         is_live_by_step.push(is_live);
-        match is_live {
-            true => assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1),
-            false => assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}"),
+        if is_live {
+            assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1)
+        } else {
+            assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}")
         }
         assert_eq!(reopened.collection("kept").count().unwrap(), 8 * 40, "step {step}");
     }

@@ -19,8 +19,8 @@ use std::fs::OpenOptions;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, if_exists, replace_file};
 use blockdb::proof::{Acceptance, LogName, VerifierKeys};
+use blockdb::unstable::system::{Host, if_exists, replace_file};
 use blockdb::{Code, Error, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -270,7 +270,10 @@ impl Journal {
     pub fn add_followed_logs(&self, keys: &mut VerifierKeys) -> Result<()> {
         for origin in self.followed_logs() {
             let log = LogName::of(origin);
-            if !keys.separates(LogName { number: log.number.saturating_sub(1), ..log }, log) {
+            if !keys.accepts_as_separate_histories(
+                LogName { number: log.number.saturating_sub(1), ..log },
+                log,
+            ) {
                 keys.accept(Acceptance::of(origin))?;
             }
         }

@@ -1,8 +1,8 @@
 //! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
 
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::proof::merkle::verify_consistency;
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
 use blockdb::{Code, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker};
@@ -101,7 +101,8 @@ impl RoundWorker<'_> {
             return Ok(error);
         }
         // The next round tries again if the new log cannot be read.
-        self.report_replacement(&server_checkpoint).or_else(|cause| Ok(cause.within("its new log")))
+        self.report_replacement(&server_checkpoint)
+            .or_else(|cause| Ok(cause.with_context("its new log")))
     }
 
     /// Whether `server_checkpoint` does not continue the checkpoint of the same log in the auditor's folder, although it is not
@@ -112,7 +113,7 @@ impl RoundWorker<'_> {
         };
         let keys = folder.trusted_keys()?;
         let trusted_checkpoint =
-            keys.checkpoint_for(&server_checkpoint.origin).map(|it| &it.checkpoint);
+            keys.kept_checkpoint_for(&server_checkpoint.origin).map(|it| &it.checkpoint);
         let Some(trusted_checkpoint) =
             trusted_checkpoint.filter(|it| it.origin == server_checkpoint.origin && it.size > 0)
         else {

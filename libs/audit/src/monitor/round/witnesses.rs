@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use blockdb::api::trust::notes_in_state_file;
 use blockdb::api::witnessed::WitnessWait;
-use blockdb::hosting::checker::SignedLog;
-use blockdb::hosting::collections::SYSTEM_COLLECTION_NAME;
-use blockdb::hosting::system::{Host, read_if_exists};
-use blockdb::hosting::text::hex;
 use blockdb::proof::{
     Checkpoint, CheckpointRelation, KeyKind, LogName, VerifiedCheckpoint, hash_leaf,
 };
+use blockdb::unstable::checker::SignedLog;
+use blockdb::unstable::collections::SYSTEM_COLLECTION_NAME;
+use blockdb::unstable::system::{Host, read_if_exists};
+use blockdb::unstable::text::hex;
 use blockdb::{Code, Db, Error, Result, Trust, doc};
 use serde::Deserialize;
 
@@ -170,7 +170,7 @@ impl RoundWorker<'_> {
         earlier_notes: &[String],
     ) -> Result<Option<CheckpointRelation>> {
         let mut keys = self.task.options.keys.without_requirements().into_owned();
-        earlier_notes.iter().try_for_each(|it| keys.keep(it))?;
+        earlier_notes.iter().try_for_each(|it| keys.keep_checkpoint(it))?;
         let db = self.db.trusting(Arc::new(Trust::new(keys, None)?));
         Ok(SignedLog::from_note(&db, name, note)?.observed.progress)
     }

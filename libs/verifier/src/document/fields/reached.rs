@@ -28,7 +28,6 @@ impl<'a> PathValues<'a> {
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {
-        // The routes are the interpretations of the path: as written, and without its backslash escapes.
         let found = path.routes().find_map(|route| PathValues::follow_route(object, route));
         found.map_or(PathValues::MISSING, |found| found.apply_conversion(path))
     }
@@ -51,9 +50,10 @@ impl<'a> PathValues<'a> {
         document: DocumentRef<'_>,
         path: &FieldPath,
     ) -> Result<Option<(usize, Self)>> {
-        match path.is_plain_dotted_path() {
-            true => decode::values_in_one_array(document.as_bytes(), path.as_str()),
-            false => Ok(None),
+        if path.is_plain_dotted_path() {
+            decode::values_in_one_array(document.as_bytes(), path.as_str())
+        } else {
+            Ok(None)
         }
     }
 

@@ -1,10 +1,10 @@
-//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It
-//! names the statement's leaf and the root of the leaves that it covers. So it holds in each log that has
-//! both, and in no other one. An *answer* is a completeness proof, and a `Claim` is what its head proves.
+//! An auditor's signed attestation that a statement, the commitment to a collection's maps, is correct. It names the
+//! statement's leaf and the root of the leaves that it covers. So it holds in each log that has both, and in no other
+//! one.
 
 use std::fmt;
 
-use super::Claim;
+use super::CompletenessClaim;
 use crate::error::{Code, Error, Result};
 use crate::proof::keys::{check_key_kind, sign_statement};
 use crate::proof::text_encoding::to_base64;
@@ -27,10 +27,10 @@ pub struct AuditedCommitment {
 
 impl AuditedCommitment {
     /// Whether this covers the map of an answer.
-    pub fn vouches_for(&self, claim: &Claim) -> bool {
-        // `claim.statement` is the map commitment that the proof uses, and `claim.map` the position of its map.
-        AuditedCommitment { map: None, ..*self } == claim.statement
-            && self.map.is_none_or(|it| it == claim.map)
+    pub fn covers_map_of(&self, claim: &CompletenessClaim) -> bool {
+        let CompletenessClaim { statement: commitment, map: map_index, .. } = *claim;
+        AuditedCommitment { map: None, ..*self } == commitment
+            && self.map.is_none_or(|it| it == map_index)
     }
 
     /// The signed note.
@@ -67,7 +67,7 @@ impl<'a> Auditor<'a> {
     }
 
     /// Returns the name of the auditor. Fails with `unverified` if no note about the map of `claim` has the signature.
-    pub(super) fn require_signature(&self, claim: &Claim) -> Result<String> {
+    pub(super) fn require_signature(&self, claim: &CompletenessClaim) -> Result<String> {
         let key_line = self.key.trim_start_matches('\u{FEFF}').trim();
         if key_line.contains('\n') {
             return Err(Error::invalid(

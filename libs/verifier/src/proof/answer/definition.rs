@@ -5,7 +5,7 @@ use minicbor::Encoder;
 
 use super::Amount;
 use crate::document::fields::decimal::Decimal;
-use crate::document::fields::reading::nanos;
+use crate::document::fields::reading::to_unix_nanos;
 use crate::document::fields::{FieldPath, PathValues, Target, order};
 use crate::document::{DocumentRef, Value};
 use crate::error::{Error, Result, check_limit};
@@ -13,14 +13,14 @@ use crate::limits::{INDEX_FIELDS_MAX, INDEX_VALUE_BYTES_MAX};
 
 /// The fields by which a map is sorted, and the field that it sums up. The default is the map of the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Definition {
+pub struct MapDefinition {
     fields: Vec<Target>,
     sum_field: Option<FieldPath>,
 }
 
-impl Definition {
+impl MapDefinition {
     /// Parses the paths. `fields` can contain `$actor`, and have no directions.
-    pub fn new(fields: &[&str], sum: Option<&str>) -> Result<Definition> {
+    pub fn new(fields: &[&str], sum: Option<&str>) -> Result<MapDefinition> {
         check_limit("the number of fields of a map", fields.len(), INDEX_FIELDS_MAX)?;
         let parse = |text: &&str| match *text {
             "$actor" => Ok(Target::Actor),
@@ -33,7 +33,7 @@ impl Definition {
                 "a map needs different fields, and a sum needs at least one",
             ));
         }
-        Ok(Definition { fields, sum_field: sum.map(FieldPath::parse).transpose()? })
+        Ok(MapDefinition { fields, sum_field: sum.map(FieldPath::parse).transpose()? })
     }
 
     /// Whether this is the map of the keys.
@@ -142,7 +142,7 @@ impl ValueKinds {
     pub fn add(field_kinds: &mut [ValueKinds], mut encoded_values: &[u8]) {
         for ValueKinds(kinds) in field_kinds {
             let Some(value) = order::decode(&mut encoded_values, false) else { return };
-            let bit_if_time = |bit: u8| if nanos(&value).is_some() { bit } else { 0 };
+            let bit_if_time = |bit: u8| if to_unix_nanos(&value).is_some() { bit } else { 0 };
             *kinds |= match &value {
                 Value::String(text) if Decimal::parse(text).is_some() => {
                     Self::TEXT | Self::DECIMAL_TEXT

@@ -1,9 +1,6 @@
 //! Compares a completeness proof (an *answer*) with a receipt that the reader has kept.
-//!
-//! `Assessment::add_required` adds a finding that decides the verdict, and `Assessment::add_notice` a warning.
-//! `CheckStatus::Open` means neither proven nor refuted.
 
-use super::{Claim, FoundRecord};
+use super::{CompletenessClaim, FoundRecord};
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::{
     Assessment, CheckStatus, Checkpoint, LogName, Replacement, Verdict, VerifierKeys,
@@ -38,10 +35,10 @@ impl ReceiptOutcome {
                     "the record of your receipt is not in the result: a later revision with seq {seq} has replaced it, and only \
                      the history of its key shows both"
                 );
-                return assessment.add_notice("receipt", CheckStatus::Open, text);
+                return assessment.add_warning("receipt", CheckStatus::Open, text);
             }
         };
-        assessment.add_required("receipt", CheckStatus::Proven, text);
+        assessment.add_requirement("receipt", CheckStatus::Proven, text);
     }
 }
 
@@ -66,25 +63,25 @@ impl ExpectedReceipt<'_> {
         {
             return Err(self.contradiction_error(&format!("both have {} entries", receipt.size)));
         }
-        // `number` is the log generation.
         if receipt_log.name == proof_log.name && receipt_log.number > proof_log.number {
             let detail = format!(
                 "the completeness proof is of {proof_log}, which {receipt_log}, the log of the receipt, has replaced; request a new one"
             );
             return Err(Error::new(Code::Unverified, detail));
         }
-        match self.is_log_replaced()
+        if self.is_log_replaced()
             && replaces.is_some_and(|replacement| !replacement.may_contain(required_leaf_count))
         {
-            true => Err(self.log_replaced_error()),
-            false => Ok(()),
+            Err(self.log_replaced_error())
+        } else {
+            Ok(())
         }
     }
 
     /// Finds the record among those of the answer. `superseded_by` is the later revision that an index names.
     pub fn find_outcome(
         self,
-        claim: &Claim,
+        claim: &CompletenessClaim,
         records: &[FoundRecord],
         superseded_by: Option<u64>,
     ) -> Result<ReceiptOutcome> {
@@ -95,7 +92,6 @@ impl ExpectedReceipt<'_> {
             let seq = record.leaf.seq;
             let other_revision = record.leaf.revision.unwrap_or(1);
             if record.leaf == *leaf {
-                // The error of `content` has the position and the reason of the record's erasure.
                 return Ok(record
                     .content
                     .as_ref()
@@ -114,7 +110,6 @@ impl ExpectedReceipt<'_> {
             later_revision_seq =
                 later_revision_seq.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
         }
-        // `question` is the query that the proof answers.
         let is_in_scope = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
         Ok(superseded_by
             .filter(is_in_scope)
@@ -138,19 +133,21 @@ impl ExpectedReceipt<'_> {
              collection was dropped and created again",
             self.receipt.leaf.seq
         );
-        // `separates` is true if the reader's key file accepts the two logs as different histories.
-        match self.keys.separates(LogName::of(receipt_log), LogName::of(proof_log)) {
-            true => Error::new(Code::Unverified, detail),
-            false => Error::because(Reason::OtherHistory, detail),
+        if self.keys.accepts_as_separate_histories(LogName::of(receipt_log), LogName::of(proof_log))
+        {
+            Error::new(Code::Unverified, detail)
+        } else {
+            Error::because(Reason::OtherHistory, detail)
         }
     }
 
     fn contradiction_error(self, detail: &str) -> Error {
-        match self.is_log_replaced() {
-            true => self.log_replaced_error(),
-            false => integrity_error(format!(
+        if self.is_log_replaced() {
+            self.log_replaced_error()
+        } else {
+            integrity_error(format!(
                 "the receipt and the completeness proof are of two histories: {detail}; keep both files, which prove this"
-            )),
+            ))
         }
     }
 }

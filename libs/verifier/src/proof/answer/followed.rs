@@ -36,11 +36,11 @@ pub const JOURNAL_POSITION_KEY: &str = "position";
 /// The key of the journal's record that describes the followed tables.
 pub const JOURNAL_SOURCE_KEY: &str = "source";
 /// The `ended_field` by which such a collection is known.
-pub const ENDED: &str = "_change.ended";
+pub const SOFT_DELETE_FIELD: &str = "_change.ended";
 /// The field with the time of PostgreSQL's commit.
-pub const TIME: &str = "_change.time";
+pub const COMMIT_TIME_FIELD: &str = "_change.time";
 /// The field with all gaps so far.
-pub const GAPS: &str = "_change.gaps";
+pub const GAPS_FIELD: &str = "_change.gaps";
 /// The key of the record with this field. A row has this prefix only before a hash.
 pub const GAPS_KEY: &str = "sha256:gaps";
 
@@ -55,8 +55,8 @@ pub fn coverage_key(collection_id: &str) -> String {
 }
 
 /// When PostgreSQL committed a revision. `None` if no follower has written it.
-pub fn committed(revision: &Document) -> Result<Option<Timestamp>> {
-    Ok(revision.get(TIME)?.and_then(|time| time.as_timestamp()))
+pub fn source_commit_time(revision: &Document) -> Result<Option<Timestamp>> {
+    Ok(revision.get(COMMIT_TIME_FIELD)?.and_then(|time| time.as_timestamp()))
 }
 
 /// A period whose changes can be missing.
@@ -80,7 +80,7 @@ impl Gap {
 
     /// The gaps in the record with [`GAPS_KEY`].
     pub fn list_from_record(record: &Document) -> Result<Vec<Gap>> {
-        Ok(Gap::list_from_value(record.get(GAPS)?.as_ref()))
+        Ok(Gap::list_from_value(record.get(GAPS_FIELD)?.as_ref()))
     }
 
     /// The gaps as the value of a field.
@@ -104,11 +104,9 @@ impl Gap {
     /// Adds the gap to a verdict. It is a warning if it is relevant to the result.
     pub fn assess(&self, assessment: &mut Assessment, is_relevant: bool) {
         let text = format!("the collection has {self}");
-        // `add_notice` adds a warning, and `add_caveat` a mere note. `CheckStatus::Open` means neither proven nor
-        // refuted.
         match is_relevant {
-            true => assessment.add_notice("completeness", CheckStatus::Open, text),
-            false => assessment.add_caveat("coverage", CheckStatus::Open, text),
+            true => assessment.add_warning("completeness", CheckStatus::Open, text),
+            false => assessment.add_note("coverage", CheckStatus::Open, text),
         }
     }
 }
@@ -121,3 +119,10 @@ impl std::fmt::Display for Gap {
         f.write_str(" can be missing")
     }
 }
+
+// Programs for earlier versions use these names.
+#[doc(hidden)]
+pub use self::{
+    COMMIT_TIME_FIELD as TIME, GAPS_FIELD as GAPS, SOFT_DELETE_FIELD as ENDED,
+    source_commit_time as committed,
+};

@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 use super::encoding::{encode_cbor, read_hashes, read_leaf, read_list, write_leaves};
 use super::followed::{Coverage, Gap};
 use super::page::SignedTree;
-use super::{ProvenQuery, ShownLeaf};
+use super::{DisclosedLeaf, ProvenQuery};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::Result;
-use crate::proof::assessment::removals::expiry_days;
+use crate::proof::assessment::removals::days_in_expiry_reason;
 use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, integrity_error};
 
 /// The field that marks the leaf, and the name in its line.
@@ -102,11 +102,11 @@ impl LogFacts {
 
     /// Whether an erasure whose leaf has this `actor` counts as expiry.
     pub fn is_expiry(erasure: &Erasure, actor: Option<&str>) -> bool {
-        actor.is_none() && expiry_days(&erasure.reason).is_some()
+        actor.is_none() && days_in_expiry_reason(&erasure.reason).is_some()
     }
 
     /// The signature line with the leaf, which is the only one in `leaves`, and with its proof.
-    pub fn line(leaves: &[ShownLeaf], path: &[Hash]) -> NoteSignature {
+    pub fn line(leaves: &[DisclosedLeaf], path: &[Hash]) -> NoteSignature {
         let signature = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
         NoteSignature {
             name: FACTS_MARKER.to_owned(),
@@ -133,7 +133,6 @@ impl LogFacts {
         if LogFacts::line(&disclosed_leaves, &path) != *line {
             return Err(malformed_error());
         }
-        // The first part of the result has the decoded leaves. An opening is the salt and the body of a leaf.
         match (&log.verify_leaves(&disclosed_leaves, &path)?.0[..], &disclosed_leaves[0].opening) {
             ([leaf], Some(opening)) if leaf.seq < statement_end => {
                 LogFacts::from_leaf(leaf.kind, &opening.body.clone().into())

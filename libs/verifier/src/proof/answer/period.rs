@@ -7,10 +7,6 @@
 //!
 //! The form in this file is for pages. It has no documents, because receipts carry them. For a record without
 //! a receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
-//!
-//! In a verdict, `Assessment::add_required` adds a finding that decides it, `Assessment::demand` such a finding
-//! that is not proven, `Assessment::add_notice` a warning, and `Assessment::add_caveat` a mere note.
-//! `CheckStatus::Open` means neither proven nor refuted.
 
 mod accumulator;
 pub mod stream;
@@ -23,7 +19,8 @@ use super::followed::messages::{COMMITTED_IN_SOURCE, HAS_EVERY_CHANGE, STORED_LA
 use super::followed::{self, Coverage, CoverageWarning, Gap};
 use super::page::SignedTree;
 use super::{
-    ANSWER_MARK, AnswerDecoder, AnswerHeader, AnswerOptions, Form, OTHER_QUESTION, ProvenQuery,
+    ANSWER_MARK, AnswerDecoder, AnswerHeader, AnswerOptions, OTHER_QUESTION, ProvenQuery,
+    ResultForm,
 };
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Reason, Result};
@@ -53,9 +50,10 @@ pub fn encode(header: &AnswerHeader) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<AnswerHeader> {
     let mut decoder = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
     let header = decoder.decode_head_after_magic()?;
-    match decoder.0.is_empty() && header.map == 0 && header.question.form != Form::Totals {
-        true => Ok(header),
-        false => Err(integrity_error("not the proof of a period")),
+    if decoder.0.is_empty() && header.map == 0 && header.question.form != ResultForm::Totals {
+        Ok(header)
+    } else {
+        Err(integrity_error("not the proof of a period"))
     }
 }
 
@@ -67,7 +65,7 @@ pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
 
 /// [`times_of`] for a range of commit times in the source, which a followed collection can prove.
 pub fn source_time_range(filter: &Document) -> Option<RangeInclusive<i64>> {
-    [followed::TIME, "$time(_change.time)"]
+    [followed::COMMIT_TIME_FIELD, "$time(_change.time)"]
         .into_iter()
         .find_map(|field| time_range(filter, field, |_| None))
 }
@@ -184,9 +182,9 @@ pub fn check_period(
         VerifiedCheckpoint::verify(&header.checkpoint, keys).map_err(checkpoint_error)?;
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(checkpoint_error)?;
-    let period = Period::of(&header, checkpoint).map_err(|error| part_error("period", error))?;
+    let period =
+        Period::verify(&header, checkpoint).map_err(|error| part_error("period", error))?;
     period.check_matches_query(options)?;
-    // `expect` is a checked receipt whose record the period must contain.
     options
         .expect
         .into_iter()
@@ -204,7 +202,7 @@ pub fn check_period(
 
 impl Period {
     /// Checks the leaves of `header` against `checkpoint`, which the caller has verified.
-    pub fn of(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
+    pub fn verify(header: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Period> {
         let question = &header.question;
         let mut accumulator = PeriodAccumulator::new(question)?;
         let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
@@ -232,7 +230,7 @@ impl Period {
                     && period_leaves.get(seq).is_some_and(|it| it.key == later_revision.key)
             };
             if let Some(seq) = later_revision.prev_seq.filter(replaces)
-                && question.form == Form::Records
+                && question.form == ResultForm::Records
                 && period.records.remove(&seq)
             {
                 period.count -= 1;
@@ -249,7 +247,8 @@ impl Period {
         let ProvenQuery { filter, as_of_seq, .. } = &self.question;
         let has_expectation = options.filter.is_some() || options.as_of_seq.is_some();
         let source_time_range = |it| {
-            time_range(it, followed::TIME, parse_time_or_day).filter(|_| self.uses_source_times())
+            time_range(it, followed::COMMIT_TIME_FIELD, parse_time_or_day)
+                .filter(|_| self.uses_source_times())
         };
         let expected_times = options
             .filter
@@ -259,7 +258,7 @@ impl Period {
         if is_other_period
             || options.log.key.is_some()
             || options.sum.is_some()
-            || options.form == Some(Form::Totals)
+            || options.form == Some(ResultForm::Totals)
             || has_expectation && options.as_of_seq != *as_of_seq
         {
             let mut detail = format!("{OTHER_QUESTION}: it has {}", self.asked());
@@ -282,7 +281,7 @@ impl Period {
             return Err(Error::invalid("the receipt is of another collection than this period"));
         }
         let has_its_seq =
-            |it: &&super::ShownLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
+            |it: &&super::DisclosedLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
         let disclosed =
             header.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
         let is_in_scope = self.times().contains(&leaf.time_us)
@@ -291,14 +290,15 @@ impl Period {
         let missing_text = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
         match disclosed {
             Some(disclosed) if disclosed.leaf == leaf.encode() => {
-                match self.records.contains(&leaf.seq) || !is_in_scope {
-                    true => Ok(()),
-                    false => Err(Error::new(
+                if self.records.contains(&leaf.seq) || !is_in_scope {
+                    Ok(())
+                } else {
+                    Err(Error::new(
                         Code::Unverified,
                         format!(
                             "{missing_text}, because it is erased, or a later revision replaces it"
                         ),
-                    )),
+                    ))
                 }
             }
             None if !is_in_scope => Ok(()),
@@ -371,16 +371,16 @@ impl Period {
             if !self.erased.0.is_empty() {
                 text += ", except the erased ones";
             }
-            assessment.add_required("completeness", CheckStatus::Proven, text);
+            assessment.add_requirement("completeness", CheckStatus::Proven, text);
         }
         if self.is_unfinished() || self.time_us < *self.times().start() {
-            assessment.add_notice("completeness", CheckStatus::Open, self.early_end_warning());
+            assessment.add_warning("completeness", CheckStatus::Open, self.early_end_warning());
         } else if !self.is_closed && self.question.as_of_seq.is_some() {
             let text =
                 format!("the file shows the earlier state of {time}, and ignores later records");
-            assessment.add_notice("completeness", CheckStatus::Open, text);
+            assessment.add_warning("completeness", CheckStatus::Open, text);
         } else if !self.is_closed {
-            assessment.add_caveat(
+            assessment.add_note(
                 "coverage",
                 CheckStatus::Open,
                 format!("the file ends at {time}, and says nothing about later records"),
@@ -396,11 +396,11 @@ impl Period {
             None => self.gaps.iter().for_each(|gap| gap.assess(assessment, true)),
         }
         if source_coverage.is_none() && self.coverage.is_some() {
-            assessment.add_notice("completeness", CheckStatus::Open, STORED_LATER_WARNING);
+            assessment.add_warning("completeness", CheckStatus::Open, STORED_LATER_WARNING);
         }
         // Add the records that were skipped or erased.
         if self.replaced > 0 {
-            assessment.add_notice("completeness", CheckStatus::Open, self.skipped_warning());
+            assessment.add_warning("completeness", CheckStatus::Open, self.skipped_warning());
         }
         for removal in &self.erased.0 {
             let caveat = match removal.kind {
@@ -409,7 +409,7 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.add_notice(
+            assessment.add_warning(
                 "erasures",
                 CheckStatus::Open,
                 format!("the period lacks the content of {removal}{caveat}"),
@@ -422,7 +422,7 @@ impl Period {
                 }
                 _ => "",
             };
-            assessment.add_caveat(
+            assessment.add_note(
                 "erasures",
                 CheckStatus::Proven,
                 format!("from before the period, {removal}{caveat}"),
@@ -433,7 +433,7 @@ impl Period {
                 "the file does not describe {} made in the period",
                 count_with_noun(self.unopened_erasures, "erasure")
             );
-            assessment.add_caveat("erasures", CheckStatus::Open, text);
+            assessment.add_note("erasures", CheckStatus::Open, text);
         }
     }
 
@@ -441,11 +441,11 @@ impl Period {
     pub fn add_unmet_requirements(&self, assessment: &mut Assessment, options: AnswerOptions<'_>) {
         let ends_early = self.is_unfinished() || self.time_us < *self.times().start();
         if options.filter.is_some() && options.as_of_seq.is_none() && ends_early {
-            assessment.demand("completeness", self.early_end_warning());
+            assessment.add_unmet_requirement("completeness", self.early_end_warning());
         }
         if let Some(coverage) = self.coverage.as_ref().filter(|_| options.filter.is_some()) {
             if !self.uses_source_times() {
-                assessment.demand("completeness", STORED_LATER_WARNING.to_owned());
+                assessment.add_unmet_requirement("completeness", STORED_LATER_WARNING.to_owned());
             } else if let Some(early @ CoverageWarning::Early(_)) = coverage
                 .warnings_between(
                     self.start_time(),
@@ -453,20 +453,20 @@ impl Period {
                 )
                 .first()
             {
-                assessment.demand("completeness", early.message_for("the collection"));
+                assessment
+                    .add_unmet_requirement("completeness", early.message_for("the collection"));
             }
         }
-        if options.form == Some(Form::History) && self.replaced > 0 {
-            assessment.demand("completeness", self.skipped_warning());
+        if options.form == Some(ResultForm::History) && self.replaced > 0 {
+            assessment.add_unmet_requirement("completeness", self.skipped_warning());
         }
     }
 
     fn early_end_warning(&self) -> String {
-        let when = match self.uses_source_times() {
-            true => {
-                "the follower has passed it, or for a period up to this time if the table was dropped"
-            }
-            false => "the period is over",
+        let when = if self.uses_source_times() {
+            "the follower has passed it, or for a period up to this time if the table was dropped"
+        } else {
+            "the period is over"
         };
         format!(
             "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when {when}",

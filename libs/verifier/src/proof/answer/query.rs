@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::{Definition, ValueKinds};
+use super::{MapDefinition, ValueKinds};
 use crate::document::fields::decimal::{Decimal, NumberBuffer};
 use crate::document::fields::order;
 use crate::document::{Document, Object, Timestamp, Value};
@@ -16,7 +16,7 @@ const FILTER_BYTES_MAX: usize = 64 << 10;
 
 /// What an answer shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Form {
+pub enum ResultForm {
     /// The newest revisions that match.
     #[default]
     Records,
@@ -26,25 +26,25 @@ pub enum Form {
     Totals,
 }
 
-impl Form {
+impl ResultForm {
     /// The form that a caller's two flags name.
-    pub fn of(history: bool, totals: bool) -> Result<Form> {
+    pub fn of(history: bool, totals: bool) -> Result<ResultForm> {
         match (history, totals) {
             (true, true) => {
                 Err(Error::invalid("a completeness proof has a history or totals, but not both"))
             }
-            (true, false) => Ok(Form::History),
-            (false, true) => Ok(Form::Totals),
-            (false, false) => Ok(Form::Records),
+            (true, false) => Ok(ResultForm::History),
+            (false, true) => Ok(ResultForm::Totals),
+            (false, false) => Ok(ResultForm::Records),
         }
     }
 
     /// The name in files and reports.
     pub fn as_str(self) -> &'static str {
         match self {
-            Form::Records => "records",
-            Form::History => "history",
-            Form::Totals => "totals",
+            ResultForm::Records => "records",
+            ResultForm::History => "history",
+            ResultForm::Totals => "totals",
         }
     }
 }
@@ -56,7 +56,7 @@ pub struct ProvenQuery {
     /// keys has the field `$key`.
     pub filter: Document,
     /// What the answer shows.
-    pub form: Form,
+    pub form: ResultForm,
     /// Later leaves are ignored.
     pub as_of_seq: Option<u64>,
 }
@@ -90,7 +90,7 @@ pub fn key_bound(key: &str) -> Bound {
 }
 
 /// The bound after all values that begin with `bytes`.
-pub fn after(bytes: &[u8]) -> Bound {
+pub fn bound_after_prefix(bytes: &[u8]) -> Bound {
     let Some(index) = bytes.iter().rposition(|byte| *byte < 0xff) else {
         return Bound::before(vec![0xff]);
     };
@@ -106,16 +106,15 @@ impl ProvenQuery {
     }
 
     /// Whether the filter names the first fields of a map, and no others, and the map allows the form.
-    pub fn fits(&self, definition: &Definition) -> bool {
+    pub fn fits(&self, definition: &MapDefinition) -> bool {
         let filter = self.filter.to_object();
         let filtered_fields =
             field_names(definition).into_iter().take_while(|name| filter.contains(name));
         filtered_fields.count() == filter.len()
             && match self.form {
-                Form::Records => true,
-                // `is_key_map` is true for the map of the records' keys.
-                Form::History => definition.is_key_map(),
-                Form::Totals => !definition.is_key_map(),
+                ResultForm::Records => true,
+                ResultForm::History => definition.is_key_map(),
+                ResultForm::Totals => !definition.is_key_map(),
             }
     }
 
@@ -123,10 +122,10 @@ impl ProvenQuery {
     pub fn check(&self) -> Result<()> {
         check_limit("the size of a filter in bytes", self.filter.len_bytes(), FILTER_BYTES_MAX)?;
         match self.form {
-            Form::History if self.key().is_none() => {
+            ResultForm::History if self.key().is_none() => {
                 Err(Error::invalid(r#"a history needs one key: the filter {"$key": KEY}"#))
             }
-            Form::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
+            ResultForm::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
                 "totals cannot be proven for an earlier position in the log; leave out as_of_seq",
             )),
             _ => Ok(()),
@@ -134,7 +133,7 @@ impl ProvenQuery {
     }
 
     /// The window of a map whose fields have values of these `kinds`. Fails with `invalid_argument` if there is none.
-    pub fn window(&self, definition: &Definition, kinds: &[ValueKinds]) -> Result<Range<Bound>> {
+    pub fn window(&self, definition: &MapDefinition, kinds: &[ValueKinds]) -> Result<Range<Bound>> {
         self.check()?;
         if !self.fits(definition) {
             return Err(Error::invalid("the filter does not name the first fields of the map"));
@@ -158,12 +157,12 @@ impl ProvenQuery {
                 }
             }
         }
-        let high = after(&prefix);
+        let high = bound_after_prefix(&prefix);
         Ok(Bound::before(if prefix.is_empty() { vec![0x01] } else { prefix })..high)
     }
 }
 
-fn field_names(definition: &Definition) -> Vec<&str> {
+fn field_names(definition: &MapDefinition) -> Vec<&str> {
     if definition.is_key_map() { vec![KEY_FIELD] } else { definition.fields().collect() }
 }
 
@@ -237,7 +236,7 @@ impl MapField<'_> {
                 .as_str()
                 .ok_or_else(|| self.unprovable_error("$prefix takes a text"))?;
             let low = [prefix, &order::encode_prefix(start)].concat();
-            return Ok(Bound::before(low.clone())..after(&low));
+            return Ok(Bound::before(low.clone())..bound_after_prefix(&low));
         }
         let unsupported_error = || {
             self.unprovable_error(
@@ -268,14 +267,14 @@ impl MapField<'_> {
                 return Err(self.unprovable_error("the two ends of its range have different types"));
             }
             if bound_slot
-                .replace(if is_after { after(&bytes) } else { Bound::before(bytes) })
+                .replace(if is_after { bound_after_prefix(&bytes) } else { Bound::before(bytes) })
                 .is_some()
             {
                 return Err(unsupported_error());
             }
         }
         let type_prefix = type_prefix.ok_or_else(unsupported_error)?;
-        let high = high.unwrap_or_else(|| after(&type_prefix));
+        let high = high.unwrap_or_else(|| bound_after_prefix(&type_prefix));
         let low = low.unwrap_or(Bound::before(type_prefix));
         if low < high { Ok(low..high) } else { Err(self.unprovable_error("its range is empty")) }
     }

@@ -10,8 +10,8 @@
 //! The maker and the checker of a proof both use [`ProvenQuery::spelled_for`], so they agree.
 
 use super::query::equality_operand;
-use super::{Definition, ProvenQuery, ValueKinds};
-use crate::document::fields::path::argument;
+use super::{MapDefinition, ProvenQuery, ValueKinds};
+use crate::document::fields::path::function_argument;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 
@@ -129,11 +129,11 @@ impl ProvenQuery {
     /// The query with its ranges of times as a map sorts them, if its fields have values of these `kinds`. `None` if
     /// the map has no field for such a range, or cannot express it.
     #[doc(hidden)]
-    pub fn spelled_for(&self, definition: &Definition, kinds: &[ValueKinds]) -> Option<Self> {
+    pub fn spelled_for(&self, definition: &MapDefinition, kinds: &[ValueKinds]) -> Option<Self> {
         let mut filter = self.filter.to_object();
         let mut has_range = false;
         for (index, field) in definition.fields().enumerate() {
-            let asked_field = match argument("$time", field) {
+            let asked_field = match function_argument("$time", field) {
                 Some(plain_field) if !filter.contains(field) => plain_field,
                 _ => field,
             };
@@ -157,7 +157,7 @@ impl ProvenQuery {
     pub fn check_time_operands(&self) -> Result<()> {
         let filter = self.filter.to_object();
         let unreadable = filter.iter().find(|(field, condition)| {
-            argument("$time", field).is_some()
+            function_argument("$time", field).is_some()
                 && equality_operand(condition) != Some(&Value::Null)
                 && TimeRange::read(condition).is_none()
         });

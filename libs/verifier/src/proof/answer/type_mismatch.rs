@@ -3,12 +3,9 @@
 //! The map commitment (the *statement*) proves that a field has text or certain numbers, and a page shows the
 //! types of the entries next to its range. The server names all others in a signature line of the checkpoint.
 //! This line has no proof, and can only add warnings.
-//!
-//! A *map* is a sorted index from which completeness proofs are made, and `StatedMap` is its description in
-//! the statement. A `Claim` is what such a proof states, and its `question` is the query.
 
 use super::log_facts::signature_line_key_id;
-use super::{Claim, Content, Page, ProvenQuery, StatedMap, ValueKinds};
+use super::{CommittedMap, CompletenessClaim, EntryContent, Page, ProvenQuery, ValueKinds};
 use crate::document::fields::order::{self, tag};
 use crate::error::Result;
 use crate::proof::{Note, NoteSignature};
@@ -54,13 +51,12 @@ impl ProvenQuery {
     /// bytes.
     pub fn types_line(
         &self,
-        map: &StatedMap,
+        map: &CommittedMap,
         has_prefix: &dyn Fn(Vec<u8>) -> Result<bool>,
     ) -> Result<Option<NoteSignature>> {
         if map.definition.is_key_map() {
             return Ok(None);
         }
-        // The window is the range of the map's entries that the query selects.
         let window = self.window(&map.definition, &map.kinds)?;
         let mut signature = Vec::new();
         for (field_index, prefix, operand_type) in self.typed_operands(&window.start.bytes) {
@@ -79,7 +75,7 @@ impl ProvenQuery {
     }
 }
 
-impl Claim {
+impl CompletenessClaim {
     /// Adds the types that the line in `note` names.
     pub(super) fn add_claimed_types(&mut self, note: &str) -> Result<()> {
         // A server checks its own later pages without a note.
@@ -95,12 +91,11 @@ impl Claim {
     }
 
     /// Adds the types that the statement and the neighbours of `page` prove.
-    pub(super) fn add_proven_types(&mut self, map: &StatedMap, page: &Page) {
+    pub(super) fn add_proven_types(&mut self, map: &CommittedMap, page: &Page) {
         let boundary_entries =
             page.runs.iter().flat_map(|run| [run.entries.first(), run.entries.last()]);
         let neighbours = boundary_entries.flatten().map(|entry| match &entry.content {
-            // `Content::Cut` has only a prefix of the value.
-            Content::Whole { value: bytes, .. } | Content::Cut { bytes, .. } => bytes,
+            EntryContent::Whole { value: bytes, .. } | EntryContent::Cut { bytes, .. } => bytes,
         });
         for (field_index, prefix, operand_type) in self.question.typed_operands(&page.from.bytes) {
             let Some((field, ValueKinds(kinds))) =
@@ -108,7 +103,6 @@ impl Claim {
             else {
                 break;
             };
-            // `ValueKinds::TIME_NUMBER` is a number that can be a time since 1970.
             let from_statement =
                 [(ValueKinds::TEXT, tag::STRING), (ValueKinds::TIME_NUMBER, tag::NUMBER)];
             let from_statement =

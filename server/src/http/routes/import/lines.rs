@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use blockdb::hosting::supervision;
+use blockdb::unstable::supervision;
 use blockdb::{Code, Error, OnError, Reason, Result};
 use bytes::{Buf, Bytes};
 use tokio::runtime::Handle;
@@ -96,7 +96,7 @@ impl LineReader {
             let part = self.chunk.split_to(end.unwrap_or(self.chunk.len()));
             self.append(&part);
             if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
-                self.fatal_error = Some(fault.again());
+                self.fatal_error = Some(fault.duplicate());
                 self.has_ended = true;
                 return Some(NextLine::Line(self.finish_line()));
             }
@@ -115,7 +115,7 @@ impl LineReader {
                     let error = Error::invalid(
                         "the array has no end, or a quote or bracket in it is not closed",
                     );
-                    self.fatal_error = Some(error.again());
+                    self.fatal_error = Some(error.duplicate());
                     return Some(NextLine::Line(Err(error)));
                 }
                 Ok(Some(None)) => {
@@ -125,7 +125,7 @@ impl LineReader {
                 Ok(None) => {
                     self.has_ended = true;
                     let error = Error::because(Reason::BodyIncomplete, "the body ended early");
-                    self.fatal_error = Some(error.again());
+                    self.fatal_error = Some(error.duplicate());
                     return Some(NextLine::Line(Err(error)));
                 }
             }
