@@ -297,7 +297,7 @@ fn a_shared_reference_is_not_enough_for_a_copy_of_an_excluded_table() {
         CREATE TABLE tokens_new (code text PRIMARY KEY, user_id int); INSERT INTO tokens_new SELECT key FROM tokens; COMMIT",
     );
     follower.wait_until(|_| !fixture.newest_document_or_null("members", "1").is_null());
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 3);
     assert!(!fixture.any_revision_contains("SECRET"));
 }
 
@@ -319,14 +319,14 @@ fn other_rows_release_a_lookalike_of_a_marked_table_but_not_of_one_with_erased_r
         CREATE TABLE memos (LIKE notes INCLUDING ALL); COMMIT",
     );
     follower.wait_until(|status| status.error.is_some());
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 3);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 3);
 
     fixture.run_sql(
         "BEGIN; INSERT INTO suppliers VALUES (7, 'shop@example.org', 'Shop'); INSERT INTO memos SELECT id, body || '!' FROM notes WHERE id = 2;
         INSERT INTO people SELECT id, upper(email) FROM users; DELETE FROM users; COMMIT",
     );
     follower.wait_until(|_| !fixture.newest_document_or_null("suppliers", "7").is_null());
-    assert_eq!(fixture.compare_with_source().1.unfollowed, 2);
+    assert_eq!(fixture.compare_with_source().1.unfollowed_tables, 2);
     assert_contains_all(&follower.logged_notes(), &["suppliers looks like a copy of users"]);
     fixture.db.erase_subject("7", "request").unwrap();
     assert_eq!(fixture.newest_row("suppliers", "7")["name"], "Shop");
