@@ -8,6 +8,7 @@
 //! The journal is the collection in which the follower stores its position and its tables. A gap is a time
 //! for which changes may be missing.
 
+mod change_report;
 mod column_notes;
 mod copier;
 mod copies;
