@@ -271,6 +271,7 @@ pub(super) fn prepare<'a>(
         listed: settings.parse_table_list()?.listed_names(),
         exclusions: selection.exclusions,
         skipped: selection.excluded_tables,
+        excluded_definitions: selection.excluded_definitions,
         twins: selection.lookalike_tables,
         unfollowed: selection.unfollowed,
     };
@@ -336,6 +337,8 @@ fn inspect_source(
     let protected = protected.transpose()?.unwrap_or_default();
     let mut selection =
         TableSelection::from_catalog(settings, &listing, source, &server, &found, &protected);
+    selection.excluded_definitions =
+        shadow_tables::excluded_definitions(source, &server, &found, &selection);
     existing_journal.iter().try_for_each(|it| {
         shadow_tables::protect_copied_rows(conn, it, &server, &found, &mut selection)
     })?;

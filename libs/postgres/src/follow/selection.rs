@@ -44,6 +44,8 @@ pub(super) struct TableSelection {
     pub unrelated_lookalikes: BTreeSet<u32>,
     /// The names and OIDs of the tables that are excluded as a whole.
     pub excluded_tables: BTreeSet<(TableName, u32)>,
+    /// See [`SourceState::excluded_definitions`].
+    pub excluded_definitions: Vec<Table>,
     /// The problems that prevent the start.
     pub fatal_problems: Vec<String>,
     /// See [`SourceState::exclusions`].

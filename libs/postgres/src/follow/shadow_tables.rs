@@ -15,7 +15,7 @@ use super::row_evidence::{RowEvidence, compare_rows};
 use super::selection::TableSelection;
 use crate::client::Connection;
 use crate::history::followed_table::FollowedTable;
-use crate::history::journal::Journal;
+use crate::history::journal::{Journal, SourceState};
 use crate::history::personal_data_marks::SubjectMarks;
 use crate::history::target_collection::has_erased_rows;
 use crate::source::catalog::TableDescription;
@@ -31,8 +31,9 @@ pub(super) fn protect_copied_rows(
 ) -> Result<()> {
     let known_lookalikes =
         journal.source.twins.iter().filter(|_| journal.source.identity == server.identity);
-    let mut excluded = Vec::from_iter(source_tables.iter().map(|it| &it.table));
-    excluded.retain(|table| selection.is_excluded(table));
+    // The migration that has copied an excluded table can also have altered it.
+    let mut excluded = selection.excluded_definitions.clone();
+    excluded.extend(remembered_definitions(&journal.source, server, selection));
     // The operator has chosen to store a lookalike.
     for selected in selection.tables.iter_mut().filter(|it| it.is_newly_named) {
         if known_lookalikes.clone().any(|it| it.0 == selected.followed.table.oid) {
@@ -78,6 +79,41 @@ pub(super) fn protect_copied_rows(
     Ok(())
 }
 
+/// The next value of [`SourceState::excluded_definitions`].
+pub(super) fn excluded_definitions(
+    known: &SourceState,
+    server: &ServerInfo,
+    source_tables: &[TableDescription],
+    selection: &TableSelection,
+) -> Vec<Table> {
+    let mut definitions: Vec<Table> = Vec::new();
+    for table in remembered_definitions(known, server, selection) {
+        let is_gone = source_tables.iter().all(|it| it.table.oid != table.oid);
+        // A job can create and drop the same table under ever new names, which must not fill the journal.
+        let is_repeated = |it: &Table| it.key == table.key && it.has_same_columns_as(&table);
+        if is_gone && !definitions.iter().any(is_repeated) {
+            definitions.push(table);
+        }
+    }
+    let present = source_tables.iter().map(|it| &it.table).filter(|it| selection.is_excluded(it));
+    definitions.extend(present.map(|it| Table { partitions: Vec::new(), ..it.clone() }));
+    definitions
+}
+
+/// The definitions in the journal whose exclusion has not ended.
+fn remembered_definitions(
+    known: &SourceState,
+    server: &ServerInfo,
+    selection: &TableSelection,
+) -> Vec<Table> {
+    let mut definitions = known.excluded_definitions.clone();
+    if known.identity != server.identity {
+        definitions.iter_mut().for_each(|it| it.oid = 0);
+    }
+    definitions.retain(|it| selection.excluded_tables.contains(&(it.name.clone(), it.oid)));
+    definitions
+}
+
 fn inherit_from_similar_tables(journal: &Journal<'_>, new_entry: &mut FollowedTable) {
     let table = new_entry.table.clone();
     for known in journal.source.tables.iter().filter(|it| {
@@ -93,7 +129,7 @@ fn inherit_from_similar_tables(journal: &Journal<'_>, new_entry: &mut FollowedTa
 /// Names a table whose erased or excluded rows `new_entry` may have.
 fn find_original_table(
     journal: &Journal<'_>,
-    excluded: &[&Table],
+    excluded: &[Table],
     new_entry: &FollowedTable,
 ) -> Result<Option<String>> {
     let table = &new_entry.table;

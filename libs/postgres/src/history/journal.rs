@@ -21,6 +21,7 @@ use super::{coverage, gap_periods, target_collection};
 use crate::exclusion_patterns::Exclusion;
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName};
+use crate::source::table::Table;
 use crate::source::timeline::Timeline;
 
 /// The largest batch must not expire on a slow disk.
@@ -87,6 +88,9 @@ pub(crate) struct SourceState {
     /// The names and OIDs of the tables that are excluded from their schemas.
     #[serde(default)]
     pub skipped: BTreeSet<(TableName, u32)>,
+    /// The last definitions of these tables, also of dropped ones, because a copy can outlive its original.
+    #[serde(default)]
+    pub excluded_definitions: Vec<Table>,
     /// The OIDs of the tables that have looked like copies, each with its original. Later migrations do not change this.
     #[serde(default)]
     pub twins: BTreeSet<(u32, String)>,

@@ -89,7 +89,7 @@ impl Table {
         Overlap::of(self, other, |it| !it.is_timestamp() && !self.key.contains(&it.name))
     }
 
-    fn has_same_columns_as(&self, other: &Table) -> bool {
+    pub fn has_same_columns_as(&self, other: &Table) -> bool {
         self.columns.len() == other.columns.len() && Overlap::of(self, other, |_| true).is_all()
     }
 
