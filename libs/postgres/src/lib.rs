@@ -37,5 +37,6 @@ pub mod values;
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
 pub use follow::{RemovalReport, check, follow, followed_tables, remove};
 pub use history::personal_data_marks::propagate_subject_marks;
+pub use history::related_collections::related_collections;
 pub use progress::{FollowerPhase, FollowerProgress, FollowerStatus, NoteLevel};
 pub use settings::{Settings, split_names};

@@ -2,6 +2,8 @@
 
 use blockdb::api::operation::erasure::EraseRecords;
 use blockdb::{Error, SubjectOptions};
+#[cfg(feature = "server")]
+use blockdb_postgres::related_collections;
 use clap::Args;
 use serde_json::json;
 
@@ -55,8 +57,14 @@ pub struct EraseCommand {
     yes: bool,
 }
 
-/// Warns that erased data can come back, if the collection `name` follows a PostgreSQL table.
-pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
+/// Warns that erased data can come back or stay elsewhere, if the collection `name` follows a PostgreSQL table.
+/// `erased_collections` are the other collections in which the same command has erased records.
+pub(super) fn warn_if_followed(
+    db: &blockdb::Db,
+    name: &str,
+    erased_collections: &[&str],
+    cli: &Cli,
+) -> blockdb::Result<()> {
     // `is_followed` means that the collection captures the changes of a PostgreSQL table.
     if db.collection(name).describe()?.settings.is_followed() {
         print_note(
@@ -66,8 +74,34 @@ pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> block
              This cannot happen if you had deleted it there and run blockdb compare before"
             ),
         );
+        // The erasure is done, so a failure is only a note.
+        match related_collections(db, name) {
+            Ok(mut related) => {
+                related.retain(|it| !erased_collections.contains(&it.as_str()));
+                if !related.is_empty() {
+                    let note = format!(
+                        "after a migration, rows of {name} can also be in {}. Nothing was erased there, so repeat the \
+                         erasure there",
+                        related.join(", ")
+                    );
+                    print_note(cli.output, &note);
+                }
+            }
+            Err(error) => {
+                let note = format!(
+                    "cannot check whether a migration has left rows of {name} in another collection: {}",
+                    error.detail()
+                );
+                print_note(cli.output, &note);
+            }
+        }
     }
     Ok(())
+}
+
+#[cfg(not(feature = "server"))]
+fn related_collections(_: &blockdb::Db, _: &str) -> blockdb::Result<Vec<String>> {
+    Err(Error::new(blockdb::Code::Unsupported, "this build cannot read the follower's journal"))
 }
 
 impl EraseCommand {
@@ -97,7 +131,7 @@ impl EraseCommand {
         };
         let report = cli.run_with_write_access(|db| {
             let report = erase_and_warn(db, &request, cli)?;
-            warn_if_followed(db, name, cli)?;
+            warn_if_followed(db, name, &[], cli)?;
             Ok(report)
         })?;
         if !report.is_removed {

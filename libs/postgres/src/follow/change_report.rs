@@ -80,6 +80,13 @@ impl ChangeReport {
                 "the table {name} continues the history of {before} in {collection}"
             ));
         }
+        let is_new = |it: &&String| earlier.is_none_or(|own| !own.predecessors.contains(*it));
+        self.notes.extend(followed.predecessors.iter().filter(is_new).map(|predecessor| {
+            format!(
+                "the collection {predecessor} keeps earlier revisions of rows of {name}. An erasure in {collection} does \
+                 not remove them, so erase a row in both collections"
+            )
+        }));
         self.notes
             .extend(earlier.and_then(|it| lost_exclusion_note(it, followed, &description.table)));
         self.notes.extend(omitted_column_notes(followed, &description.table));

@@ -10,6 +10,7 @@ pub(crate) mod journal;
 pub(crate) mod key;
 pub(crate) mod merge;
 pub(crate) mod personal_data_marks;
+pub(crate) mod related_collections;
 pub(crate) mod revision;
 pub(crate) mod row_layout;
 pub(crate) mod target_collection;
