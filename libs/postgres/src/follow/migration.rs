@@ -11,8 +11,11 @@ use crate::history::revision::{
 };
 use crate::history::{CHANGE_METADATA_FIELD, MIGRATED_COLUMNS_FIELD};
 use crate::lsn::Lsn;
-use crate::pgoutput::Relation;
-use crate::source::table::Table;
+use crate::pgoutput::{Relation, RelationColumn};
+use crate::source::table::{Column, Table};
+
+/// PostgreSQL's `FirstNormalObjectId`. Enums and composite types have at least this OID.
+const FIRST_USER_TYPE_OID: u32 = 16384;
 
 /// What the migrations that the journal has not adopted yet may have done at one point of the stream.
 #[derive(Default)]
@@ -52,6 +55,7 @@ impl PendingMigration {
                 relation.columns.iter().map(|it| it.name.clone()).filter(|name| !is_kept(name)),
             );
         }
+        let may_be_rewritten = current.is_none_or(|it| journal_table.may_be_rewritten_in(it));
         for stream_column in &relation.columns {
             let Some(old) =
                 journal_table.streamed_columns().find(|it| it.name == stream_column.name)
@@ -67,22 +71,30 @@ impl PendingMigration {
                         .then(|| stream_column.name.clone()),
                 );
                 // A column that is added and converted has only the file of its table as a trace.
-                // `file` is the number of the table's file, which changes when PostgreSQL rewrites the table.
-                let is_rewritten =
-                    current.is_none_or(|current_table| current_table.file != journal_table.file);
                 migration.converted_columns.extend(
-                    (is_rewritten || replaced_column_names.contains(&stream_column.name))
+                    (may_be_rewritten || replaced_column_names.contains(&stream_column.name))
                         .then(|| stream_column.name.clone()),
                 );
+                if may_have_labels(stream_column, current.iter().flat_map(|it| &it.columns)) {
+                    migration.relabelled_columns.push(stream_column.name.clone());
+                }
                 continue;
             };
             let new = current.and_then(|current_table| current_table.column(old.number));
             let has_old_type = new.is_some_and(|new| new.type_oid != old.type_oid)
                 && stream_column.type_oid == old.type_oid;
-            if !has_old_type && new.is_some_and(|new| old.is_relabelled(new)) {
+            // Only two definitions with the type of the stream can show that its labels are unchanged.
+            let has_one_type = old.type_oid == stream_column.type_oid
+                && new.is_some_and(|new| new.type_oid == old.type_oid);
+            // The catalog has no trace of the conversions of a dropped column or table.
+            let may_be_altered = new.is_none_or(|new| old.is_altered_in(new));
+            if !has_old_type && new.is_some_and(|new| old.is_relabelled(new))
+                || !has_one_type && may_have_labels(stream_column, new.into_iter().chain([old]))
+            {
                 migration.relabelled_columns.push(stream_column.name.clone());
-            } else if replaced_column_names.contains(&stream_column.name) || current.is_none() {
-                // The catalog has no trace of the conversions of a dropped table.
+            } else if replaced_column_names.contains(&stream_column.name)
+                || may_be_rewritten && may_be_altered
+            {
                 // The old type proves nothing: the catalog shows only the last conversion, and an earlier one can have kept the type.
                 migration.converted_columns.push(stream_column.name.clone());
             }
@@ -110,6 +122,17 @@ impl PendingMigration {
             || is_in(&self.converted_columns) && is_older
             || is_in(&self.backfilled_columns) && !previous.contains(column)
     }
+}
+
+/// Whether the type of `stream_column` can contain an enum or a composite type. One of the `known_columns` may have this type.
+fn may_have_labels<'c>(
+    stream_column: &RelationColumn,
+    mut known_columns: impl Iterator<Item = &'c Column>,
+) -> bool {
+    stream_column.type_oid >= FIRST_USER_TYPE_OID
+        && known_columns
+            .find(|it| it.type_oid == stream_column.type_oid && it.changed_by.is_some())
+            .is_none_or(|it| it.labels.is_some())
 }
 
 /// Whether a migration whose copy runs has changed `column` since the `previous` revision, which the copy has not reached.

@@ -137,6 +137,15 @@ impl Table {
             .any(|old| new.partitions.iter().any(|new| new.oid == old.oid && new.file != old.file))
     }
 
+    /// Whether PostgreSQL can have rewritten the rows before the later definition `new`. A partitioned table has no file,
+    /// so only a partition that both definitions have can show that it has not.
+    pub fn may_be_rewritten_in(&self, new: &Table) -> bool {
+        self.file != new.file
+            || self.has_rewritten_partition(new)
+            || self.is_partitioned
+                && !self.partitions.iter().any(|it| it.file != 0 && new.has_partition(it.oid))
+    }
+
     /// Whether a partition has another file in `new`, and no change of a column explains it. It can have been unlogged for a while.
     pub fn may_have_lost_changes(&self, new: &Table) -> bool {
         self.has_rewritten_partition(new) && self.converted_columns(new).next().is_none()
@@ -156,10 +165,7 @@ impl Table {
         let is_rewritten = self.file != new.file || self.has_rewritten_partition(new);
         self.columns.iter().filter(move |old| {
             new.column(old.number).is_some_and(|new| {
-                let has_known_xid = old.changed_by.is_some();
-                let is_altered = old.type_name != new.type_name
-                    || (has_known_xid && old.changed_by != new.changed_by);
-                (is_altered && is_rewritten)
+                (old.is_altered_in(new) && is_rewritten)
                     || old.is_relabelled(new)
                     || (old.type_oid != new.type_oid && !(old.is_text() && new.is_text()))
             })
@@ -222,6 +228,12 @@ impl Table {
 }
 
 impl Column {
+    /// Whether a statement has changed the column before its later definition `new`. The catalog does not show how.
+    pub fn is_altered_in(&self, new: &Column) -> bool {
+        self.type_name != new.type_name
+            || self.changed_by.is_some() && self.changed_by != new.changed_by
+    }
+
     /// Whether a stored value can have another text in the later definition `new` of its enum or composite type.
     pub fn is_relabelled(&self, new: &Column) -> bool {
         let keeps_all_labels = || {
