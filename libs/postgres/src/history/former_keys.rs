@@ -22,13 +22,17 @@ pub(crate) struct FormerKey {
 }
 
 impl FormerKey {
-    /// Whether the rows of the later definition `new` still have the values that this key had in `old`.
+    /// Whether the rows of the later definition `new` are known to have the values that this key had in `old`.
     fn is_readable_in(&self, followed: &FollowedTable, old: &Table, new: &Table) -> bool {
+        self.is_stored_in(followed, new)
+            && old.converted_columns(new).all(|it| !self.columns.contains(&it.number))
+    }
+
+    fn is_stored_in(&self, followed: &FollowedTable, table: &Table) -> bool {
         self.columns.iter().all(|number| {
-            old.converted_columns(new).all(|it| it.number != *number)
-                && followed
-                    .stored_columns(new)
-                    .any(|it| it.number == *number && RECOGNISED_TYPE_OIDS.contains(&it.type_oid))
+            followed
+                .stored_columns(table)
+                .any(|it| it.number == *number && RECOGNISED_TYPE_OIDS.contains(&it.type_oid))
         })
     }
 
@@ -76,7 +80,20 @@ pub(crate) fn track_replacement(
     followed.former_keys = replaced.former_keys.iter().map(translate_key).collect();
     let old_key = translate(&replaced.table.key_column_numbers());
     let replaced_key = (old_key != table.key_column_numbers()).then_some(old_key);
-    update(db, followed, replaced_key, &table, &table)
+    match update(db, followed, replaced_key, &table, &table)? {
+        None if has_erased_rows(db, followed)? => Ok(Some(renumbering_note(&table))),
+        note => Ok(note),
+    }
+}
+
+/// Nothing in the catalog shows whether a migration that has moved the rows has kept the values of their keys.
+fn renumbering_note(table: &Table) -> String {
+    format!(
+        "{} has erased rows, which the copy recognises only by their keys. If the migration has renumbered the rows, the \
+         copy stores the erased rows that PostgreSQL still has, so repeat their erasures after the copy. A row whose new \
+         key equals an erased key is left out until it changes",
+        table.name
+    )
 }
 
 /// [`track_alteration`] for a table whose rows come from the collection of `predecessor`, such as a detached partition.
@@ -94,11 +111,14 @@ pub(crate) fn track_predecessor(
             .map(|columns| FormerKey { columns, size: 0 }),
     );
     keys.retain(|it| it.columns != table.key_column_numbers());
-    if keys.is_empty() || !has_erased_rows(db, predecessor)? {
+    let may_be_renumbered =
+        predecessor.table.oid == table.oid && predecessor.table.may_reassign_keys(&table);
+    if keys.is_empty() && !may_be_renumbered || !has_erased_rows(db, predecessor)? {
         return Ok(None);
     }
     keys.append(&mut followed.former_keys);
-    Ok(keep_readable_keys(followed, keys, &table, &table))
+    let note = keep_readable_keys(followed, keys, &table, &table);
+    Ok(note.or_else(|| may_be_renumbered.then(|| renumbering_note(&table))))
 }
 
 /// The numbers in `new` of columns of `old`. The columns of different tables correspond by name. A column that `new` lacks
@@ -138,7 +158,7 @@ fn update(
     Ok(keep_readable_keys(followed, keys, old, new))
 }
 
-/// Sets the former keys to those of `keys` that the definition `new` shows. Returns a note if that is not enough.
+/// Sets the former keys to those of `keys` that the definition `new` can show. Returns a note if that may not be enough.
 fn keep_readable_keys(
     followed: &mut FollowedTable,
     mut keys: Vec<FormerKey>,
@@ -149,12 +169,17 @@ fn keep_readable_keys(
     // A collection with personal keys does not know its erased keys.
     let note = (followed.has_personal_keys || !keys.iter().all(is_readable)).then(|| {
         format!(
-            "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
-             repeat their erasures after the copy. A row whose new key equals an erased key is left out until it changes",
+            "the key of {} has changed, so the copy cannot recognise erased rows for certain. If PostgreSQL still has such \
+             rows, repeat their erasures after the copy. A row whose new or converted key equals an erased key is left out until it changes",
             new.name
         )
     });
-    keys.retain(is_readable);
+    // A rename during a rewrite looks like a conversion, so a key that may be converted stays. The copy checks the present
+    // key anyway.
+    keys.retain(|key| {
+        is_readable(key)
+            || key.is_stored_in(followed, new) && key.columns != new.key_column_numbers()
+    });
     followed.former_keys = keys;
     note
 }
