@@ -133,7 +133,10 @@ fn find_original_table(
     new_entry: &FollowedTable,
 ) -> Result<Option<String>> {
     let table = &new_entry.table;
-    let is_copy_of = |original: &Table| table.may_be_copy_of(original) || table.resembles(original);
+    let is_copy_of = |original: &Table| {
+        table.may_be_copy_of(original)
+            || table.resembles(original) && !table.lacks_content_of(original)
+    };
     for known in journal.source.tables.iter().filter(|it| it.collection != new_entry.collection) {
         let name = &known.table.name;
         let is_copy = is_copy_of(&known.table);

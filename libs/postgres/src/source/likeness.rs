@@ -22,6 +22,20 @@ impl Column {
     fn is_distinctive(&self) -> bool {
         self.is_specific() && !self.name.ends_with("_id") && !self.name.ends_with("Id")
     }
+
+    fn is_integer(&self) -> bool {
+        matches!(self.type_oid, 20 | 21 | 23)
+    }
+
+    /// Whether it is more than a time, or the number of a row. An `id` or a `session_id` of another type can be a secret.
+    fn is_content(&self) -> bool {
+        !self.is_time() && (self.is_distinctive() || !self.is_integer())
+    }
+
+    fn can_hold_text(&self) -> bool {
+        // The type 16 is `boolean`.
+        !self.is_time() && !self.is_integer() && self.type_oid != 16
+    }
 }
 
 /// How many columns of one kind a table has, and how many of them another table has too.
@@ -77,6 +91,19 @@ impl Table {
                 || Overlap::of(original, self, |it| original.key.contains(&it.name)).is_all()
                 || Overlap::of(original, self, Column::is_distinctive).shared > 0
                 || Overlap::of(original, self, |_| true).is_half_or_more())
+    }
+
+    /// Whether this table has columns of its own, and none that can hold the content of `original`, even under another name.
+    pub fn lacks_content_of(&self, original: &Table) -> bool {
+        let has =
+            |table: &Table, column: &Column| table.columns.iter().any(|it| it.name == column.name);
+        let own = Vec::from_iter(self.columns.iter().filter(|it| !has(original, it)));
+        let is_missing = |column: &Column| {
+            !has(self, column) && column.is_text() && !own.iter().any(|it| it.can_hold_text())
+        };
+        !self.is_named_after(original)
+            && own.iter().any(|it| it.is_specific())
+            && original.columns.iter().filter(|it| it.is_content()).all(is_missing)
     }
 
     /// Tools name their copies like `orders_new`, `_orders_new` and `lhmn_orders`.
