@@ -54,7 +54,7 @@ pub fn erase(
         false => cli.run_with_write_access(|db| {
             mark_renamed_personal_columns(db, "", false, cli);
             let report = db.erase_subject_with(subject, reason, options)?;
-            let erased = report.collections.iter().filter(|it| it.records > 0);
+            let erased = report.collections.iter().filter(|it| !it.erasures.is_empty());
             let erased = Vec::from_iter(erased.map(|it| it.collection.as_str()));
             for name in report.collections.iter().map(|searched| &searched.collection) {
                 super::erase::warn_if_followed(db, name, &erased, cli)?;

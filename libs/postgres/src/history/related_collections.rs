@@ -15,15 +15,12 @@ pub fn related_collections(db: &Db, name: &str) -> Result<Vec<String>> {
         return Ok(Vec::new());
     };
     let tables = Journal::load(db, journal_name)?.source.tables;
-    let mut names = BTreeSet::from([name]);
-    let mut unvisited = vec![name];
-    while let Some(collection) = unvisited.pop() {
-        let entries = tables.iter().filter(|it| it.collection == collection);
-        let predecessors = entries.flat_map(|it| &it.predecessors).map(String::as_str);
-        unvisited.extend(predecessors.filter(|it| names.insert(*it)));
-    }
-    let successors = tables.iter().filter(|it| it.predecessors.contains(name));
-    names.extend(successors.map(|it| it.collection.as_str()));
+    let moves = Vec::from_iter(tables.iter().flat_map(|entry| {
+        entry.predecessors.iter().map(|it| (it.as_str(), entry.collection.as_str()))
+    }));
+    let reverse_moves = Vec::from_iter(moves.iter().map(|(from, to)| (*to, *from)));
+    // The directions stay apart, because two partitions of one table share no rows.
+    let mut names = &reachable(name, &moves) | &reachable(name, &reverse_moves);
     names.remove(name);
     let mut related = Vec::new();
     for name in names {
@@ -32,4 +29,11 @@ pub fn related_collections(db: &Db, name: &str) -> Result<Vec<String>> {
         }
     }
     Ok(related)
+}
+
+/// The collection `start`, and those to which a chain of `moves` leads from it.
+fn reachable<'n>(start: &'n str, moves: &[(&'n str, &'n str)]) -> BTreeSet<&'n str> {
+    let mut names = BTreeSet::from([start]);
+    while moves.iter().any(|(from, to)| names.contains(from) && names.insert(to)) {}
+    names
 }

@@ -1,12 +1,12 @@
 //! Exclusions, marks of personal data and erasures stay with rows that a migration moves to another table.
 
 use blockdb::{EraseOptions, ErasedRevisions, doc};
-use blockdb_postgres::Settings;
+use blockdb_postgres::{Settings, related_collections};
 use blockdb_test_support::wait;
 use serde_json::json;
 
 use super::reading::erase_all_revisions_options;
-use super::{FollowFixture, FollowerHandle};
+use super::{FollowFixture, FollowerHandle, assert_contains_all};
 
 impl FollowFixture {
     /// Whether any revision of any collection has `text`.
@@ -163,4 +163,106 @@ fn a_new_primary_key_brings_no_row_back_that_another_collection_has_erased() {
     follower.wait_until(|_| has_row("late", "b") && has_row("t_old", "b"));
     fixture.assert_no_differences();
     assert!(!fixture.any_revision_contains("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_of_an_excluded_table_waits_although_its_original_is_dropped_or_altered() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE messages (id int PRIMARY KEY, sender text, body text); INSERT INTO messages VALUES (1, 'SECRET');
+        CREATE TABLE cards (id int PRIMARY KEY, number text, cvc text); INSERT INTO cards VALUES (1, 'SECRET');
+        CREATE TABLE other (id int PRIMARY KEY)",
+    );
+    let exclude = vec!["messages.*".into(), "cards.*".into()];
+    let settings = Settings { exclude, ..fixture.settings("public.*") };
+    let follower = fixture.follow_and_catch_up_with(settings.clone());
+    fixture.run_sql(
+        "BEGIN; CREATE SCHEMA staging; CREATE TABLE staging.mails (LIKE messages INCLUDING ALL); INSERT INTO staging.mails TABLE messages;
+        CREATE TABLE chats (LIKE messages INCLUDING ALL); INSERT INTO chats TABLE messages; DROP TABLE messages;
+        CREATE TABLE wallets (LIKE cards INCLUDING ALL); INSERT INTO wallets TABLE cards;
+        ALTER TABLE cards DROP number, DROP cvc; COMMIT",
+    );
+    wait_for_shadow_table_note(&follower, "chats", "messages");
+    wait_for_shadow_table_note(&follower, "wallets", "cards");
+
+    drop(follower);
+    fixture.run_sql("ALTER TABLE staging.mails SET SCHEMA public");
+    let follower = fixture.follow_and_catch_up_with(settings);
+    wait_for_shadow_table_note(&follower, "mails", "messages");
+    assert!(!fixture.any_revision_contains("SECRET"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_collections_that_keep_rows_of_a_swapped_table_are_named() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE users (id int PRIMARY KEY, email text); INSERT INTO users VALUES (1, 'ada@example.org');
+        CREATE TABLE users_new (LIKE users INCLUDING ALL); INSERT INTO users_new TABLE users;
+        CREATE TABLE other (id int PRIMARY KEY); INSERT INTO other VALUES (1)",
+    );
+    let mut follower = fixture.start_following("public.*");
+    fixture.run_sql(
+        "BEGIN; ALTER TABLE users RENAME TO users_old; ALTER TABLE users_new RENAME TO users; COMMIT",
+    );
+    follower.wait_until(|_| !fixture.newest_document_or_null("users_old", "1").is_null());
+    let note = "the collection users_new keeps earlier revisions of rows of users.";
+    assert_contains_all(&follower.logged_notes(), &[note]);
+    let related = |name| related_collections(&fixture.db, name).unwrap().join(" ");
+    assert_eq!(
+        ["users", "users_old", "other"].map(related),
+        ["users_new users_old", "users users_new", ""]
+    );
+    assert_eq!(related("users_new"), "users users_old");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_renamed_key_keeps_erased_rows_out_and_a_rebuild_warns_before_its_copy() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE users (id int PRIMARY KEY, email text); INSERT INTO users VALUES (1, 'SECRET'), (2, 'Bob');
+        CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t VALUES (5, 'erased'), (6, 'kept')",
+    );
+    let mut follower = fixture.start_following("users,t");
+    fixture.db.collection("users").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    fixture.db.collection("t").erase(&["5"], &erase_all_revisions_options()).unwrap();
+    fixture.run_sql(
+        "BEGIN; ALTER TABLE users ADD uid uuid NOT NULL DEFAULT gen_random_uuid(); ALTER TABLE users RENAME id TO legacy_id;
+        ALTER TABLE users RENAME uid TO id; ALTER TABLE users DROP CONSTRAINT users_pkey, ADD PRIMARY KEY (id);
+        CREATE TABLE next (id serial PRIMARY KEY, v text); INSERT INTO next (v) SELECT v FROM t;
+        DROP TABLE t; ALTER TABLE next RENAME TO t; COMMIT",
+    );
+    let bob = fixture.run_sql("SELECT id FROM users WHERE legacy_id = 2");
+    follower.wait_until(|_| !fixture.newest_document_or_null("users", &bob).is_null());
+    fixture.catch_up(&mut follower);
+    fixture.assert_no_differences();
+    assert!(!fixture.any_revision_contains("SECRET"));
+    wait::until("both copies of t are logged", || {
+        follower.logged_notes().matches("read 2 rows of t,").count() == 2
+    });
+    let notes = follower.logged_notes();
+    let (before_copy, _) = notes.rsplit_once("read 2 rows of t,").unwrap();
+    assert_contains_all(before_copy, &["t has erased rows", "If the migration has renumbered"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_lookalike_waits_only_if_it_can_hold_the_content_of_its_original() {
+    let fixture = FollowFixture::with_schema(
+        "CREATE TABLE tokens (key varchar(40) PRIMARY KEY, created timestamptz, user_id int);
+        CREATE TABLE carts (id int PRIMARY KEY, owner_id int, created_at timestamptz); INSERT INTO carts VALUES (1, 1)",
+    );
+    let settings = Settings { exclude: vec!["tokens.*".into()], ..fixture.settings("public.*") };
+    let mut follower = fixture.follow_and_catch_up_with(settings);
+    fixture.db.collection("carts").erase(&["1"], &erase_all_revisions_options()).unwrap();
+    fixture.run_sql(
+        "BEGIN; CREATE TABLE wishlists (LIKE carts INCLUDING ALL, title text); INSERT INTO wishlists VALUES (1);
+        CREATE TABLE likes (id int PRIMARY KEY, user_id int, post_id int, created timestamptz); INSERT INTO likes VALUES (1);
+        CREATE TABLE baskets (LIKE carts INCLUDING ALL); CREATE TABLE carts_new (LIKE wishlists INCLUDING ALL);
+        CREATE TABLE logins (id int PRIMARY KEY, user_id int, secret text, created timestamptz); COMMIT",
+    );
+    let has_row = |name| !fixture.newest_document_or_null(name, "1").is_null();
+    follower.wait_until(|_| has_row("wishlists") && has_row("likes"));
+    for (table, original) in [("baskets", "carts"), ("carts_new", "carts"), ("logins", "tokens")] {
+        wait_for_shadow_table_note(&follower, table, original);
+    }
 }

@@ -157,3 +157,49 @@ fn an_erasure_finds_earlier_names_and_own_deletions_and_counts_other_changes_of_
     assert_eq!(Vec::from_iter(authored), [("orders", 1), ("t", 1)]);
     assert_contains_all(&report.to_string(), &["as their author in _change.user, which stay: 1"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_conversion_has_no_author_after_its_column_or_partition_is_dropped() {
+    let tables = [
+        ("same_type", "int", "1"),
+        ("wider", "int", "1"),
+        ("relabelled", "state", "'old'"),
+        ("retyped", "state", "'old'"),
+        ("parted", "int", "1"),
+    ];
+    let create = |(name, sql_type, value)| {
+        let partitions = if name == "parted" {
+            "PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF parted DEFAULT"
+        } else {
+            ""
+        };
+        format!(
+            "CREATE TABLE {name} (id int PRIMARY KEY, n int, s {sql_type}) {partitions}; INSERT INTO {name} VALUES (1, 0, {value});"
+        )
+    };
+    let fixture = FollowFixture::with_schema(&format!(
+        "CREATE TYPE state AS ENUM ('old'); {}",
+        tables.map(create).concat()
+    ));
+    drop(fixture.start_following("public.*"));
+    let update_all = |user| {
+        let update = |(name, _, _)| as_user(user, &format!("UPDATE {name} SET n = n + 1"));
+        fixture.run_sql(&tables.map(update).concat())
+    };
+    update_all("bob");
+    fixture.run_sql(
+        "ALTER TABLE same_type ALTER s TYPE int USING s * 100; ALTER TABLE wider ALTER s TYPE bigint USING s * 100;
+        ALTER TYPE state RENAME VALUE 'old' TO 'new'; ALTER TABLE parted ALTER s TYPE int USING s * 100",
+    );
+    update_all("ada");
+    fixture.run_sql(
+        "ALTER TABLE same_type DROP s; ALTER TABLE wider DROP s; ALTER TABLE relabelled DROP s;
+        ALTER TABLE retyped ALTER s TYPE text; DROP TABLE part",
+    );
+    let _follower = fixture.start_following("public.*");
+    for (name, _, _) in tables {
+        let change = fixture.db.collection(name).diff_revisions("1", None, Some(3)).unwrap();
+        assert_eq!(authors(&change), ["n ada", "s unknown"], "{name}");
+    }
+}
