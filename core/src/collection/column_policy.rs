@@ -27,7 +27,8 @@ impl ColumnPolicy {
             match entry.strip_prefix('-') {
                 _ if entry == FORBID_OTHERS => policy.forbids_others = true,
                 _ if entry == "*" => {
-                    let advice = "name them, or leave the setting empty so that fields get columns when they are used";
+                    let advice =
+                        "name them, or leave the setting empty so that BlockDB chooses the fields";
                     return Err(Error::invalid(format!(
                         "columns cannot be made for all fields; {advice}"
                     )));
@@ -57,7 +58,12 @@ impl ColumnPolicy {
         &self.required
     }
 
-    /// Whether a field may get a column because it is used.
+    /// Whether only the named fields have columns.
+    pub fn forbids_others(&self) -> bool {
+        self.forbids_others
+    }
+
+    /// Whether a field may get a column because it is common or used.
     pub fn allows_automatic_column(&self, target: &Target) -> bool {
         !self.forbids_others
             && !self.required.contains(target)

@@ -148,6 +148,8 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     env.repair_scope = repair_scope.clone();
     env.should_seal_each_write = options.should_seal_each_write;
     env.is_in_memory = options.is_in_memory;
+    env.should_catch_up_columns = !options.is_mobile_app
+        && options.process_kind != super::local_clients::ProcessKind::Command;
     env.shard_number = SHARD_NUMBER;
     env.group_id = options.group_id;
     env.root_database_id =

@@ -7,6 +7,7 @@
 
 pub mod column_context;
 pub mod feature_level;
+pub mod foreground_load;
 pub mod free_space;
 pub mod paced_queue;
 pub mod repair_scope;
@@ -181,6 +182,9 @@ pub struct ShardEnv {
     pub has_unsynced_wal: AtomicBool,
     /// Whether each write ends its block. A program that writes once and then closes the database needs one sync less.
     pub should_seal_each_write: bool,
+    /// Whether records from before the opening get columns that no query has asked for. A phone must save its battery,
+    /// and a command ends too soon.
+    pub should_catch_up_columns: bool,
     /// Whether the files of the database are in memory.
     pub is_in_memory: bool,
     /// Requested while the worker threads are being stopped. Long work then ends early, and is left to the next
@@ -236,12 +240,13 @@ impl ShardEnv {
         let queue_work_signal = (!read_only).then(|| work_signal.clone());
         let env = ShardEnv {
             // Maps take at most half of the time of one worker.
-            map_queue: PacedQueue::new(host.clock.clone(), 1, queue_work_signal.clone()),
+            map_queue: PacedQueue::new(host.clock.clone(), 1, None, queue_work_signal.clone()),
             column_context: Arc::new(ColumnContext::new(
                 pool.clone(),
                 cache.clone(),
                 &host,
                 &tuning,
+                resources.as_ref().map(|shared| shared.load.clone()).unwrap_or_default(),
                 queue_work_signal,
             )),
             file_pool: pool,
@@ -279,6 +284,7 @@ impl ShardEnv {
             has_unsynced_collection_folders: AtomicBool::new(false),
             has_unsynced_wal: AtomicBool::new(false),
             should_seal_each_write: false,
+            should_catch_up_columns: true,
             is_in_memory: false,
             stop_flag: CancelFlag::default(),
             metrics: ShardMetrics::default(),

@@ -168,13 +168,13 @@ impl Collection {
         self.engine.insert_by_rules(&self.name, &mut items, options, on_commit)
     }
 
-    /// Notes that an import begins. In a folder, the usual fields of a large one get columns.
+    /// Notes that an import begins. In a folder, its columns are then made without pauses.
     #[doc(hidden)]
     pub fn note_import(&self) {
         let snapshot = self.engine.embedded().map(|database| database.shard.snapshot());
-        // A server makes columns when queries need them. The import itself reports a missing collection.
+        // A server makes them in the background. The import itself reports a missing collection.
         if let Some(Ok(view)) = snapshot.as_ref().map(|snapshot| snapshot.by_name(&self.name)) {
-            view.collection.on_import();
+            view.collection.columns.on_import();
         }
     }
 

@@ -83,6 +83,13 @@ impl ColumnBuilder {
         self.rows.provisional_codes.iter().any(|id| *id != NULL_CODE as u32)
     }
 
+    /// The approximate memory that the rows use.
+    pub fn memory_bytes(&self) -> u64 {
+        let shape_bytes = self.value_counts_and_flags.capacity() * size_of::<u32>();
+        let element_bytes = self.elements.as_ref().map_or(0, ValueBuffer::memory_bytes);
+        self.rows.memory_bytes() + element_bytes + shape_bytes as u64
+    }
+
     /// Adds a record with these values.
     #[inline]
     pub fn push(&mut self, row_values: &RowValues<'_>) {
@@ -132,6 +139,12 @@ impl ColumnBuilder {
 }
 
 impl ValueBuffer {
+    fn memory_bytes(&self) -> u64 {
+        let code_bytes = self.provisional_codes.capacity() * size_of::<u32>();
+        let number_bytes = self.numbers.capacity() * size_of::<i64>();
+        (code_bytes + number_bytes) as u64 + self.dictionary.memory_bytes()
+    }
+
     #[inline]
     fn push(&mut self, value: &Value) {
         if value.is_null() {

@@ -1,222 +1,362 @@
-//! Builds column files. One step chooses the fields, deletes the files of all others, and builds the missing files of
-//! one stripe, in one pass over its leaves. The newest stripes come first, because most queries concern them. During
-//! an import and during shutdown, a step runs several passes at once, each on its own thread.
+//! One step of the background work on the columns of a collection. It chooses the fields, deletes the files of all
+//! others, and makes the missing files of one stripe. During an import and while the database closes, it makes those
+//! of several stripes, each on its own thread.
 
-use std::borrow::Cow;
-use std::ops::Range;
 use std::sync::Arc;
 
-use super::demand::AverageLeafSize;
-use super::{ColumnFile, ColumnFileMap, REPLACED_DISTANCE_COLUMN, erased_count_in, field_id};
-use crate::collection::CollectionDescriptor;
+use super::demand::{AverageRecordSize, ColumnSize, ExistingColumn};
+use super::pass::EncodedFile;
+use super::plan::{Pass, Planner, StripeChanges};
+use super::sampling::first_recent_seq;
+use super::{ColumnFile, REPLACED_DISTANCE_COLUMN, SampleKey, erased_count_in, field_id};
 use crate::collection::column_policy::ColumnPolicy;
-use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
-use crate::disk::if_exists::remove_if_exists;
-use crate::document::Value;
-use crate::error::{Code, Error, IoResultExt, Result};
-use crate::host::cancel::{CancelFlag, Cancellation};
+use crate::error::{Code, Error, Result};
+use crate::host::archive_bypass::try_without_archive;
+use crate::host::cancel::Cancellation;
 use crate::host::parallel::Workers;
 use crate::host::sync::atomic::Ordering;
-use crate::ledger::StoredLeaf;
-use crate::proof::LeafKind;
-use crate::query::column::{ColumnBuilder, RowReader};
-use crate::query::{PathValues, Target};
+use crate::query::Target;
 use crate::shard::environment::ShardEnv;
 use crate::shard::environment::column_context::{COLUMN_MEMORY_DIVISOR, ROW_MEMORY_BYTES};
+use crate::shard::environment::paced_queue::NextStep;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::read::find::to_encoded_record;
 use crate::shard::state::CollectionView;
 
-/// The bytes that the different values of a column may have for each row.
-const DISTINCT_VALUE_BYTES_PER_ROW: usize = 64;
 /// Columns are built only while the disk has free space for this many full WALs, so that they never fill it.
 const FREE_WAL_COUNT_MIN: u64 = 4;
+/// The memory for each row of a typical column that is being made. It decides only how many passes run at once.
+const TYPICAL_ROW_MEMORY_BYTES: u64 = 20;
 
-/// What a column contains: the values of a field, or with `None` those of [`REPLACED_DISTANCE_COLUMN`].
-type ColumnTarget = Option<Target>;
-/// The leaves of a stripe, and columns that it lacks.
-type StripePass = (Range<u64>, Vec<ColumnTarget>);
-
-fn column_name(column: &ColumnTarget) -> &str {
-    column.as_ref().map_or(REPLACED_DISTANCE_COLUMN, Target::as_str)
-}
-
-/// The value of a leaf in the column [`REPLACED_DISTANCE_COLUMN`]. An erased revision still replaces the one before it.
-pub fn previous_revision_distance(leaf: &StoredLeaf) -> PathValues<'static> {
-    let prev_seq = leaf.prev_seq.filter(|_| leaf.kind == LeafKind::Record);
-    let distance =
-        prev_seq.and_then(|prev_seq| i64::try_from(leaf.seq.checked_sub(prev_seq)?).ok());
-    PathValues::One(Cow::Owned(distance.map_or(Value::Null, Value::Int)))
-}
-
-impl OpenCollection {
-    /// Whether the collection has columns or is imported into, or `descriptor` names some.
-    pub(in crate::shard) fn may_have_columns(&self, descriptor: &CollectionDescriptor) -> bool {
-        descriptor.settings.columns.is_some()
-            || self.columns.has_folder.load(Ordering::Relaxed)
-            || self.columns.has_import_begun()
-    }
+/// The state of one step.
+struct BuildStep<'a> {
+    view: &'a CollectionView,
+    collection: &'a OpenCollection,
+    env: &'a ShardEnv,
+    cancel: &'a dyn Cancellation,
+    /// When closing must end, in monotonic microseconds. `None` if the database is not closing.
+    close_deadline_us: Option<u64>,
+    policy: ColumnPolicy,
+    changes: StripeChanges,
+    end_seq: u64,
+    archived_end_seq: u64,
 }
 
 impl CollectionView {
-    /// Runs one step, and returns whether another one is needed. During shutdown, only named fields get files, except
-    /// after an import, an erasure or a repair.
+    /// Runs one step. `close_deadline_us` is set while the database closes.
     pub(in crate::shard) fn build_columns(
         &self,
         env: &ShardEnv,
-        is_closing: bool,
+        close_deadline_us: Option<u64>,
         cancel: &dyn Cancellation,
-    ) -> Result<bool> {
-        let collection = &self.collection;
+    ) -> Result<NextStep> {
+        let collection = &*self.collection;
         let _build_guard = collection.columns.build_lock.lock();
         // A purge may have deleted the files since the view was taken.
         if collection.is_dropped.load(Ordering::Acquire) {
-            return Ok(false);
+            return Ok(NextStep::None);
         }
-        // Choose the fields that get columns, and delete the files of all others.
-        let policy = ColumnPolicy::parse(self.descriptor.settings.columns.as_deref())?;
-        let automatic_fields = self.automatic_fields(env, &policy, is_closing)?;
-        let mut columns: Vec<ColumnTarget> =
-            policy.named_fields().iter().chain(&automatic_fields).cloned().map(Some).collect();
-        if self.descriptor.settings.revisions && !columns.is_empty() {
-            columns.push(None);
-        }
-        let wanted_field_ids: Vec<u64> =
-            columns.iter().map(|column_target| field_id(column_name(column_target))).collect();
-        // The files in memory are made again as soon as they may be stored.
-        // The name of a field may be stored only if the settings name it, or a record has a value for it.
-        let storable_field_ids = collection.storable_field_ids(&self.descriptor.settings)?;
-        collection.retain_columns(|file| {
-            wanted_field_ids.contains(&file.field_id)
-                && (file.in_memory_content.is_none()
-                    || !storable_field_ids.contains(&file.field_id))
-        })?;
-        if is_closing && !collection.columns.should_build_all_at_close() {
-            columns.retain(|column_target| {
-                column_target
-                    .as_ref()
-                    .map_or(!policy.named_fields().is_empty(), |it| !automatic_fields.contains(it))
-            });
-        }
-        // Plan as many passes over stripes as fit into the memory budget.
-        let column_memory_bytes = collection.columns.stripe_rows() * ROW_MEMORY_BYTES;
-        let fields_max =
-            (env.tuning.memory_bytes / COLUMN_MEMORY_DIVISOR / column_memory_bytes).max(1) as usize;
-        let is_urgent = is_closing || collection.columns.has_import_begun();
-        let workers = Workers::for_host(&env.host).at_most(if is_urgent { usize::MAX } else { 1 });
-        let mut passes =
-            collection.plan_next_passes(&columns, is_closing, fields_max, workers.count())?;
-        // During shutdown, writes need no more memory.
-        let mut remaining_fields = if is_closing { 2 * fields_max } else { fields_max };
-        passes.retain(|(_, fields)| {
-            let fits = fields.len() <= remaining_fields;
-            remaining_fields = remaining_fields.saturating_sub(fields.len());
-            fits
-        });
-        if passes.is_empty() {
-            // `demand` tracks which fields queries use.
-            collection.columns.demand.lock().scanned_records = 0;
-            return Ok(false);
-        }
-        // Encode the columns, in parallel if there are several passes.
-        env.check_reserve_unused()?;
-        collection.check_space(
+        let changes = collection.columns.changes.lock().clone();
+        let step = BuildStep {
+            view: self,
+            collection,
             env,
-            "making columns",
-            FREE_WAL_COUNT_MIN * env.tuning.log_bytes_max,
-        )?;
-        let results = match &passes[..] {
-            [pass] => vec![collection.encode_files(pass, cancel)],
-            // A database that is closed after an import needs these files anyway, so they are not cancelled.
-            _ => workers.map_owned(&passes, |pass| {
-                Ok(collection.encode_files(pass, &CancelFlag::default()))
-            })?,
+            cancel,
+            close_deadline_us,
+            policy: ColumnPolicy::parse(self.descriptor.settings.columns.as_deref())?,
+            changes,
+            end_seq: collection.ledger.position().end_seq,
+            archived_end_seq: collection.ledger.archived_end_seq()?,
         };
-        // Write the files. A damaged stripe is remembered, and does not stop the others.
-        for ((seqs, _), files) in passes.iter().zip(results) {
-            match files {
-                Err(error) if error.code() == Code::Corrupt => {
-                    env.file_pool.damage_registry().report(&error);
-                    collection.columns.demand.lock().damaged_stripes.push(seqs.start);
-                }
-                files => collection.write_files(files?, &storable_field_ids)?,
+        match step.run() {
+            // A segment has moved to the archive while the step read it. The next plan leaves it out.
+            Err(_) if collection.ledger.archived_end_seq()? > step.archived_end_seq => {
+                Ok(NextStep::Soon)
+            }
+            result => result,
+        }
+    }
+}
+
+impl BuildStep<'_> {
+    fn run(&self) -> Result<NextStep> {
+        let collection = self.collection;
+        let columns = &collection.columns;
+        // Choose the fields that get columns, and delete the files of all others.
+        let existing_columns = self.existing_columns()?;
+        columns.demand.lock().set_existing_columns(&existing_columns, self.end_seq);
+        self.sample_if_due()?;
+        let record_size = self.average_record_size()?;
+        let fields = self.choose_fields(record_size);
+        let wanted_ids = self.column_ids(&fields);
+        let storable_ids = collection.storable_field_ids(&self.view.descriptor.settings)?;
+        // The files in memory are made again as soon as they may be stored.
+        collection.retain_columns(|file| {
+            wanted_ids.contains(&file.field_id)
+                && (file.in_memory_content.is_none() || !storable_ids.contains(&file.field_id))
+        })?;
+
+        // Plan the passes.
+        let workers = self.workers(wanted_ids.len());
+        let (required_fields, other_fields): (Vec<Target>, Vec<Target>) =
+            fields.into_iter().partition(|field| self.is_required(field));
+        let passes = self.plan(&required_fields, &other_fields, workers.count())?;
+        if passes.is_empty() {
+            columns.demand.lock().scanned_records = 0;
+            let mut changes = columns.changes.lock();
+            changes.lost_stripes.retain(|seq| !self.changes.lost_stripes.contains(seq));
+            return Ok(NextStep::None);
+        }
+        self.check_space(&required_fields)?;
+
+        // Encode the files. The first one of a field shows whether its column fits, before anything is stored.
+        let files = self.encode(&passes, &workers)?;
+        let is_complete = passes.iter().any(|pass| pass.is_final && !pass.is_catching_up)
+            && files.len() == passes.iter().map(|pass| pass.columns.len()).sum::<usize>();
+        for EncodedFile { file, bytes } in &files {
+            if let Some(size) = self.column_size(bytes.len() as u64, live_row_count(file)) {
+                columns.demand.lock().record_first_size(file.field_id, size);
             }
         }
-        env.worker_health.record_progress();
-        Ok(true)
+        let wanted_ids = self.column_ids(&self.choose_fields(record_size));
+        collection.create_columns_dir()?;
+        for encoded in files.into_iter().filter(|it| wanted_ids.contains(&it.file.field_id)) {
+            self.cancel.check()?;
+            collection.store_file(encoded, &storable_ids)?;
+        }
+        self.env.worker_health.record_progress();
+
+        if is_complete && !self.is_closing() {
+            // Urgent work ends here. Under steady writes it would otherwise make the last stripe again without a pause.
+            columns.demand.lock().scanned_records = 0;
+            columns.shared.queue.add(collection.id, false);
+            return Ok(NextStep::None);
+        }
+        let is_catching_up = passes.iter().all(|pass| pass.is_catching_up);
+        Ok(if is_catching_up { NextStep::Throttled } else { NextStep::Soon })
     }
 
-    /// The fields that have columns because queries use them, or because they were imported.
-    fn automatic_fields(
-        &self,
-        env: &ShardEnv,
-        policy: &ColumnPolicy,
-        is_closing: bool,
-    ) -> Result<Vec<Target>> {
-        let collection = &self.collection;
-        let mut bytes_per_row_by_field = Vec::new();
-        let stripe_rows = collection.columns.stripe_rows();
-        let end_seq = collection.ledger.position().end_seq;
-        let imported_seqs = collection.columns.demand.lock().take_import_range_to_sample(
-            end_seq,
-            stripe_rows,
-            is_closing,
-        );
-        let mut suggested =
-            imported_seqs.map_or(Ok(Vec::new()), |seqs| self.frequent_fields(seqs))?;
-        let lost_field_ids = std::mem::take(&mut collection.columns.demand.lock().lost_field_ids);
-        if !lost_field_ids.is_empty() {
-            let frequent = self.frequent_fields(0..end_seq)?.into_iter();
-            suggested.extend(
-                frequent.filter(|target| lost_field_ids.contains(&field_id(target.as_str()))),
-            );
+    fn is_closing(&self) -> bool {
+        self.close_deadline_us.is_some()
+    }
+
+    fn may_catch_up(&self) -> bool {
+        self.env.should_catch_up_columns && !self.is_closing()
+    }
+
+    fn is_required(&self, field: &Target) -> bool {
+        let now_us = self.env.host.clock.monotonic_us();
+        self.policy.named_fields().contains(field)
+            || (!self.is_closing()
+                && self.collection.columns.demand.lock().is_requested(field, now_us))
+    }
+
+    /// The named fields, and the automatic ones that fit.
+    fn choose_fields(&self, record_size: AverageRecordSize) -> Vec<Target> {
+        let is_allowed = |target: &Target| self.policy.allows_automatic_column(target);
+        let now_us = self.env.host.clock.monotonic_us();
+        let automatic_fields =
+            self.collection.columns.demand.lock().choose_fields(is_allowed, record_size, now_us);
+        [self.policy.named_fields(), &automatic_fields].concat()
+    }
+
+    /// The ids of the columns that queries on `fields` need.
+    fn column_ids(&self, fields: &[Target]) -> Vec<u64> {
+        let needs_revisions = self.view.descriptor.settings.revisions && !fields.is_empty();
+        let names = fields.iter().map(Target::as_str);
+        names.chain(needs_revisions.then_some(REPLACED_DISTANCE_COLUMN)).map(field_id).collect()
+    }
+
+    /// Finds the common fields again if the ledger has grown, or the setting has changed.
+    fn sample_if_due(&self) -> Result<()> {
+        let columns = &self.collection.columns;
+        let tail_rows = columns.min_leaves_for_columns();
+        let key = SampleKey { tail_number: self.end_seq / tail_rows, policy: self.policy.clone() };
+        let is_due = self.collection.is_large(self.env)
+            && !self.policy.forbids_others()
+            && (self.may_catch_up() || self.changes.has_due_stripes(self.end_seq, tail_rows))
+            && columns.last_sample.lock().as_ref() != Some(&key);
+        if !is_due {
+            return Ok(());
         }
+        let first_seq = first_recent_seq(self.end_seq, columns.stripe_rows());
+        let seqs = first_seq.max(self.archived_end_seq)..self.end_seq;
+        match without_archive(|| self.view.common_fields(seqs, &self.policy)) {
+            Ok(fields) => columns.demand.lock().set_common_fields(&fields),
+            // The other stripes still get the columns of the last sample.
+            Err(error) if error.code() == Code::Corrupt => {
+                self.env.file_pool.damage_registry().report(&error)
+            }
+            Err(error) => return Err(error),
+        }
+        *columns.last_sample.lock() = Some(key);
+        Ok(())
+    }
+
+    fn existing_columns(&self) -> Result<Vec<ExistingColumn>> {
+        let collection = self.collection;
+        let recent_seq = first_recent_seq(self.end_seq, collection.columns.stripe_rows());
         let files = collection.column_files()?;
         let files: Vec<&Arc<ColumnFile>> = files.values().collect();
+        let mut existing_columns = Vec::new();
         for field_files in files.chunk_by(|a, b| a.field_id == b.field_id) {
             let Some(target) = collection.target_of(field_files)? else { continue };
-            // The values of a short stripe repeat less, so whole ones show better what a field needs.
-            let rows_max =
-                field_files.iter().map(|file| file.row_count()).max().unwrap_or(stripe_rows);
-            let full_stripes = field_files.iter().filter(|file| file.row_count() == rows_max);
-            let bytes = full_stripes
-                .clone()
-                .map(|file| file.size_bytes(collection))
-                .sum::<Result<u64>>()?;
-            bytes_per_row_by_field
-                .push((target, bytes as f64 / (full_stripes.count() as u64 * rows_max) as f64));
+            let mut bytes = 0;
+            for file in field_files {
+                self.cancel.check()?;
+                bytes += file.size_bytes(collection)?;
+            }
+            let row_count = field_files.iter().map(|file| live_row_count(file)).sum();
+            let recent_files =
+                &field_files[field_files.partition_point(|file| file.seqs.start < recent_seq)..];
+            existing_columns.push(ExistingColumn {
+                target,
+                size: self.column_size(bytes, row_count),
+                has_vanished: !recent_files.is_empty()
+                    && !recent_files.iter().any(|file| file.has_values(collection)),
+            });
         }
-        let average_leaf_size = AverageLeafSize {
-            stored_bytes: collection.ledger.bytes_on_disk() as f64 / end_seq.max(1) as f64,
-            document_bytes: self.body_bytes as f64 / self.end_seq.max(1) as f64,
-        };
-        let now_us = env.host.clock.monotonic_us();
-        let mut demand = collection.columns.demand.lock();
-        demand.update_sizes(&bytes_per_row_by_field, &suggested);
-        Ok(demand.choose_fields(
-            |target| policy.allows_automatic_column(target),
-            average_leaf_size,
-            now_us,
-        ))
+        Ok(existing_columns)
     }
+
+    /// `None` for so few rows that the headers of the files would decide the size.
+    fn column_size(&self, bytes: u64, row_count: u64) -> Option<ColumnSize> {
+        let bytes_per_row = bytes as f64 / row_count as f64;
+        (row_count >= self.collection.columns.min_leaves_for_columns())
+            .then_some(ColumnSize { bytes_per_row, end_seq: self.end_seq })
+    }
+
+    fn average_record_size(&self) -> Result<AverageRecordSize> {
+        let ledger = &self.collection.ledger;
+        let archived_bytes = ledger.archived_part()?.map_or(0, |part| part.bytes);
+        let erased_count = erased_count_in(&self.collection.erasures.load(), &(0..self.end_seq));
+        let live_count = self.end_seq.saturating_sub(erased_count).max(1);
+        Ok(AverageRecordSize {
+            stored_bytes: (ledger.bytes_on_disk() + archived_bytes) as f64 / live_count as f64,
+            document_bytes: self.view.body_bytes as f64 / self.view.end_seq.max(1) as f64,
+        })
+    }
+
+    /// The memory for all passes of the step.
+    fn memory_bytes(&self) -> u64 {
+        let bytes = self.env.tuning.memory_bytes / COLUMN_MEMORY_DIVISOR;
+        // While the database closes, writes need no more memory.
+        if self.is_closing() { 2 * bytes } else { bytes }
+    }
+
+    /// One worker for each pass. There are several only if a caller waits.
+    fn workers(&self, column_count: usize) -> Workers {
+        let columns = &self.collection.columns;
+        let row_bytes = ROW_MEMORY_BYTES.max(column_count as u64 * TYPICAL_ROW_MEMORY_BYTES);
+        let pass_count = self.memory_bytes() / (row_bytes * columns.stripe_rows());
+        let is_awaited = self.is_closing() || columns.has_import_begun();
+        Workers::for_host(&self.env.host).at_most(if is_awaited { pass_count as usize } else { 1 })
+    }
+
+    fn plan(
+        &self,
+        required_fields: &[Target],
+        other_fields: &[Target],
+        pass_count_max: usize,
+    ) -> Result<Vec<Pass>> {
+        let columns = &self.collection.columns;
+        let stripe_rows = columns.stripe_rows();
+        let tail_rows = columns.min_leaves_for_columns();
+        let has_written = self.changes.first_due_seq(self.end_seq, tail_rows).is_some();
+        let is_tail_queried = columns.demand.lock().is_worth_building(self.end_seq % stripe_rows);
+        let planner = Planner {
+            files: &self.collection.column_files()?,
+            changes: &self.changes,
+            required_fields,
+            other_fields,
+            has_revisions: self.view.descriptor.settings.revisions,
+            may_catch_up: self.may_catch_up(),
+            should_complete_tail: is_tail_queried || (self.is_closing() && has_written),
+            end_seq: self.end_seq,
+            archived_end_seq: self.archived_end_seq,
+            stripe_rows,
+            tail_rows,
+        };
+        Ok(planner.next_passes(pass_count_max))
+    }
+
+    /// Fails if the disk is nearly full. Then deletes the columns of archived stripes that are not required, because
+    /// they grow without a limit while the archive keeps the local ledger small.
+    fn check_space(&self, required_fields: &[Target]) -> Result<()> {
+        let needed_bytes = FREE_WAL_COUNT_MIN * self.env.tuning.log_bytes_max;
+        let result = self
+            .env
+            .check_reserve_unused()
+            .and_then(|()| self.collection.check_space(self.env, "making columns", needed_bytes));
+        if result.is_err() {
+            let required_ids = self.column_ids(required_fields);
+            self.collection.retain_columns(|file| {
+                file.seqs.end > self.archived_end_seq || required_ids.contains(&file.field_id)
+            })?;
+        }
+        result
+    }
+
+    /// Runs the passes. A damaged stripe is remembered, and does not stop the others.
+    fn encode(&self, passes: &[Pass], workers: &Workers) -> Result<Vec<EncodedFile>> {
+        let collection = self.collection;
+        let memory_bytes = self.memory_bytes() / passes.len() as u64;
+        // Closing completes a pass that has begun for an import or a named field, but does not wait for a guess.
+        let is_awaited =
+            collection.columns.has_import_begun() || !self.policy.named_fields().is_empty();
+        let deadline_us = self.close_deadline_us.filter(|_| !is_awaited).unwrap_or(u64::MAX);
+        let clock = &*self.env.host.clock;
+        let check_deadline = || {
+            if clock.monotonic_us() < deadline_us {
+                return Ok(());
+            }
+            Err(Error::new(Code::Closed, "the database is being closed"))
+        };
+        let run_pass = |pass: &Pass, cancel: &dyn Cancellation| {
+            let encode = || collection.encode_files(pass, memory_bytes, cancel);
+            if pass.may_fetch { encode() } else { without_archive(encode) }
+        };
+        let results = match passes {
+            [pass] => vec![run_pass(pass, &|| self.cancel.check().and_then(|()| check_deadline()))],
+            _ => workers.map_owned(passes, |pass| Ok(run_pass(pass, &check_deadline)))?,
+        };
+        let mut files = Vec::new();
+        for (pass, result) in passes.iter().zip(results) {
+            match result {
+                Err(error) if error.code() == Code::Corrupt => {
+                    self.env.file_pool.damage_registry().report(&error);
+                    collection.columns.changes.lock().damaged_stripes.insert(pass.seqs.start);
+                }
+                result => files.extend(result?),
+            }
+        }
+        Ok(files)
+    }
+}
+
+/// Runs `read`, but fails instead of fetching an archived segment.
+fn without_archive<T>(read: impl FnOnce() -> Result<T>) -> Result<T> {
+    try_without_archive(read).unwrap_or_else(|| {
+        Err(Error::new(Code::Internal, "making columns of local records has needed the archive"))
+    })
+}
+
+fn live_row_count(file: &ColumnFile) -> u64 {
+    file.row_count().saturating_sub(file.erased_count)
 }
 
 impl OpenCollection {
     /// The field of these files. `None` if they have [`REPLACED_DISTANCE_COLUMN`], or if none can be read.
     fn target_of(&self, files: &[&Arc<ColumnFile>]) -> Result<Option<Target>> {
-        let Some(first_field_id) = files
-            .first()
-            .map(|it| it.field_id)
-            .filter(|id| *id != field_id(REPLACED_DISTANCE_COLUMN))
-        else {
+        let id = files.first().map(|file| file.field_id);
+        let Some(id) = id.filter(|id| *id != field_id(REPLACED_DISTANCE_COLUMN)) else {
             return Ok(None);
         };
-        if let Some(target) = self.columns.demand.lock().target_of(first_field_id) {
+        if let Some(target) = self.columns.demand.lock().target_of(id) {
             return Ok(Some(target));
         }
         for file in files {
-            match file.read(self) {
-                Ok(Some(content)) => return Ok(Target::parse(&content.field).ok()),
+            match file.field_name(self) {
+                Ok(Some(name)) => return Ok(Target::parse(&name).ok()),
                 Ok(None) => {}
                 Err(error) if error.code() == Code::Unsupported => {}
                 Err(error) if error.code() == Code::Corrupt => {
@@ -228,149 +368,4 @@ impl OpenCollection {
         }
         Ok(None)
     }
-
-    /// The next `pass_count_max` passes, each for at most `fields_max` columns.
-    fn plan_next_passes(
-        &self,
-        columns: &[ColumnTarget],
-        is_closing: bool,
-        fields_max: usize,
-        pass_count_max: usize,
-    ) -> Result<Vec<StripePass>> {
-        let files = self.column_files()?;
-        let stripe_rows = self.columns.stripe_rows();
-        let end_seq = self.ledger.position().end_seq;
-        let demand = self.columns.demand.lock();
-        let last_stripe = end_seq / stripe_rows * stripe_rows..end_seq;
-        let plan_pass = |seqs: Range<u64>, is_due: &dyn Fn(u64) -> bool| {
-            let is_missing = |column_target: &&ColumnTarget| {
-                covered_end(&files, column_target, &seqs) < seqs.end
-            };
-            let missing: Vec<ColumnTarget> = columns.iter().filter(is_missing).cloned().collect();
-            let covered_end_seq = missing
-                .iter()
-                .map(|column_target| covered_end(&files, column_target, &seqs))
-                .min()?;
-            (is_due(covered_end_seq) && !demand.damaged_stripes.contains(&seqs.start))
-                .then_some((seqs, missing))
-        };
-        let is_last_due = |covered_end_seq: u64| {
-            let has_enough_rows =
-                end_seq - covered_end_seq >= self.columns.min_leaves_for_columns();
-            let is_worth_building = demand.is_worth_building(end_seq - last_stripe.start)
-                && end_seq >= self.columns.min_leaves_for_columns();
-            is_worth_building
-                || (has_enough_rows && (is_closing || covered_end_seq == last_stripe.start))
-        };
-        // Whole stripes come first. They show better how large the columns of a field are.
-        let full_stripes = (0..end_seq / stripe_rows)
-            .rev()
-            .map(|number| number * stripe_rows..(number + 1) * stripe_rows);
-        let full_stripes = full_stripes.filter_map(|seqs| plan_pass(seqs, &|_| true));
-        let passes = full_stripes.chain(plan_pass(last_stripe.clone(), &is_last_due)).flat_map(
-            |(seqs, missing_columns)| {
-                let columns_per_pass =
-                    missing_columns.len().div_ceil(missing_columns.len().div_ceil(fields_max));
-                missing_columns
-                    .chunks(columns_per_pass)
-                    .map(|chunk| (seqs.clone(), chunk.to_vec()))
-                    .collect::<Vec<_>>()
-            },
-        );
-        Ok(passes.take(pass_count_max).collect())
-    }
-
-    /// Returns the files of a pass, each with its bytes.
-    fn encode_files(
-        &self,
-        pass: &StripePass,
-        cancel: &dyn Cancellation,
-    ) -> Result<Vec<(ColumnFile, Vec<u8>)>> {
-        // The ledger hides the documents of these. If more are erased meanwhile, their removal deletes the files.
-        let (seqs, columns) = pass;
-        let erased_count = erased_count_in(&self.erasures_including_pending(), &pass.0);
-        let encode = |(column_target, builder)| {
-            let file =
-                ColumnFile::new(field_id(column_name(column_target)), seqs.clone(), erased_count);
-            let block_hash =
-                file.last_block_hash(self)?.ok_or_else(|| self.missing_leaf_error(seqs))?;
-            let bytes = file.encode(self, column_name(column_target), block_hash, builder);
-            Ok((file, bytes))
-        };
-        columns.iter().zip(self.collect_rows(seqs, columns, cancel)?).map(encode).collect()
-    }
-
-    /// Keeps a file in memory if it has no value, unless its field is among the `storable` ones.
-    fn write_files(&self, files: Vec<(ColumnFile, Vec<u8>)>, storable: &[u64]) -> Result<()> {
-        let vfs = &**self.columns.shared.file_pool.vfs();
-        let dir = self.columns_dir();
-        // Users may delete the folder at any time.
-        vfs.create_dir(&dir).during("create folder", &dir)?;
-        self.columns.mark_folder_exists();
-        for (mut file, bytes) in files {
-            if storable.contains(&file.field_id) || file.has_values(self) {
-                // A power loss may take the file away, but must not damage it.
-                let path = self.column_path(&file);
-                let write_result =
-                    FileReplacement::new(&path).sync(ReplaceSync::ContentOnly).write(vfs, &bytes);
-                write_result.inspect_err(|_| {
-                    self.columns.may_have_orphan_files.store(true, Ordering::Release)
-                })?;
-            } else {
-                file.in_memory_content = Some(bytes.into());
-            }
-            let mut files = self.columns.files.lock();
-            let replaced_file =
-                files.get_or_insert_default().insert(file.field_id_and_first_seq(), Arc::new(file));
-            drop(files);
-            replaced_file.map_or(Ok(()), |file| remove_if_exists(vfs, &self.column_path(&file)))?;
-        }
-        Ok(())
-    }
-
-    fn collect_rows(
-        &self,
-        seqs: &Range<u64>,
-        columns: &[ColumnTarget],
-        cancel: &dyn Cancellation,
-    ) -> Result<Vec<ColumnBuilder>> {
-        let bytes_max = self.columns.stripe_rows() as usize * DISTINCT_VALUE_BYTES_PER_ROW;
-        let mut builders: Vec<ColumnBuilder> =
-            columns.iter().map(|_| ColumnBuilder::new(bytes_max)).collect();
-        let mut reader = RowReader::new(columns.iter().map(Option::as_ref));
-        // `true` reads the leaves with their bodies.
-        let mut leaves = self.ledger.iter(seqs.start);
-        for seq in seqs.clone() {
-            cancel.check()?;
-            let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == seq);
-            let leaf = leaf.ok_or_else(|| self.missing_leaf_error(seqs))?;
-            let document = leaf.record_document();
-            let record =
-                document.as_ref().map(|document| to_encoded_record(&leaf, document)).transpose()?;
-            if let Some(document) = &document {
-                reader.load_record(document.borrowed());
-            }
-            for (column, (column_target, builder)) in columns.iter().zip(&mut builders).enumerate()
-            {
-                match (column_target, &record) {
-                    (None, _) => builder.push(&previous_revision_distance(&leaf).into()),
-                    (Some(target), Some(record)) => {
-                        builder.push(&reader.values(column, target, record)?)
-                    }
-                    (Some(_), None) => builder.push_leaf_without_document(),
-                }
-            }
-        }
-        Ok(builders)
-    }
-
-    fn missing_leaf_error(&self, seqs: &Range<u64>) -> Error {
-        Error::corrupt(&self.dir, 0, format!("the ledger lacks a leaf before {}", seqs.end))
-    }
-}
-
-/// The end of the leaves of a stripe that a column has.
-fn covered_end(files: &ColumnFileMap, column: &ColumnTarget, seqs: &Range<u64>) -> u64 {
-    let file = files.get(&(field_id(column_name(column)), seqs.start));
-    file.filter(|file| !file.is_outdated()).map_or(seqs.start, |file| file.seqs.end)
 }

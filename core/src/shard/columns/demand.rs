@@ -1,36 +1,55 @@
-//! Decides which fields get columns automatically. A field is a candidate after two queries have scanned many records
-//! for it. It keeps its columns, also over restarts, until the budget is needed for fields that are in use. The fields
-//! that a sample of an import suggests get the rest of the budget.
+//! Decides which fields get columns automatically. A field is *requested* after two queries have scanned many records
+//! for it. It is *common* if the last sample has found it (`sampling.rs`). A column for a field that is only common is
+//! a *guess*.
+//!
+//! Only the files outlast a restart. So a column that exists is never replaced by a guess, unless its field has
+//! vanished from the recent records.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::ops::Range;
 
+use super::field_id;
 use crate::query::Target;
 use crate::sorting::SizeOptimizedSort;
 
-/// A field is a candidate after this many long scans.
-const CANDIDATE_LONG_SCANS_MIN: u32 = 2;
-/// A scan is long if it reads `1 / LONG_SCAN_DIVISOR` of a stripe.
-const LONG_SCAN_DIVISOR: u64 = 4;
+/// A field is requested after this many long scans.
+const REQUEST_LONG_SCANS_MIN: u32 = 2;
 /// The maximum number of fields that get columns automatically.
 pub(super) const COLUMN_FIELDS_MAX: usize = 32;
 /// The maximum number of fields whose use is tracked.
 const TRACKED_FIELDS_MAX: usize = 4 * COLUMN_FIELDS_MAX;
 /// These columns may have `1 / BUDGET_DIVISOR` of the size of the documents, or of the ledger
-/// (see [`AverageLeafSize`]).
+/// (see [`AverageRecordSize`]).
 const BUDGET_DIVISOR: f64 = 2.0;
-/// A field that was not used for this long loses its columns to others.
+/// A new guess must fit into this share of the budget. So small changes of the sizes do not delete it again.
+const NEW_GUESS_BUDGET_SHARE: f64 = 0.9;
+/// A field that was not used for this long loses its columns to requested ones.
 const IDLE_US: u64 = 3_600_000_000;
 
-/// The average size of a leaf.
+/// The average size of a record.
 #[derive(Clone, Copy)]
-pub(super) struct AverageLeafSize {
-    /// The size in the ledger. This limits the columns that an import builds speculatively.
+pub(super) struct AverageRecordSize {
+    /// The size in the ledger. This limits guesses.
     pub stored_bytes: f64,
     /// The size of the uncompressed document. Columns are not compressed, so a column of long texts can be as large as
     /// the whole ledger.
     pub document_bytes: f64,
+}
+
+/// The size of the column of a field.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ColumnSize {
+    pub bytes_per_row: f64,
+    /// The end of the ledger when it was measured.
+    pub end_seq: u64,
+}
+
+/// A field that has files.
+pub(super) struct ExistingColumn {
+    pub target: Target,
+    /// `None` if the files have too few records to show it.
+    pub size: Option<ColumnSize>,
+    /// Whether its recent files have no value.
+    pub has_vanished: bool,
 }
 
 /// The use of the fields of a collection since the database was opened.
@@ -42,26 +61,6 @@ pub(super) struct ColumnDemand {
     fields: Vec<FieldUsage>,
     /// The number of records that queries have scanned for candidate fields since the columns were last complete.
     pub scanned_records: u64,
-    /// The first leaves of the stripes that cannot be read.
-    pub damaged_stripes: Vec<u64>,
-    /// Whether an import has begun. Closing then completes all columns.
-    pub has_import: bool,
-    /// Whether damage, an erasure or a repair has removed files. Closing then completes all columns
-    /// too.
-    pub has_lost_files: bool,
-    /// The fields that an erasure or a repair has left without files. They are suggested again if the records still
-    /// have them.
-    pub lost_field_ids: BTreeSet<u64>,
-    /// The import whose records still have to be sampled.
-    import: Option<PendingImport>,
-}
-
-#[derive(Debug)]
-struct PendingImport {
-    /// The first imported leaf.
-    first_seq: u64,
-    /// Whether its beginning was sampled. It is sampled once more at its end.
-    was_sampled: bool,
 }
 
 #[derive(Debug)]
@@ -71,41 +70,53 @@ struct FieldUsage {
     long_scan_count: u32,
     /// In monotonic microseconds. `None` if no query has used it.
     last_used_us: Option<u64>,
-    /// The bytes per leaf in its files; 0 if it never had one.
-    bytes_per_row: f64,
+    /// Stays known without files, so that a column that is too large is not made again.
+    size: Option<ColumnSize>,
     has_files: bool,
-    /// Whether an import has suggested it, and it has had no files since.
-    is_suggested: bool,
+    has_vanished: bool,
+    is_common: bool,
+    /// Whether a sample has found it while it had no files.
+    was_sampled: bool,
+}
+
+/// The claims to the budget, from the strongest to the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// It has files, and queries use them. Two large fields would otherwise replace each other for ever.
+    InUse,
+    /// Queries need it, and it has no files.
+    Needed,
+    /// It has files that no query uses.
+    Idle,
+    /// It is common, and has no files.
+    NewGuess,
+    /// It has files that no query uses, and recent records lack it.
+    Vanished,
 }
 
 impl ColumnDemand {
-    /// Records a query that needs `targets`, and has read `records` records for lack of columns. Returns whether the
-    /// collection must be queued for a worker. Its stripes have `stripe_rows` leaves, and its ledger ends at
-    /// `ledger_end_seq`.
+    /// Records a query that needs `targets`, and has read `records` records for lack of columns. Returns whether one
+    /// of them has columns, or may get some.
     pub fn record_query(
         &mut self,
         targets: &[Target],
         records: u64,
-        stripe_rows: u64,
-        ledger_end_seq: u64,
+        is_long_scan: bool,
         now_us: u64,
     ) -> bool {
-        let is_long = records >= stripe_rows / LONG_SCAN_DIVISOR;
         let mut has_candidate = false;
         for target in targets {
             let is_known = self.fields.iter().any(|usage| usage.target == *target);
-            if is_long || is_known {
+            if is_long_scan || is_known {
                 let usage = self.get_or_insert_usage(target);
                 usage.last_used_us = Some(now_us);
-                usage.long_scan_count = usage.long_scan_count.saturating_add(is_long.into());
-                has_candidate |= usage.is_candidate();
+                usage.long_scan_count = usage.long_scan_count.saturating_add(is_long_scan.into());
+                has_candidate |= usage.priority(now_us).is_some();
             }
         }
         self.scanned_records =
             self.scanned_records.saturating_add(if has_candidate { records } else { 0 });
         has_candidate
-            && records > 0
-            && (is_long || self.is_worth_building(ledger_end_seq % stripe_rows))
     }
 
     /// Whether queries have lost as much time as it takes to make the columns of `rows` leaves again. So a collection
@@ -114,125 +125,156 @@ impl ColumnDemand {
         self.scanned_records >= rows
     }
 
-    /// Records that an import begins at this leaf.
-    pub fn on_import(&mut self, first_seq: u64) {
-        self.has_import = true;
-        self.import.get_or_insert(PendingImport { first_seq, was_sampled: false });
-    }
-
-    /// The leaves of an import, if they are a long scan and most of the ledger. Returns them as soon as this is so,
-    /// and once more at the end.
-    pub fn take_import_range_to_sample(
-        &mut self,
-        end_seq: u64,
-        stripe_rows: u64,
-        has_import_ended: bool,
-    ) -> Option<Range<u64>> {
-        let import = self.import.take_if(|import| {
-            (has_import_ended || !import.was_sampled)
-                && end_seq
-                    >= import.first_seq + import.first_seq.max(stripe_rows / LONG_SCAN_DIVISOR)
-        })?;
-        let first_seq = import.first_seq;
-        self.import = (!has_import_ended).then_some(PendingImport { first_seq, was_sampled: true });
-        Some(first_seq..end_seq)
-    }
-
-    /// Withdraws the suggested fields, because their names may be erased data.
-    pub fn on_erasure(&mut self) {
-        let field_id_of = |usage: &FieldUsage| super::field_id(usage.target.as_str());
-        self.lost_field_ids
-            .extend(self.fields.iter().filter(|usage| usage.is_suggested).map(field_id_of));
-        self.fields.iter_mut().for_each(|usage| usage.is_suggested = false);
-    }
-
     /// The field with this id, if it is remembered.
-    pub fn target_of(&self, field_id: u64) -> Option<Target> {
+    pub fn target_of(&self, id: u64) -> Option<Target> {
         let mut targets = self.fields.iter().map(|usage| &usage.target);
-        targets.find(|target| super::field_id(target.as_str()) == field_id).cloned()
+        targets.find(|target| field_id(target.as_str()) == id).cloned()
     }
 
-    /// Records the fields that have files, each with their bytes per leaf, and those that an import suggests.
-    pub fn update_sizes(&mut self, sizes: &[(Target, f64)], suggested: &[Target]) {
-        self.fields.iter_mut().for_each(|usage| usage.has_files = false);
-        suggested.iter().for_each(|target| self.get_or_insert_usage(target).is_suggested = true);
-        for (target, row_bytes) in sizes {
-            let usage = self.get_or_insert_usage(target);
+    /// Whether queries of the last hour have requested this field.
+    pub fn is_requested(&self, target: &Target, now_us: u64) -> bool {
+        let usage = self.fields.iter().find(|usage| usage.target == *target);
+        usage.is_some_and(|usage| usage.was_requested() && !usage.is_idle(now_us))
+    }
+
+    /// Records the fields that have files in a ledger that ends at `end_seq`.
+    pub fn set_existing_columns(&mut self, columns: &[ExistingColumn], end_seq: u64) {
+        for usage in &mut self.fields {
+            usage.has_files = false;
+            // Values repeat more in more records, so a column that was too large may fit now.
+            usage.size.take_if(|size| end_seq >= 2 * size.end_seq);
+        }
+        for column in columns {
+            let usage = self.get_or_insert_usage(&column.target);
             usage.has_files = true;
-            usage.is_suggested = false;
-            usage.bytes_per_row = *row_bytes;
+            usage.has_vanished = column.has_vanished;
+            usage.size = column.size.or(usage.size);
         }
     }
 
-    /// Returns the candidates that fit into the budget. Fields that have files keep them while they are in use.
-    /// Otherwise two large ones would replace each other for ever.
+    /// Replaces the common fields.
+    pub fn set_common_fields(&mut self, targets: &[Target]) {
+        self.fields.iter_mut().for_each(|usage| usage.is_common = targets.contains(&usage.target));
+        for target in targets {
+            let usage = self.get_or_insert_usage(target);
+            usage.is_common = true;
+            usage.was_sampled |= !usage.has_files;
+        }
+    }
+
+    /// Records the size of a file that is not stored yet, if it is the first one for its field.
+    pub fn record_first_size(&mut self, id: u64, size: ColumnSize) {
+        if let Some(usage) = self.fields.iter_mut().find(|it| field_id(it.target.as_str()) == id) {
+            usage.size.get_or_insert(size);
+        }
+    }
+
+    /// Returns the fields that fit into the budget. A field of unknown size fits until its first file is encoded.
     pub fn choose_fields(
         &self,
         is_allowed: impl Fn(&Target) -> bool,
-        leaf_bytes: AverageLeafSize,
+        record_size: AverageRecordSize,
         now_us: u64,
     ) -> Vec<Target> {
-        let is_idle = |usage: &FieldUsage| {
-            usage.last_used_us.is_none_or(|it| now_us.saturating_sub(it) > IDLE_US)
-        };
-        let mut candidates: Vec<&FieldUsage> =
-            self.fields.iter().filter(|usage| usage.is_candidate()).collect();
-        candidates.retain(|usage| {
-            is_allowed(&usage.target) && (usage.has_files || usage.is_suggested || !is_idle(usage))
-        });
+        let allowed = self.fields.iter().filter(|usage| is_allowed(&usage.target));
+        let mut candidates: Vec<(Priority, &FieldUsage)> =
+            allowed.filter_map(|usage| Some((usage.priority(now_us)?, usage))).collect();
         // Small ones come first. So a new large field does not push out several others.
-        candidates.size_optimized_sort_by_key(|usage| {
-            match (is_idle(usage), (usage.bytes_per_row * 8.0) as u64) {
-                (true, bits) => (true, false, Reverse(usage.last_used_us), bits),
-                (false, bits) => (false, !usage.has_files, Reverse(None), bits),
+        candidates.size_optimized_sort_by_key(|(priority, usage)| {
+            let last_used_us = usage.last_used_us.filter(|_| *priority == Priority::Idle);
+            (*priority, Reverse(last_used_us), (usage.bytes_per_row() * 8.0) as u64)
+        });
+        let guess_budget = record_size.stored_bytes / BUDGET_DIVISOR;
+        let total_budget = guess_budget.max(record_size.document_bytes / BUDGET_DIVISOR);
+        let mut total_bytes = 0.0;
+        let mut unrequested_bytes = 0.0;
+        let mut has_guess = false;
+        let mut chosen = Vec::new();
+        for (priority, usage) in candidates {
+            let bytes = usage.bytes_per_row();
+            let is_guess = usage.is_guess() || priority == Priority::NewGuess;
+            // Files from before the opening may have been requested, so they keep the larger budget.
+            let has_guess_budget = is_guess || (priority == Priority::Vanished && has_guess);
+            let share = if priority == Priority::NewGuess { NEW_GUESS_BUDGET_SHARE } else { 1.0 };
+            if total_bytes + bytes > total_budget * share
+                || (has_guess_budget && unrequested_bytes + bytes > guess_budget * share)
+            {
+                continue;
             }
-        });
-        let mut allocated_bytes = 0.0;
-        candidates.retain(|usage| {
-            let AverageLeafSize { stored_bytes, document_bytes } = leaf_bytes;
-            let is_speculative = self.has_import && usage.last_used_us.is_none();
-            let budget =
-                if is_speculative { stored_bytes } else { stored_bytes.max(document_bytes) }
-                    / BUDGET_DIVISOR;
-            let fits = allocated_bytes + usage.bytes_per_row <= budget;
-            allocated_bytes += if fits { usage.bytes_per_row } else { 0.0 };
-            fits
-        });
-        candidates.iter().take(COLUMN_FIELDS_MAX).map(|usage| usage.target.clone()).collect()
+            total_bytes += bytes;
+            unrequested_bytes += if usage.was_requested() { 0.0 } else { bytes };
+            has_guess |= is_guess && usage.size.is_some();
+            chosen.push(usage.target.clone());
+        }
+        chosen.truncate(COLUMN_FIELDS_MAX);
+        chosen
     }
 
     fn get_or_insert_usage(&mut self, target: &Target) -> &mut FieldUsage {
-        let index =
-            self.fields.iter().position(|usage| usage.target == *target).unwrap_or_else(|| {
-                let without_files =
-                    self.fields.iter().enumerate().filter(|(_, usage)| !usage.has_files);
-                let oldest = without_files
-                    .min_by_key(|(_, usage)| usage.last_used_us)
-                    .map(|(index, _)| index);
-                if let Some(oldest) = oldest.filter(|_| self.fields.len() >= TRACKED_FIELDS_MAX) {
-                    self.fields.remove(oldest);
-                }
-                let (long_scan_count, last_used_us, bytes_per_row, has_files, is_suggested) =
-                    Default::default();
-                let target = target.clone();
-                self.fields.push(FieldUsage {
-                    target,
-                    long_scan_count,
-                    last_used_us,
-                    bytes_per_row,
-                    has_files,
-                    is_suggested,
-                });
-                self.fields.len() - 1
-            });
+        let index = self.fields.iter().position(|usage| usage.target == *target);
+        let index = index.unwrap_or_else(|| {
+            if self.fields.len() >= TRACKED_FIELDS_MAX {
+                self.forget_oldest_field();
+            }
+            self.fields.push(FieldUsage::new(target.clone()));
+            self.fields.len() - 1
+        });
         &mut self.fields[index]
+    }
+
+    fn forget_oldest_field(&mut self) {
+        let unwanted =
+            self.fields.iter().enumerate().filter(|(_, it)| !it.has_files && !it.is_common);
+        if let Some((index, _)) = unwanted.min_by_key(|(_, usage)| usage.last_used_us) {
+            self.fields.remove(index);
+        }
     }
 }
 
 impl FieldUsage {
-    fn is_candidate(&self) -> bool {
-        self.long_scan_count >= CANDIDATE_LONG_SCANS_MIN
-            || self.bytes_per_row > 0.0
-            || self.is_suggested
+    fn new(target: Target) -> Self {
+        FieldUsage {
+            target,
+            long_scan_count: 0,
+            last_used_us: None,
+            size: None,
+            has_files: false,
+            has_vanished: false,
+            is_common: false,
+            was_sampled: false,
+        }
+    }
+
+    fn bytes_per_row(&self) -> f64 {
+        self.size.map_or(0.0, |size| size.bytes_per_row)
+    }
+
+    fn was_requested(&self) -> bool {
+        self.long_scan_count >= REQUEST_LONG_SCANS_MIN
+    }
+
+    fn is_guess(&self) -> bool {
+        self.was_sampled && !self.was_requested()
+    }
+
+    fn is_idle(&self, now_us: u64) -> bool {
+        self.last_used_us.is_none_or(|used_us| now_us.saturating_sub(used_us) > IDLE_US)
+    }
+
+    /// `None` if the field has no claim to a column.
+    fn priority(&self, now_us: u64) -> Option<Priority> {
+        let is_in_use = !self.is_idle(now_us);
+        let had_files = self.size.is_some() && !self.is_guess();
+        if self.has_files && is_in_use {
+            Some(Priority::InUse)
+        } else if self.has_files && self.has_vanished && !self.is_common {
+            Some(Priority::Vanished)
+        } else if self.has_files {
+            Some(Priority::Idle)
+        } else if is_in_use && (self.was_requested() || had_files) {
+            Some(Priority::Needed)
+        } else {
+            self.is_common.then_some(Priority::NewGuess)
+        }
     }
 }

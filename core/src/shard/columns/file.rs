@@ -221,6 +221,16 @@ impl ColumnFile {
         Ok(Some(content))
     }
 
+    /// The name of the field. `None` if the file has been deleted. Needs no access to the ledger.
+    pub(super) fn field_name(&self, collection: &OpenCollection) -> Result<Option<String>> {
+        let path = collection.column_path(self);
+        let Some(bytes) = self.load(collection, &path)? else { return Ok(None) };
+        self.header(collection).check(decode_header(&bytes, &path)?, &path)?;
+        let body = bytes.slice_ref(checksum_verified_body(&bytes, &path)?);
+        let (content, _) = self.decode(&body).ok_or_else(|| invalid_content_error(&path))?;
+        Ok(Some(content.field))
+    }
+
     /// Whether a record has a value. False if the file cannot be read. Needs no access to the ledger.
     pub(super) fn has_values(&self, collection: &OpenCollection) -> bool {
         let read = || {

@@ -3,7 +3,7 @@
 //! its own, and deleting one is always safe.
 //!
 //! ```text
-//!   query scans ──▶ demand ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED_2.col ──▶ cache ──▶ query
+//!   new blocks, query scans ──▶ queue ──▶ table worker ──▶ columns/FIELD_FIRST_ROWS_ERASED_2.col ──▶ cache ──▶ query
 //! ```
 //!
 //! The log is divided into stripes of equal length. A file has one field of one stripe. That of the last stripe may be
@@ -16,21 +16,24 @@
 //! | file | purpose |
 //! |---|---|
 //! | `file.rs` | names and contents of the files |
-//! | `demand.rs` | which fields are used, and which of them fit into the budget |
-//! | `sampling.rs` | which fields get columns after an import |
+//! | `sampling.rs` | which fields are common |
+//! | `demand.rs` | which fields are used, and which fields fit into the budget |
+//! | `plan.rs` | which missing files are made next |
+//! | `pass.rs` | making the files of a stripe |
+//! | `build.rs` | one step of the background work, which calls the four files above |
 //! | `environment/column_context.rs` | what all collections share |
-//! | `build.rs` | making the files |
 //! | `derived_files/columns/check.rs` | comparing them with the ledger |
 
 mod build;
 mod demand;
 mod file;
+mod pass;
+mod plan;
 mod sampling;
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,6 +41,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use self::demand::ColumnDemand;
+use self::plan::StripeChanges;
 use crate::collection::CollectionSettings;
 use crate::collection::column_policy::ColumnPolicy;
 use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
@@ -50,17 +54,23 @@ use crate::lsm::cache::CacheKind;
 use crate::proof::Erasures;
 use crate::query::Target;
 use crate::query::column::Column;
+use crate::shard::environment::ShardEnv;
 use crate::shard::environment::column_context::ColumnContext;
 use crate::shard::open_collection::OpenCollection;
 use crate::sorting::SizeOptimizedSort;
 
-pub use build::previous_revision_distance;
 pub use file::{ColumnContent, ColumnFile, field_id};
+pub use pass::previous_revision_distance;
 
 /// The folder of the files, in that of their collection.
 pub const COLUMNS_FOLDER: &str = "columns";
 /// The name of the column with the distance from each revision to the one that it replaces. No query can name it.
 pub const REPLACED_DISTANCE_COLUMN: &str = "$replaces";
+
+/// A scan is long, and a collection is large, from `1 / LONG_SCAN_DIVISOR` of a stripe on.
+const LONG_SCAN_DIVISOR: u64 = 4;
+/// No collection with fewer leaves is large, however short its stripes are.
+const LARGE_LEAVES_MIN: u64 = 2048;
 
 /// The files of a collection, by the id of their field and by their first leaf.
 pub type ColumnFileMap = OrdMap<(u64, u64), Arc<ColumnFile>>;
@@ -77,14 +87,26 @@ pub struct CollectionColumns {
     /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its
     /// removal.
     build_lock: Mutex<()>,
-    /// Queries and imports record their fields here, and the worker chooses columns from them. It
-    /// is locked after `build_lock`.
+    /// Queries and samples record their fields here, and the worker chooses columns from them. This mutex and the
+    /// next two are locked after `build_lock`, and never together.
     demand: Mutex<ColumnDemand>,
-    /// Whether the folder is known to exist. Otherwise an erasure does not queue the collection for
-    /// new columns.
+    changes: Mutex<StripeChanges>,
+    /// `None` if the common fields are not known.
+    last_sample: Mutex<Option<SampleKey>>,
+    /// Whether an import has begun since the database was opened. Its caller waits for the columns.
+    has_import: AtomicBool,
+    /// Whether the folder is known to exist.
     has_folder: AtomicBool,
     /// Whether the folder may have files that `files` does not name.
     may_have_orphan_files: AtomicBool,
+}
+
+/// The state in which a sample was taken. The next one is due when it changes.
+#[derive(Debug, PartialEq, Eq)]
+struct SampleKey {
+    /// The end of the ledger, in units of [`CollectionColumns::min_leaves_for_columns`].
+    tail_number: u64,
+    policy: ColumnPolicy,
 }
 
 impl CollectionColumns {
@@ -96,6 +118,9 @@ impl CollectionColumns {
             files: Mutex::default(),
             build_lock: Mutex::default(),
             demand: Mutex::default(),
+            changes: Mutex::default(),
+            last_sample: Mutex::default(),
+            has_import: AtomicBool::new(false),
             has_folder: AtomicBool::new(false),
             may_have_orphan_files: AtomicBool::new(true),
         }
@@ -106,7 +131,8 @@ impl CollectionColumns {
         self.shared.stripe_rows
     }
 
-    /// The number of leaves below which a scan is so fast that columns are not worth a file.
+    /// The number of leaves below which a scan is so fast that columns are not worth a file. So this many of the
+    /// newest leaves may lack columns.
     pub fn min_leaves_for_columns(&self) -> u64 {
         self.shared.stripe_rows / 16
     }
@@ -123,13 +149,28 @@ impl CollectionColumns {
 
     /// Whether an import has begun since the database was opened.
     pub(super) fn has_import_begun(&self) -> bool {
-        self.demand.lock().has_import
+        self.has_import.load(Ordering::Relaxed)
     }
 
-    /// Whether closing completes all columns, and not only the named ones.
-    pub(super) fn should_build_all_at_close(&self) -> bool {
-        let demand = self.demand.lock();
-        demand.has_import || demand.has_lost_files
+    /// Records that an import begins. Its columns are made without pauses, because the process often ends with it.
+    pub(crate) fn on_import(&self) {
+        self.has_import.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that the leaves from `first_seq` on get columns in any kind of process.
+    pub(super) fn mark_new_from(&self, first_seq: u64) {
+        let mut changes = self.changes.lock();
+        changes.first_new_seq = Some(first_seq.min(changes.first_new_seq.unwrap_or(u64::MAX)));
+    }
+
+    /// Records that the stripe of a file gets its columns again in any kind of process.
+    fn mark_lost(&self, file: &ColumnFile) {
+        self.changes.lock().lost_stripes.insert(file.seqs.start);
+    }
+
+    /// Whether the folder is known to exist.
+    pub(super) fn has_folder(&self) -> bool {
+        self.has_folder.load(Ordering::Relaxed)
     }
 
     /// Records that the collection has a folder of columns.
@@ -156,6 +197,18 @@ fn erased_count_in(erasures: &Erasures, seqs: &Range<u64>) -> u64 {
 }
 
 impl OpenCollection {
+    /// Whether the common fields of the collection get columns. No query reads the system collection.
+    pub(in crate::shard) fn is_large(&self, env: &ShardEnv) -> bool {
+        let leaves_min = LARGE_LEAVES_MIN.max(self.columns.stripe_rows() / LONG_SCAN_DIVISOR);
+        self.ledger.position().end_seq >= leaves_min && self.id != env.system_collection_id
+    }
+
+    /// Whether this process has written enough leaves for new column files, or has removed files that it must replace.
+    pub(in crate::shard) fn has_due_stripes(&self) -> bool {
+        let end_seq = self.ledger.position().end_seq;
+        self.columns.changes.lock().has_due_stripes(end_seq, self.columns.min_leaves_for_columns())
+    }
+
     fn columns_dir(&self) -> PathBuf {
         self.dir.join(COLUMNS_FOLDER)
     }
@@ -222,7 +275,7 @@ impl OpenCollection {
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
         self.columns.unregister_file(file);
-        self.columns.demand.lock().has_lost_files = true;
+        self.columns.mark_lost(file);
         // `true` marks the work as urgent, so that it ignores the pause of the queue.
         self.columns.shared.queue.add(self.id, true);
     }
@@ -233,21 +286,16 @@ impl OpenCollection {
         let shared = &self.columns.shared;
         let ledger_end_seq = self.ledger.position().end_seq;
         let now_us = shared.clock.monotonic_us();
-        if self.columns.demand.lock().record_query(
-            targets,
-            read_count,
-            shared.stripe_rows,
-            ledger_end_seq,
-            now_us,
-        ) {
+        shared.load.record_query(now_us);
+        let is_long_scan = read_count >= shared.stripe_rows / LONG_SCAN_DIVISOR;
+        let mut demand = self.columns.demand.lock();
+        let is_due = demand.record_query(targets, read_count, is_long_scan, now_us)
+            && read_count > 0
+            && (is_long_scan || demand.is_worth_building(ledger_end_seq % shared.stripe_rows));
+        drop(demand);
+        if is_due {
             shared.queue.add(self.id, true);
         }
-    }
-
-    /// Records that an import begins. If it writes most of the collection, its usual fields get columns.
-    pub(crate) fn on_import(&self) {
-        let end_seq = self.ledger.position().end_seq;
-        self.columns.demand.lock().on_import(end_seq);
     }
 
     /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a
@@ -278,10 +326,15 @@ impl OpenCollection {
     ) -> Result<()> {
         let _build_guard = self.columns.build_lock.lock();
         self.columns.may_have_orphan_files.store(true, Ordering::Release);
-        self.columns.demand.lock().on_erasure();
+        // The names of the common fields may be erased data.
+        self.columns.demand.lock().set_common_fields(&[]);
+        *self.columns.last_sample.lock() = None;
         let storable = self.storable_field_ids(settings)?;
+        for file in self.column_files()?.values().filter(|it| !storable.contains(&it.field_id)) {
+            self.columns.mark_lost(file);
+        }
         self.retain_columns(|file| storable.contains(&file.field_id))?;
-        if self.columns.has_folder.load(Ordering::Relaxed) {
+        if self.columns.has_folder() {
             // `false` means that the work is not urgent.
             self.columns.shared.queue.add(self.id, false);
         }
@@ -292,12 +345,8 @@ impl OpenCollection {
     pub(in crate::shard) fn remove_columns(&self) -> Result<()> {
         let _build_guard = self.columns.build_lock.lock();
         self.columns.may_have_orphan_files.store(true, Ordering::Release);
-        // After a repair, the columns of an import are made again.
-        let files = self.column_files()?;
-        let mut demand = self.columns.demand.lock();
-        demand.lost_field_ids.extend(files.keys().map(|(field, _)| *field));
-        demand.has_lost_files |= !files.is_empty();
-        drop(demand);
+        // After a repair, the columns are made again.
+        self.column_files()?.values().for_each(|file| self.columns.mark_lost(file));
         self.retain_columns(|_| false)
     }
 
@@ -306,20 +355,14 @@ impl OpenCollection {
     fn retain_columns(&self, should_keep: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let columns = &self.columns;
         let erasures = self.erasures_including_pending();
-        let mut lost_fields = BTreeSet::new();
         for file in self.column_files()?.values() {
             let is_outdated = file.erased_count != erased_count_in(&erasures, &file.seqs);
-            lost_fields.extend(is_outdated.then_some(file.field_id));
+            if is_outdated {
+                columns.mark_lost(file);
+            }
             if !should_keep(file) || (is_outdated && !seeded_bug!("column_keeps_erased")) {
                 columns.unregister_file(file);
             }
-        }
-        if !lost_fields.is_empty() {
-            let remaining = self.column_files()?;
-            let mut demand = columns.demand.lock();
-            lost_fields.retain(|lost_id| remaining.keys().all(|(field, _)| field != lost_id));
-            demand.has_lost_files = true;
-            demand.lost_field_ids.append(&mut lost_fields);
         }
         if !columns.may_have_orphan_files.swap(false, Ordering::AcqRel) {
             return Ok(());

@@ -1,19 +1,22 @@
-//! Samples imported records to choose fields for columns before any query needs them. A read-only process cannot build
-//! columns later.
+//! Samples the recent records of a collection to choose fields for columns before any query needs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::demand::COLUMN_FIELDS_MAX;
+use crate::collection::column_policy::ColumnPolicy;
 use crate::document::Value;
 use crate::error::Result;
 use crate::query::{FieldPath, Target};
 use crate::shard::state::CollectionView;
 use crate::sorting::SizeOptimizedSort;
 
+/// The newest `1 / RECENT_DIVISOR` of a log is recent. A new column needs a pass over the whole log, so a longer log
+/// needs more records with a new field.
+const RECENT_DIVISOR: u64 = 8;
 /// The number of evenly spaced positions that are sampled.
 const SAMPLE_POINTS: u64 = 40;
-// The number of records that are read at each position.
+/// The number of records that are read at each position.
 const RECORDS_PER_SAMPLE_POINT: u64 = 5;
 /// A larger document is not examined, because its values could fill the memory.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
@@ -24,57 +27,90 @@ const TEXT_BYTES_MAX: usize = 200;
 /// A text with this many spaces is a sentence. Its column would be a copy of the documents, unless it repeats.
 const SENTENCE_SPACES_MIN: usize = 3;
 
+/// The first recent leaf of a log. At least the length of a stripe is recent.
+pub(super) fn first_recent_seq(end_seq: u64, stripe_rows: u64) -> u64 {
+    end_seq.saturating_sub(stripe_rows.max(end_seq / RECENT_DIVISOR))
+}
+
+/// The fields of the sampled records.
+#[derive(Default)]
+struct Sample {
+    record_count: usize,
+    /// For each path, the number of records in which it has a value that is worth a column.
+    counts: BTreeMap<String, usize>,
+    has_actors: bool,
+    seen_sentences: BTreeSet<String>,
+}
+
 impl CollectionView {
-    /// The most frequent fields with short values in the leaves `seqs`, and those that each query may need.
-    pub(super) fn frequent_fields(&self, seqs: Range<u64>) -> Result<Vec<Target>> {
-        let mut counts = BTreeMap::<String, usize>::new();
-        let mut record_count = 0;
-        let mut seen_sentences = BTreeSet::new();
-        let step = ((seqs.end - seqs.start) / SAMPLE_POINTS).max(RECORDS_PER_SAMPLE_POINT);
-        for first_seq in seqs.step_by(step as usize) {
-            for leaf in
-                self.collection.ledger.iter(first_seq).take(RECORDS_PER_SAMPLE_POINT as usize)
-            {
-                let document = leaf?.record_document();
-                let Some(document) =
-                    document.filter(|it| it.as_bytes().len() <= DOCUMENT_BYTES_MAX)
-                else {
-                    continue;
-                };
-                let mut paths = Vec::new();
-                for_each_scalar(
-                    &document.try_to_object()?.into(),
-                    &mut Vec::new(),
-                    &mut |names, value| {
-                        let is_useful = match value {
-                            Value::String(text) if text.len() > TEXT_BYTES_MAX => false,
-                            Value::String(text)
-                                if text.matches(' ').count() >= SENTENCE_SPACES_MIN =>
-                            {
-                                !seen_sentences.insert(text.clone())
-                            }
-                            _ => !matches!(value, Value::Null | Value::Binary(_)),
-                        };
-                        paths.extend(is_useful.then(|| names.join(".")));
-                    },
-                );
-                paths.size_optimized_sort_by_key(String::clone);
-                paths.dedup();
-                paths.into_iter().for_each(|path| *counts.entry(path).or_default() += 1);
-                record_count += 1;
-            }
+    /// The most frequent fields with short values in the leaves `seqs`, and those that each query may need. Leaves out
+    /// the fields that `policy` names or forbids.
+    pub(super) fn common_fields(
+        &self,
+        seqs: Range<u64>,
+        policy: &ColumnPolicy,
+    ) -> Result<Vec<Target>> {
+        let sample = self.sample(seqs)?;
+        if sample.record_count == 0 {
+            return Ok(Vec::new());
         }
-        let mut fields: Vec<_> = counts.into_iter().collect();
+        let settings = &self.descriptor.settings;
+        let mut fields: Vec<_> = sample.counts.into_iter().collect();
         // The key needs no column, because the primary tables index it.
-        let key_field = self.descriptor.settings.key_field.as_ref();
         fields.retain(|(path, count)| {
-            count * FIELD_FREQUENCY_DIVISOR >= record_count && Some(path) != key_field
+            count * FIELD_FREQUENCY_DIVISOR >= sample.record_count
+                && Some(path) != settings.key_field.as_ref()
+                && Some(path) != settings.ended_field.as_ref()
         });
         fields.size_optimized_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-        let soft_delete_field = self.descriptor.settings.ended_field.clone();
-        let paths = soft_delete_field.into_iter().chain(fields.into_iter().map(|(path, _)| path));
-        let fields = paths.filter_map(|path| FieldPath::parse(&path).ok()).map(Target::Field);
-        Ok(std::iter::once(Target::Time).chain(fields).take(COLUMN_FIELDS_MAX).collect())
+        // Each query reads the field that marks a soft delete, however rare it is.
+        let paths = settings.ended_field.iter().chain(fields.iter().map(|(path, _)| path));
+        let fields = paths.filter_map(|path| FieldPath::parse(path).ok()).map(Target::Field);
+        let metadata = [Target::Time].into_iter().chain(sample.has_actors.then_some(Target::Actor));
+        let allowed = metadata.chain(fields).filter(|it| policy.allows_automatic_column(it));
+        Ok(allowed.take(COLUMN_FIELDS_MAX).collect())
+    }
+
+    fn sample(&self, seqs: Range<u64>) -> Result<Sample> {
+        let mut sample = Sample::default();
+        let step =
+            (seqs.end.saturating_sub(seqs.start) / SAMPLE_POINTS).max(RECORDS_PER_SAMPLE_POINT);
+        for first_seq in seqs.step_by(step as usize) {
+            let leaves = self.collection.ledger.iter(first_seq);
+            for leaf in leaves.take(RECORDS_PER_SAMPLE_POINT as usize) {
+                let leaf = leaf?;
+                if let Some(document) = leaf.record_document()
+                    && document.as_bytes().len() <= DOCUMENT_BYTES_MAX
+                {
+                    sample.has_actors |= leaf.actor.is_some();
+                    sample.add_document(&document.try_to_object()?.into());
+                }
+            }
+        }
+        Ok(sample)
+    }
+}
+
+impl Sample {
+    fn add_document(&mut self, document: &Value) {
+        let mut paths = BTreeSet::new();
+        for_each_scalar(document, &mut Vec::new(), &mut |names, value| {
+            if self.is_worth_a_column(value) {
+                paths.insert(names.join("."));
+            }
+        });
+        paths.into_iter().for_each(|path| *self.counts.entry(path).or_default() += 1);
+        self.record_count += 1;
+    }
+
+    fn is_worth_a_column(&mut self, value: &Value) -> bool {
+        match value {
+            Value::String(text) if text.len() > TEXT_BYTES_MAX => false,
+            Value::String(text) if text.matches(' ').count() >= SENTENCE_SPACES_MIN => {
+                !self.seen_sentences.insert(text.clone())
+            }
+            _ => !matches!(value, Value::Null | Value::Binary(_)),
+        }
     }
 }
 

@@ -15,11 +15,16 @@ use crate::shard::Shard;
 use crate::shard::columns::COLUMNS_FOLDER;
 use crate::shard::derived_files::columns::check::ColumnCheck;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::paced_queue::PacedQueue;
+use crate::shard::environment::paced_queue::{NextStep, PacedQueue};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 
 pub(super) struct DerivedColumns;
+
+/// Whether the collection has column files, or a setting that may name some.
+fn has_columns(collection: &OpenCollection, descriptor: &CollectionDescriptor) -> bool {
+    descriptor.settings.columns.is_some() || collection.columns.has_folder()
+}
 
 impl DerivedFiles for DerivedColumns {
     fn folder_name(&self) -> &'static str {
@@ -30,15 +35,19 @@ impl DerivedFiles for DerivedColumns {
         Some(&env.column_context.queue)
     }
 
-    /// The block may complete a stripe, or make the collection large enough for columns.
+    /// The block may make a stripe due, or make the collection large enough for columns.
     fn on_block_written(&self, env: &ShardEnv, view: &CollectionView, seqs: Range<u64>) {
         let collection = &view.collection;
-        let stripe_rows = view.collection.columns.stripe_rows();
-        let is_due = seqs.start / stripe_rows != seqs.end / stripe_rows
-            || seqs.contains(&(collection.columns.min_leaves_for_columns() - 1));
-        if is_due && collection.may_have_columns(&view.descriptor) {
-            // The last argument makes the build urgent.
-            env.column_context.queue.add(collection.id, collection.columns.has_import_begun());
+        let columns = &collection.columns;
+        let context = &env.column_context;
+        context.load.record_leaves(env.host.clock.monotonic_us(), seqs.end - seqs.start);
+        columns.mark_new_from(seqs.start);
+        let passes_multiple_of = |rows: u64| seqs.start / rows != seqs.end / rows;
+        if passes_multiple_of(columns.min_leaves_for_columns())
+            && (has_columns(collection, &view.descriptor) || collection.is_large(env))
+        {
+            let is_urgent = columns.has_import_begun() && passes_multiple_of(columns.stripe_rows());
+            context.queue.add(collection.id, is_urgent);
         }
     }
 
@@ -50,10 +59,15 @@ impl DerivedFiles for DerivedColumns {
         new: &CollectionDescriptor,
     ) {
         let is_changed = old.is_some_and(|old| {
-            (&old.settings.columns, old.settings.revisions)
-                != (&new.settings.columns, new.settings.revisions)
+            old.settings.columns != new.settings.columns
+                || (old.settings.revisions != new.settings.revisions
+                    && has_columns(collection, new))
         });
-        if collection.may_have_columns(new) {
+        if is_changed {
+            collection.columns.mark_new_from(0);
+        }
+        let may_catch_up = env.should_catch_up_columns && collection.is_large(env);
+        if is_changed || may_catch_up || has_columns(collection, new) {
             env.column_context.queue.add_when_published(collection.id, is_changed);
         }
     }
@@ -63,15 +77,24 @@ impl DerivedFiles for DerivedColumns {
         shard: &Shard,
         view: &CollectionView,
         cancel: &dyn Cancellation,
-    ) -> Result<bool> {
-        Ok(view.descriptor.status == CollectionStatus::Live
-            && view.build_columns(&shard.env, false, cancel)?)
+    ) -> Result<NextStep> {
+        if view.descriptor.status != CollectionStatus::Live {
+            return Ok(NextStep::None);
+        }
+        view.build_columns(&shard.env, None, cancel)
     }
 
-    fn build_at_close(&self, env: &ShardEnv, view: &CollectionView) -> Option<Result<bool>> {
+    fn build_at_close(
+        &self,
+        env: &ShardEnv,
+        view: &CollectionView,
+        deadline_us: u64,
+    ) -> Option<Result<NextStep>> {
+        let collection = &view.collection;
+        let may_get_columns = collection.columns.has_folder() || collection.is_large(env);
         let is_due = view.descriptor.settings.columns.is_some()
-            || view.collection.columns.should_build_all_at_close();
-        is_due.then(|| view.build_columns(env, true, &CancelFlag::default()))
+            || (may_get_columns && collection.has_due_stripes());
+        is_due.then(|| view.build_columns(env, Some(deadline_us), &CancelFlag::default()))
     }
 
     fn erase(

@@ -16,7 +16,7 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::derived_files::maps::schedule::RunBuilder;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::paced_queue::PacedQueue;
+use crate::shard::environment::paced_queue::{NextStep, PacedQueue};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 
@@ -59,8 +59,9 @@ impl DerivedFiles for DerivedMaps {
         shard: &Shard,
         view: &CollectionView,
         cancel: &dyn Cancellation,
-    ) -> Result<bool> {
-        RunBuilder::new(shard, view, &|| view.report_map_progress(&shard.env, cancel)).build_next()
+    ) -> Result<NextStep> {
+        let report_progress = || view.report_map_progress(&shard.env, cancel);
+        RunBuilder::new(shard, view, &report_progress).build_next().map(NextStep::from)
     }
 
     fn erase(

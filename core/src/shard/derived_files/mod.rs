@@ -32,7 +32,7 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::background::job_scope::JobScope;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::paced_queue::PacedQueue;
+use crate::shard::environment::paced_queue::{NextStep, PacedQueue};
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
 
@@ -75,18 +75,24 @@ pub(crate) trait DerivedFiles {
     ) {
     }
 
-    /// Does one step of making optional files. Returns whether another one is needed.
+    /// Does one step of making optional files.
     fn build(
         &self,
         _shard: &Shard,
         _view: &CollectionView,
         _cancel: &dyn Cancellation,
-    ) -> Result<bool> {
-        Ok(false)
+    ) -> Result<NextStep> {
+        Ok(NextStep::None)
     }
 
-    /// [`DerivedFiles::build`] during shutdown. `None` if the files can wait for the next opening.
-    fn build_at_close(&self, _env: &ShardEnv, _view: &CollectionView) -> Option<Result<bool>> {
+    /// [`DerivedFiles::build`] during shutdown, which has a deadline in monotonic microseconds. `None` if
+    /// the files can wait for the next opening.
+    fn build_at_close(
+        &self,
+        _env: &ShardEnv,
+        _view: &CollectionView,
+        _deadline_us: u64,
+    ) -> Option<Result<NextStep>> {
         None
     }
 
@@ -164,7 +170,7 @@ pub(in crate::shard) fn run_optional_build_step(
     let has_worked = DERIVED_KINDS.iter().any(|kind| {
         let step = |id: CollectionId| {
             let state = shard.snapshot();
-            let Some(view) = state.collections.get(&id) else { return false };
+            let Some(view) = state.collections.get(&id) else { return NextStep::None };
             handle_build_result(env, *kind, &view.collection, kind.build(shard, view, cancel))
         };
         kind.build_queue(env).is_some_and(|queue| {
@@ -179,40 +185,42 @@ pub(in crate::shard) fn run_optional_build_step(
     has_worked
 }
 
-/// Completes the optional files that settings name, until the deadline in monotonic microseconds. No worker may run.
+/// Completes the optional files that settings name, and those of new records, until the deadline in monotonic
+/// microseconds. No worker may run.
 pub(crate) fn build_at_close(shard: &Shard, deadline_us: u64) {
     let env = &*shard.env;
     let state = shard.snapshot();
     for view in state.ids_by_name.values().filter_map(|id| state.live_view(*id)) {
         for kind in DERIVED_KINDS {
             while env.host.clock.monotonic_us() < deadline_us
-                && let Some(result) = kind.build_at_close(env, view)
-                && handle_build_result(env, *kind, &view.collection, result)
-            {}
+                && let Some(result) = kind.build_at_close(env, view, deadline_us)
+                && handle_build_result(env, *kind, &view.collection, result) != NextStep::None
+            {
+            }
         }
     }
 }
 
-/// Records the result of a step, and returns whether another one is needed. After an error, the next block or query
+/// Records the result of a step, and returns when the next one is needed. After an error, the next block or query
 /// queues the collection again.
 fn handle_build_result(
     env: &ShardEnv,
     kind: &dyn DerivedFiles,
     collection: &OpenCollection,
-    result: Result<bool>,
-) -> bool {
+    result: Result<NextStep>,
+) -> NextStep {
     match result {
-        Ok(has_more) => {
+        Ok(next_step) => {
             let folder = collection.dir.join(kind.folder_name());
             env.file_pool.damage_registry().mark_repaired(|file| file == folder);
-            return has_more;
+            return next_step;
         }
         // Health checks already report a full disk and an unreachable archive.
         Err(error)
             if matches!(error.code(), Code::StorageFull | Code::Closed | Code::Unavailable) => {}
         Err(error) => drop(record_fault_as_damage(env, kind, collection, &error)),
     }
-    false
+    NextStep::None
 }
 
 /// Records a fault of optional files as damage of their folder, and returns this damage.

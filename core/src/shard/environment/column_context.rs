@@ -8,12 +8,14 @@ use crate::host::{Clock, Host};
 use crate::limits::{AGGREGATE_BYTES_MIN, AGGREGATE_MEMORY_DIVISOR};
 use crate::lsm::BlockCache;
 use crate::query::column::COLUMN_ROWS_MAX;
+use crate::shard::environment::foreground_load::ForegroundLoad;
 use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::environment::{EventCount, Tuning};
 
-/// A pause takes this many times as long as the work before it.
+/// Under load, a pause takes this many times as long as the work before it, on a machine with two processors. Further
+/// processors shorten it.
 const PAUSE_FACTOR: u64 = 24;
-/// The memory for each row of a column that is being made.
+/// The most memory for each row of a column that is being made.
 pub(in crate::shard) const ROW_MEMORY_BYTES: u64 = 128;
 /// The columns that are being made may use `1 / COLUMN_MEMORY_DIVISOR` of the memory budget.
 pub(in crate::shard) const COLUMN_MEMORY_DIVISOR: u64 = 4;
@@ -35,6 +37,8 @@ pub struct ColumnContext {
     pub(in crate::shard) workers: Workers,
     /// The memory for the groups of an aggregation, for all of these threads together.
     pub(in crate::shard) aggregation_bytes_max: u64,
+    /// Ends the pauses of `queue` when clients are idle.
+    pub(in crate::shard) load: Arc<ForegroundLoad>,
     /// The collections whose columns need a further step of background work.
     pub queue: PacedQueue,
 }
@@ -45,6 +49,7 @@ impl ColumnContext {
         cache: Arc<BlockCache>,
         host: &Host,
         tuning: &Tuning,
+        load: Arc<ForegroundLoad>,
         work_signal: Option<Arc<EventCount>>,
     ) -> Self {
         let rows_in_budget = tuning.memory_bytes / COLUMN_MEMORY_DIVISOR / ROW_MEMORY_BYTES;
@@ -52,6 +57,8 @@ impl ColumnContext {
         let stripe_rows = 1 << stripe_rows.clamp(STRIPE_ROWS_MIN, COLUMN_ROWS_MAX).ilog2();
         let aggregation_bytes_max =
             AGGREGATE_BYTES_MIN.max(tuning.memory_bytes / AGGREGATE_MEMORY_DIVISOR);
+        let other_processors = Workers::for_host(host).count().saturating_sub(1).max(1);
+        let pause_factor = (PAUSE_FACTOR / other_processors as u64).max(1);
         ColumnContext {
             file_pool: pool,
             cache,
@@ -60,7 +67,13 @@ impl ColumnContext {
             workers: Workers::for_host(host)
                 .at_most((aggregation_bytes_max / WORKER_BYTES) as usize),
             aggregation_bytes_max,
-            queue: PacedQueue::new(host.clock.clone(), PAUSE_FACTOR, work_signal),
+            queue: PacedQueue::new(
+                host.clock.clone(),
+                pause_factor,
+                Some(load.clone()),
+                work_signal,
+            ),
+            load,
         }
     }
 }

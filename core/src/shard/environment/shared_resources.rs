@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::disk::pool::SharedFileLimit;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::lsm::BlockCache;
+use crate::shard::environment::foreground_load::ForegroundLoad;
 use crate::shard::environment::{EventCount, Tuning};
 
 /// The reserved part of a budget, for all shards together: one eighth.
@@ -22,6 +23,8 @@ pub struct SharedResources {
     pub(in crate::shard) cache: Arc<BlockCache>,
     /// The common limit of the file pools, of which each shard has its own.
     pub(in crate::shard) file_limit: Arc<SharedFileLimit>,
+    /// The load of all shards, because they share the processors and the disk.
+    pub(in crate::shard) load: Arc<ForegroundLoad>,
     /// The memory of the memtables of all shards.
     total_memtable_usage: Arc<TotalUsage>,
     /// The memory of the pending records of all shards.
@@ -40,6 +43,7 @@ impl SharedResources {
         SharedResources {
             cache: Arc::new(BlockCache::new(tuning.cache_bytes())),
             file_limit: Arc::new(SharedFileLimit::new(tuning.file_handles_max)),
+            load: Arc::default(),
             total_memtable_usage: Arc::default(),
             total_pending_usage: Arc::default(),
             work_signal: Arc::default(),

@@ -404,7 +404,7 @@ impl ImportRequest {
         let merger = self.existing_key_merger(db, info)?;
         let mut writer =
             BatchWriter::new(db, &self.collection_name, options.on_error, merger, reporter);
-        // In an embedded database, this lets the usual fields of a large import get columns.
+        // The process may end with the import, so an embedded database must not postpone its columns.
         writer.collection.note_import();
         writer.may_enable_revisions = info.is_none() && options.on_existing != OnExisting::Revise;
         writer.import_start_seq = info.map_or(0, |info| info.size);

@@ -12,6 +12,7 @@ use crate::disk::simulated::{CrashMode, SimDisk};
 use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
 use crate::shard::background::job_scope::JobScope;
+use crate::shard::columns::LARGE_LEAVES_MIN;
 use crate::{Aggregate, Code, Collection, CollectionOptions, Db, Document, MasterKey, Result, doc};
 
 const RECORD_COUNT: i64 = 600;
@@ -113,49 +114,15 @@ fn a_field_that_exceeds_the_budget_gets_columns_only_if_it_is_named() {
 }
 
 #[test]
-fn an_import_of_most_records_leaves_columns_for_its_fields() {
-    let disk = SimDisk::new();
-    let import = |name: &str, existing_count: i64| {
-        let db = open_db(&disk);
-        let events = db.create_collection(name, CollectionOptions::new()).unwrap();
-        insert_events(&events, 0..existing_count).unwrap();
-        db.settle().unwrap();
-        // Announces an import. The usual fields of a large one get columns without any query.
-        events.note_import();
-        insert_events(&events, existing_count..RECORD_COUNT).unwrap();
-        db.close().unwrap();
-        let reader = test_options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
-        used_columns_and_read_count(
-            &reader.collection(name),
-            doc! { "n": 7, "kind": 7, "other": "" },
-        )
-        .0
-    };
-    assert_eq!(import("few", 400), [""; 0]);
-    assert_eq!(import("most", 100), ["n", "kind"]);
-
-    // Both the erasure and the repair delete the files of all stripes.
-    let db = open_db(&disk);
-    erase(&db.collection("most"), &["k1", "k300", "k599"]).unwrap();
-    db.close().unwrap();
-    test_options(&disk, &SimClock::new(0)).repair("/db", None).unwrap();
-    assert_eq!(
-        used_columns_and_read_count(&open_db(&disk).collection("most"), doc! { "kind": 7 }),
-        (vec!["kind".to_owned()], 12)
-    );
-}
-
-#[test]
-fn the_name_of_an_imported_field_goes_with_its_last_record() {
+fn the_name_of_a_common_field_goes_with_its_last_record() {
     let disk = SimDisk::new();
     let db = open_db(&disk);
     let events = db.create_collection("e", CollectionOptions::new()).unwrap();
-    events.note_import();
+    insert_events(&events, 200..LARGE_LEAVES_MIN as i64 + 200).unwrap();
     let secret_object = |n: i64| crate::Object::from_iter([(SECRET, n)]);
     events
         .insert_many((0..100).map(|n| (format!("s{n}"), doc! { "with": secret_object(n) })))
         .unwrap();
-    insert_events(&events, 200..RECORD_COUNT).unwrap();
     db.close().unwrap();
     let erase_some = |numbers: Range<i64>| {
         let db = open_db(&disk);
@@ -172,12 +139,11 @@ fn the_name_of_an_imported_field_goes_with_its_last_record() {
 
 #[test]
 fn the_name_of_a_queried_field_goes_with_its_last_record() {
-    for is_imported in [false, true] {
+    for end in [300, LARGE_LEAVES_MIN as i64 + 200] {
         let disk = SimDisk::new();
         let db = open_db(&disk);
         let events = db.create_collection("e", CollectionOptions::new()).unwrap();
-        is_imported.then(|| events.note_import());
-        insert_events(&events, 200..300).unwrap();
+        insert_events(&events, 200..end).unwrap();
         let secret_document = |n: i64| doc! { "with": crate::Object::from_iter([(SECRET, n)]) };
         events.insert_many((0..30).map(|n| (format!("s{n}"), secret_document(n)))).unwrap();
         let path = format!("with.{SECRET}");
@@ -193,7 +159,7 @@ fn the_name_of_a_queried_field_goes_with_its_last_record() {
             erase(&events, &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
             db.settle().map(|()| has_secret(&disk)).unwrap()
         };
-        // One value is too rare for the sample of an import.
+        // One value is too rare for a sample.
         assert!(erase_some(0..29));
         assert_eq!(query(), [path.as_str()]);
         assert!(!erase_some(29..30));

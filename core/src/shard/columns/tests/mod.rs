@@ -1,8 +1,11 @@
 //! Tests of column files. `equivalence.rs` compares results with and without them, and `lifecycle.rs` follows the files
 //! through erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
+//! `sampling.rs` and `lives.rs` check the columns that no query has asked for.
 
 mod equivalence;
 mod lifecycle;
+mod lives;
+mod sampling;
 mod workers;
 
 use std::path::PathBuf;
@@ -29,6 +32,10 @@ fn column_files(disk: &SimDisk) -> Vec<PathBuf> {
     let is_column =
         |file: &PathBuf| file.parent().is_some_and(|dir| dir.ends_with(super::COLUMNS_FOLDER));
     disk.files().into_iter().filter(is_column).collect()
+}
+
+fn column_bytes(disk: &SimDisk) -> u64 {
+    column_files(disk).iter().map(|file| disk.read_file(file).len() as u64).sum()
 }
 
 /// The columns that a filter uses, and the number of records that it reads.
