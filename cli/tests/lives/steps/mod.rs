@@ -35,6 +35,7 @@ features!(
     settings,
     imports,
     periods,
+    columns,
 );
 
 /// The number of features in [`StepPlan::RandomWithPinnedFeatures`](crate::life::StepPlan::RandomWithPinnedFeatures). New ones come after these.

@@ -73,6 +73,8 @@ struct FieldUsage {
     /// Stays known without files, so that a column that is too large is not made again.
     size: Option<ColumnSize>,
     has_files: bool,
+    /// Whether it has had files since the opening. An erasure can delete all of them.
+    had_files: bool,
     has_vanished: bool,
     is_common: bool,
     /// Whether a sample has found it while it had no files.
@@ -147,6 +149,7 @@ impl ColumnDemand {
         for column in columns {
             let usage = self.get_or_insert_usage(&column.target);
             usage.has_files = true;
+            usage.had_files = true;
             usage.has_vanished = column.has_vanished;
             usage.size = column.size.or(usage.size);
         }
@@ -239,6 +242,7 @@ impl FieldUsage {
             last_used_us: None,
             size: None,
             has_files: false,
+            had_files: false,
             has_vanished: false,
             is_common: false,
             was_sampled: false,
@@ -264,14 +268,13 @@ impl FieldUsage {
     /// `None` if the field has no claim to a column.
     fn priority(&self, now_us: u64) -> Option<Priority> {
         let is_in_use = !self.is_idle(now_us);
-        let had_files = self.size.is_some() && !self.is_guess();
         if self.has_files && is_in_use {
             Some(Priority::InUse)
         } else if self.has_files && self.has_vanished && !self.is_common {
             Some(Priority::Vanished)
         } else if self.has_files {
             Some(Priority::Idle)
-        } else if is_in_use && (self.was_requested() || had_files) {
+        } else if is_in_use && (self.was_requested() || self.had_files) {
             Some(Priority::Needed)
         } else {
             self.is_common.then_some(Priority::NewGuess)

@@ -84,7 +84,10 @@ fn a_field_gets_columns_after_two_long_scans_and_keeps_them_over_restarts() {
 fn the_last_stripe_is_made_again_when_queries_have_lost_as_much_time() {
     let db = open_db(&SimDisk::new());
     let events = create_filled_collection(&db, "kind");
-    insert_events(&events, RECORD_COUNT..RECORD_COUNT + 10).unwrap();
+    // The first records pass a multiple of 16 leaves, which makes the last stripe again. The others do not.
+    insert_events(&events, RECORD_COUNT..RECORD_COUNT + 6).unwrap();
+    db.settle().unwrap();
+    insert_events(&events, RECORD_COUNT + 6..RECORD_COUNT + 16).unwrap();
     let settle_and_count_reads = || {
         db.settle().map(|()| used_columns_and_read_count(&events, doc! { "kind": -1 }).1).unwrap()
     };

@@ -17,10 +17,12 @@ use crate::{ArchiveSettings, CollectionOptions, Db, Document, Object, Options, d
 
 const LARGE: i64 = LARGE_LEAVES_MIN as i64 + 100;
 const STRIPE: i64 = STRIPE_ROWS as i64;
+/// Multiplying with it gives digits that cannot be compressed.
+const ODD_FACTOR: i64 = 0x2545_f491_4f6c_dd1d;
 
 /// The column of `text` is too large for a guess.
 fn event(n: i64) -> Document {
-    let text = format!("{:x}", n.wrapping_mul(0x2545_f491_4f6c_dd1d)).repeat(4);
+    let text = format!("{:x}", n.wrapping_mul(ODD_FACTOR)).repeat(4);
     doc! { "n": n, "kind": n % 50, "text": text }
 }
 
@@ -137,7 +139,9 @@ fn vanished_fields_lose_their_columns_to_new_ones() {
     let wide = |prefix: &'static str| {
         move |n: i64| {
             let fields = Object::from_iter((0..20).map(|at| (format!("{prefix}{at}"), n % 2)));
-            doc! { "in": fields }
+            // This text gets no column. It leaves space for all others, so that only their number is limited.
+            let text = (0..16).map(|at| format!("{:x}", (n * 16 + at).wrapping_mul(ODD_FACTOR)));
+            doc! { "in": fields, "text": text.collect::<String>() }
         }
     };
     let disk = SimDisk::new();
