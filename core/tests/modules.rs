@@ -103,6 +103,11 @@ const ENGINE_EXCEPTIONS: &[LayerException] = &[
     LayerException { importer: "disk/pool.rs", allowed_path: "archive::Archive" },
     // The tests of locks explore thread schedules.
     LayerException { importer: "transaction/locks/tests", allowed_path: "schedules" },
+    // The tests of columns open a database as a command does.
+    LayerException {
+        importer: "shard/columns/tests/sampling.rs",
+        allowed_path: "database::local_clients::ProcessKind",
+    },
     // A database stores which backups run, reports their schedule, and lets a cluster back up its other groups.
     LayerException { importer: "database/mod.rs", allowed_path: "backup::BackupActivity" },
     LayerException {
