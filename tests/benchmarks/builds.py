@@ -3,7 +3,7 @@
     python tests/benchmarks/builds.py EARLIER_COMMAND target/release/blockdb
 
 It needs Linux, and no packages. Each build serves a database with the same events. The queries are
-those of the program `questions`, sent over HTTP. So a build that counts the values which a query
+typical for a log of events, and are sent over HTTP. So a build that counts the values which a query
 leaves out always counts them. The servers take turns, and the fastest answer of each one counts.
 """
 
@@ -101,12 +101,12 @@ class Server:
         """The processor time of all threads. The id of the clock is as in clock_getcpuclockid."""
         return time.clock_gettime(~self.pid << 3 | 2) * 1000
 
-    def settle(self) -> None:
-        """Waits until the server has made its columns and merged its tables."""
+    def settle(self, seconds: float = 1) -> None:
+        """Waits until the server is idle for so long, after making columns and merging tables."""
         while True:
             before_ms = self.used_ms()
-            time.sleep(1)
-            if self.used_ms() - before_ms < IDLE_MS:
+            time.sleep(seconds)
+            if self.used_ms() - before_ms < IDLE_MS * seconds:
                 return
 
     def ask(
@@ -131,7 +131,7 @@ class Server:
 
 @contextmanager
 def serve(command: str, folder: Path) -> Iterator[Server]:
-    """Runs a server with a new database."""
+    """Runs a server, and lets it close its database at the end."""
     arguments = [command, "--db", str(folder), "serve", "--listen", "127.0.0.1:0"]
     environment = os.environ | {"BLOCKDB_LOG_FORMAT": "json"}
     process = subprocess.Popen(arguments, env=environment, stderr=subprocess.PIPE)
@@ -143,7 +143,7 @@ def serve(command: str, folder: Path) -> Iterator[Server]:
         threading.Thread(target=process.stderr.read, daemon=True).start()
         yield Server(command, address, process.pid)
     finally:
-        process.kill()
+        process.terminate()
         process.wait()
 
 

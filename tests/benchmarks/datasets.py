@@ -1,4 +1,4 @@
-"""Generates the records of `queries.py`. They have the shape of three public data sets.
+"""Generates the records of `queries.py`. Three sets have the shape of public ones.
 
 Each has the fields that the queries use, and some others. The number of users, addresses and
 phrases grows with the count, and few of them are frequent. DuckDB writes the records, because it is
@@ -168,6 +168,21 @@ ORDERS = f"""
     FROM drawn
 """
 
+# Revisions of accounts. An account has five on average, and a few have thousands.
+ACCOUNTS = """
+    WITH drawn AS (SELECT n, skewed(n, 0, $count // 5) AS number FROM range($count) AS numbers(n))
+    SELECT to_json({
+        id: printf('account-%08d', scattered(number) % 100000000),
+        change: n,
+        status: ['active', 'active', 'active', 'blocked', 'closed'][1 + below(n, 1, 5)],
+        cents: below(n, 2, 10000000),
+        region: scattered(number) % 50,
+        editor: printf('user-%04d', skewed(n, 3, 2000)),
+        reason: phrase(n, 4)
+    })
+    FROM drawn
+"""
+
 
 def quoted(path: Path) -> str:
     """A path as a text in SQL."""
@@ -180,6 +195,8 @@ class Dataset:
     """Returns `$count` records as JSON."""
     types: dict[str, str]
     """The columns in DuckDB."""
+    key_field: str | None = None
+    """If set, records with the same value in this field are the revisions of one key."""
 
     def write(self, count: int, path: Path) -> None:
         """Writes a file of JSON lines."""
@@ -228,5 +245,14 @@ DATASETS = {
             "lines": "STRUCT(quantity INTEGER, extendedprice DECIMAL(15, 2), "
             "discount DECIMAL(15, 2), returnflag VARCHAR, shipdate DATE, shipmode VARCHAR)[]",
         },
+    ),
+    "accounts": Dataset(
+        ACCOUNTS,
+        {
+            **dict.fromkeys(("id", "status", "editor", "reason"), "VARCHAR"),
+            **dict.fromkeys(("change", "cents"), "BIGINT"),
+            "region": "INTEGER",
+        },
+        key_field="id",
     ),
 }

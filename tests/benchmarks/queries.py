@@ -2,33 +2,33 @@
 # requires-python = ">=3.10"
 # dependencies = ["duckdb==2.0.1"]
 # ///
-"""Compares the elapsed time of BlockDB and DuckDB for the queries of other benchmarks.
+"""Compares the elapsed time of queries in BlockDB and in DuckDB.
 
     cargo build --release -p blockdb-cli
     python -m pip install duckdb==2.0.1
     python tests/benchmarks/queries.py [--held-out]
 
 It needs Linux. The variable BLOCKDB_COMMAND names another program than the release build.
-`query_list.py` has the queries and their sources, and `datasets.py` the records. BlockDB imports
-each data set with its default settings. DuckDB has a table with typed columns. Both may use all
-cores, so nothing else may run on the machine.
+`query_list.py` has the queries and their sources, and `datasets.py` the records. A server with
+default settings gets the records in batches, as from an application, and finishes its background
+work. DuckDB has a table with typed columns. Both may use all cores, so nothing else may run on the
+machine.
 
-1. "folder" is the whole command on the imported folder. DuckDB opens its file, answers and closes
-   it. Its time does not include the start of Python or the loading of its library.
-2. "first" is the first call of each query in a new server, and in a new connection of DuckDB. The
-   queries run in order, so a call can use or pay for columns that earlier ones have needed.
-3. "later" is a call after the server has made the columns that the import has left out.
-4. "one core" is like "later", but the server may use one core, and DuckDB has one thread.
-5. "no columns" is the command after the columns were turned off. DuckDB reads the JSON lines, and
-   gets the types of the fields.
+1. "folder" is the whole command on the folder. DuckDB opens its file, answers and closes it. Its
+   time does not include the start of Python or the loading of its library.
+2. "no columns" is the command while the files of the columns are moved away. DuckDB reads the JSON
+   lines, and gets the types of the fields. Only a few queries run.
+3. "first" is the only call in a new server, and in a new connection of DuckDB.
+4. "repeated" is a call after the server has made the further columns that the queries need.
 
-The systems take turns, and every result is compared. Except for "first", the times are medians. A
-ratio is a multiple of DuckDB's time, so below 1 means that BlockDB is faster.
+The systems take turns, and every result is compared. The times are medians. A ratio is a multiple
+of DuckDB's time, so below 1 means that BlockDB is faster.
 """
 
 from __future__ import annotations
 
 import argparse
+import http.client
 import json
 import math
 import os
@@ -52,10 +52,18 @@ import duckdb
 from builds import Server, serve
 from datasets import DATASETS
 from follow import COMMAND, table
-from query_list import HELD_OUT, QUERIES, Query
+from query_list import HELD_OUT, KINDS, QUERIES, SCANNED, Query
 
-SITUATIONS = ("later", "first", "folder", "one core", "no columns")
-CORES = os.sched_getaffinity(0)
+# The situations, and their names in the summary.
+SITUATIONS = {
+    "first": "first call in a new server",
+    "folder": "the command on a folder",
+    "repeated": "repeated call in a server",
+    "no columns": "the command without columns",
+}
+CORES = len(os.sched_getaffinity(0))
+# The JSON of one request has about this size.
+BATCH_BYTES = 1 << 20
 
 # The elapsed milliseconds, and the rows.
 Answer = tuple[float, list[list[Any]]]
@@ -117,6 +125,8 @@ def ask_command(folder: Path, query: Query) -> Answer:
     for name, value in query.body.items():
         if name == "filter":
             words += ["--filter"] * (query.route == "aggregate") + [json.dumps(value)]
+        elif value is True:
+            words.append(f"--{name.replace('_', '-')}")
         else:
             words.append(f"--{name}={','.join(value) if isinstance(value, list) else value}")
     ms, output = blockdb(folder, *words)
@@ -129,20 +139,15 @@ def ask_server(server: Server, query: Query) -> Answer:
     return ms, rows_of(query, map(json.loads, texts))
 
 
-@contextmanager
-def on_one_core() -> Iterator[None]:
-    """Limits this thread, and the processes that it starts meanwhile."""
-    os.sched_setaffinity(0, {min(CORES)})
-    try:
-        yield
-    finally:
-        os.sched_setaffinity(0, CORES)
+def ask_new_server(folder: Path, query: Query) -> Answer:
+    with serve(COMMAND, folder) as server:
+        server.settle(0.05)
+        return ask_server(server, query)
 
 
 def connect(file: Path | None) -> duckdb.DuckDBPyConnection:
     """Opens a file for reading, or else a database in memory."""
-    cores = len(os.sched_getaffinity(0))
-    return duckdb.connect(file or ":memory:", read_only=file is not None, config={"threads": cores})
+    return duckdb.connect(file or ":memory:", read_only=file is not None, config={"threads": CORES})
 
 
 def ask_connection(db: duckdb.DuckDBPyConnection, query: Query) -> Answer:
@@ -156,6 +161,11 @@ def ask_file(file: Path, query: Query) -> Answer:
     with connect(file) as db:
         _, rows = ask_connection(db, query)
     return ms_since(begun), rows
+
+
+def ask_new_connection(file: Path, query: Query) -> Answer:
+    with connect(file) as db:
+        return ask_connection(db, query)
 
 
 def race(
@@ -176,93 +186,129 @@ def race(
     return times
 
 
-def generated(folder: Path, name: str, count: int) -> Path:
-    """Returns the file of JSON lines. It is written unless it exists."""
-    path = folder / f"{name}-{count}.jsonl"
+def created(path: Path, write: Callable[[Path], None]) -> Path:
+    """Writes a file unless it exists."""
     if not path.exists():
-        folder.mkdir(parents=True, exist_ok=True)
-        unfinished = path.with_suffix("")
-        DATASETS[name].write(count, unfinished)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        unfinished = path.with_suffix(".unfinished")
+        unfinished.unlink(missing_ok=True)
+        write(unfinished)
         unfinished.rename(path)
     return path
+
+
+def write_table(source: str, file: Path) -> None:
+    with duckdb.connect(file) as db:
+        db.execute(f"SET enable_progress_bar = false; CREATE TABLE events AS FROM {source}")
+
+
+def insert(server: Server, lines: Path, key_field: str | None) -> None:
+    """Writes the records in batches. Revisions are written in transactions."""
+    server.run("create", "events", *(["--revisions", "--key-field", key_field] if key_field else []))
+    connection = http.client.HTTPConnection(server.address)
+    with lines.open("rb") as file:
+        while body := file.read(BATCH_BYTES) + file.readline():
+            path, media_type = "/v1/collections/events/import?plain=true", "application/x-ndjson"
+            if key_field:
+                path, media_type = "/v1/transactions", "application/json"
+                # The key field is the first one, and its text has no escapes.
+                operation = b'{"op":"put","collection":"events","key":"%s","document":%s}'
+                puts = (operation % (line.split(b'"', 4)[3], line) for line in body.splitlines())
+                body = b"[%s]" % b",".join(puts)
+            connection.request("POST", path, body, {"Content-Type": media_type})
+            response = connection.getresponse()
+            text = response.read()
+            if response.status != 200:
+                raise SystemExit(f"the server answered {response.status}: {text!r}")
+    connection.close()
+
+
+@contextmanager
+def without_columns(folder: Path) -> Iterator[None]:
+    """Moves the files of the columns out of a database that no process has open for writing."""
+    moves = [(it, folder.with_name(it.parent.name)) for it in folder.glob("collections/*/columns")]
+    for columns, elsewhere in moves:
+        columns.rename(elsewhere)
+    yield
+    for columns, elsewhere in moves:
+        elsewhere.rename(columns)
 
 
 def measure(
     name: str, queries: list[Query], folder: Path, options: argparse.Namespace
 ) -> dict[str, Times]:
     """Returns the times of one data set in each chosen situation."""
-    lines = generated(options.data or folder, name, options.records)
-    read = DATASETS[name].reader(lines)
-    ours, theirs, rounds = folder / "blockdb", folder / "peer.duckdb", options.rounds
-    blockdb(ours, "import", "events", str(lines))
-    with duckdb.connect(theirs) as db:
-        db.execute(f"SET enable_progress_bar = false; CREATE TABLE events AS FROM {read}")
+    begun = time.perf_counter()
+
+    def log(step: str) -> None:
+        print(f"{name}, after {ms_since(begun) / 1000:.0f} s: {step}", file=sys.stderr)
+
+    dataset, stem = DATASETS[name], (options.data or folder) / f"{name}-{options.records}"
+    lines = created(stem.with_suffix(".jsonl"), partial(dataset.write, options.records))
+    theirs = created(stem.with_suffix(".duckdb"), partial(write_table, dataset.reader(lines)))
+    ours, rounds = folder / "blockdb", options.rounds
+    with serve(COMMAND, ours) as server:
+        log("inserting")
+        insert(server, lines, dataset.key_field)
+        log("waiting for background work")
+        server.settle(options.idle_seconds)
     # Otherwise the first queries would share the machine with the writing of these files.
     os.sync()
+    log(f"querying, with {len(list(ours.glob('collections/*/columns/*')))} files of columns")
 
     times: dict[str, Times] = {}
     command = partial(ask_command, ours)
     if "folder" in options.situations:
         times["folder"] = race(queries, command, partial(ask_file, theirs), rounds)
-    if {"first", "later", "one core"} & set(options.situations):
-        with serve(COMMAND, ours) as server, connect(theirs) as db:
-            both = partial(ask_server, server), partial(ask_connection, db)
-            server.settle()
-            times["first"] = race(queries, *both, 1)
-            # A field gets columns after two queries. Further ones ask for the missing rest.
-            for _ in range(2):
-                for query in queries:
-                    ask_server(server, query)
-                server.settle()
-            times["later"] = race(queries, *both, rounds)
-    if "one core" in options.situations:
-        with on_one_core(), serve(COMMAND, ours) as server, connect(theirs) as db:
-            both = partial(ask_server, server), partial(ask_connection, db)
-            race(queries, *both, 1)
-            server.settle()
-            times["one core"] = race(queries, *both, rounds)
     if "no columns" in options.situations:
-        blockdb(ours, "configure", "events", "columns=-*")
-        with connect(None) as db:
-            db.execute(f"SET enable_progress_bar = false; CREATE VIEW events AS FROM {read}")
-            times["no columns"] = race(queries, command, partial(ask_connection, db), rounds)
+        with without_columns(ours), connect(None) as db:
+            db.execute("SET enable_progress_bar = false")
+            db.execute(f"CREATE VIEW events AS FROM {dataset.reader(lines)}")
+            scanned = [query for query in queries if query in SCANNED]
+            times["no columns"] = race(scanned, command, partial(ask_connection, db), 1)
+    if "first" in options.situations:
+        both = partial(ask_new_server, ours), partial(ask_new_connection, theirs)
+        times["first"] = race(queries, *both, rounds)
+    if "repeated" in options.situations:
+        with serve(COMMAND, ours) as server, connect(theirs) as db:
+            # A field gets columns after two slow queries.
+            for query in 2 * queries:
+                ask_server(server, query)
+            server.settle()
+            both = partial(ask_server, server), partial(ask_connection, db)
+            times["repeated"] = race(queries, *both, rounds)
+    log("finished")
     return times
 
 
 def report(queries: list[Query], times: dict[str, Times]) -> None:
-    def cell(own_ms: float, other_ms: float) -> str:
-        return f"{own_ms:,.1f} / {other_ms:,.1f} = {own_ms / other_ms:.2f}"
+    def pair(ms: tuple[float, float] | None) -> str:
+        return f"{ms[0]:,.1f} / {ms[1]:,.1f} = {ms[0] / ms[1]:.2f}" if ms else ""
 
-    rows = [[it.title, *(cell(*each[it.title]) for each in times.values())] for it in queries]
+    def summary(each: Times, chosen: list[Query]) -> str:
+        ratios = [each[it.title][0] / each[it.title][1] for it in chosen if it.title in each]
+        return f"{statistics.geometric_mean(ratios):.2f} ({max(ratios):.1f})" if ratios else "–"
+
+    rows = [[it.title, *(pair(each.get(it.title)) for each in times.values())] for it in queries]
     table(["BlockDB / DuckDB, ms", *times], rows)
-    held_out = [query for query in queries if query in HELD_OUT]
-    rows = []
-    for situation, each in times.items():
-        for label, chosen in ((situation, queries), (f"{situation}, held out", held_out)):
-            ratios = {it.title: each[it.title][0] / each[it.title][1] for it in chosen}
-            if ratios:
-                mean, worst = statistics.geometric_mean(ratios.values()), max(ratios.values())
-                title = max(ratios, key=ratios.__getitem__)
-                rows.append([label, str(len(ratios)), f"{mean:.2f}", f"{worst:.2f}", title])
-    table(["multiple of DuckDB's time", "queries", "geometric mean", "worst", "its query"], rows)
-    if {"later", "one core"} <= times.keys():
-        pairs = [(times["one core"][it.title], times["later"][it.title]) for it in queries]
-        gains = [
-            f"{statistics.geometric_mean(one[side] / every[side] for one, every in pairs):.2f}"
-            for side in (0, 1)
-        ]
-        table(["speed, as a multiple of one core's", "BlockDB", "DuckDB"], [["all cores", *gains]])
+    groups = {"all": QUERIES, "held out": HELD_OUT, **KINDS}
+    rows = [
+        [label, *(summary(each, chosen) for each in times.values())]
+        for label, chosen in groups.items()
+    ]
+    table(["queries", *(SITUATIONS[situation] for situation in times)], rows)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Compares queries with DuckDB.")
     add = parser.add_argument
-    add("--records", type=int, default=200_000, help="in each of the three data sets")
+    add("--records", type=int, default=200_000, help="in each of the four data sets")
     add("--rounds", type=int, default=3)
     add("--held-out", action="store_true", help="also run the third that is not for tuning")
     add("--only", default="", help="a pattern for the titles of the queries")
-    add("--situations", nargs="+", choices=SITUATIONS, default=SITUATIONS)
-    add("--data", type=Path, help="a folder that keeps the generated files for later runs")
+    add("--situations", nargs="+", choices=SITUATIONS, default=list(SITUATIONS))
+    add("--idle-seconds", type=float, default=3, help="background work has ended after this pause")
+    add("--data", type=Path, help="a folder that keeps the records and DuckDB's files")
     add("--folder", type=Path, help="where to create the temporary folders")
     options = parser.parse_args()
     # The server must also end if this program is asked to end.
@@ -273,14 +319,13 @@ def main() -> None:
         raise SystemExit(f"no title matches {options.only!r}")
     times: dict[str, Times] = {situation: {} for situation in options.situations}
     for name in dict.fromkeys(query.dataset for query in queries):
-        print(f"measuring {name}", file=sys.stderr)
         with tempfile.TemporaryDirectory(dir=options.folder) as folder:
             chosen = [query for query in queries if query.dataset == name]
             measured = measure(name, chosen, Path(folder), options)
         for situation, each in times.items():
             each.update(measured[situation])
     print(f"{options.records:,} records, {options.rounds} rounds, DuckDB {duckdb.__version__}")
-    print(f"Both systems have {len(CORES)} cores.")
+    print(f"Both systems have {CORES} cores.")
     report(queries, times)
 
 

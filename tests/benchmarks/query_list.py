@@ -6,7 +6,7 @@
 - TPC-H (https://www.tpc.org/tpch), for decimal text and arrays of objects. BlockDB has no joins and
   no arithmetic, and its filters choose whole orders. So these queries only follow the originals.
 
-The last three queries are our own. They read a field in which few values repeat.
+The queries about long texts and revisions are our own.
 Sorts have further fields that decide ties, so that the results can be compared.
 """
 
@@ -41,7 +41,10 @@ SEARCHED = {"filter": {"SearchPhrase": {"$ne": ""}}}
 CREATED = {"kind": "commit", "commit.operation": "create"}
 CREATED_SQL = "kind = 'commit' AND commit.operation = 'create'"
 
-QUERIES = [
+# DuckDB's table has a row for each revision. `change` grows with each one.
+NEWEST_SQL = "change IN (SELECT max(change) FROM events GROUP BY id)"
+
+ANALYTICAL = [
     Query(
         "hits",
         "ClickBench 2: a sum and an average",
@@ -280,6 +283,9 @@ QUERIES = [
         "SELECT custkey, sum(line.quantity) FROM (SELECT custkey, unnest(lines) AS line"
         " FROM events) GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 100",
     ),
+]
+# Few values of `Referer` repeat, and those of `Title` and `comment` are sentences.
+LONG_TEXTS = [
     Query(
         "hits",
         "mostly different texts: a substring",
@@ -301,6 +307,84 @@ QUERIES = [
         "distinct.Referer",
         "SELECT count(DISTINCT Referer) FROM events",
     ),
+    Query(
+        "hits",
+        "sentences: a substring",
+        {"filter": {"Title": {"$contains": "garden hotel"}}},
+        "count",
+        "SELECT count(*) FROM events WHERE Title LIKE '%garden hotel%'",
+    ),
+    Query(
+        "hits",
+        "sentences: the top ten",
+        top(10, "-count", "Title"),
+        "by.Title count",
+        "SELECT Title, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    ),
+    Query(
+        "orders",
+        "sentences: a pattern, for each priority",
+        {"filter": {"comment": {"$regex": "special.*requests"}}, "by": ["orderpriority"]},
+        "by.orderpriority count",
+        "SELECT orderpriority, count(*) FROM events"
+        " WHERE regexp_matches(comment, 'special.*requests') GROUP BY 1",
+    ),
 ]
+REVISIONS = [
+    Query(
+        "accounts",
+        "newest revisions: a sum for each status",
+        {"by": ["status"], "sum": ["cents"]},
+        "by.status count sum.cents",
+        f"SELECT status, count(*), sum(cents) FROM events WHERE {NEWEST_SQL} GROUP BY 1",
+    ),
+    Query(
+        "accounts",
+        "all revisions: most changed keys",
+        {"all_revisions": True, **top(10, "-count", "$key")},
+        "by.$key count",
+        "SELECT id, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    ),
+    Query(
+        "accounts",
+        "newest revisions: largest blocked accounts",
+        {
+            "filter": {"status": "blocked"},
+            "fields": ["id", "cents"],
+            "sort": ["-cents", "change"],
+            "limit": 10,
+        },
+        "id cents",
+        f"SELECT id, cents FROM events WHERE status = 'blocked' AND {NEWEST_SQL}"
+        " ORDER BY cents DESC, change LIMIT 10",
+    ),
+    Query(
+        "accounts",
+        "newest revisions: a substring",
+        {"filter": {"reason": {"$contains": "deposit"}}},
+        "count",
+        f"SELECT count(*) FROM events WHERE reason LIKE '%deposit%' AND {NEWEST_SQL}",
+    ),
+    Query(
+        "accounts",
+        "all revisions: most changed values of the key field",
+        {"all_revisions": True, **top(10, "-count", "id")},
+        "by.id count",
+        "SELECT id, count(*) FROM events GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    ),
+    Query(
+        "accounts",
+        "all revisions: editors who have closed most keys",
+        {"all_revisions": True, "filter": {"status": "closed"}, "distinct": ["$key"]}
+        | top(10, "-distinct.$key", "editor"),
+        "by.editor distinct.$key",
+        "SELECT editor, count(DISTINCT id) FROM events WHERE status = 'closed'"
+        " GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 10",
+    ),
+]
+KINDS = {"analytical": ANALYTICAL, "long texts": LONG_TEXTS, "revisions": REVISIONS}
+QUERIES = [query for queries in KINDS.values() for query in queries]
 # Do not tune with these. They show whether a change also helps queries that it was not made for.
 HELD_OUT = QUERIES[2::3]
+# These also run without columns: one query of each public data set, and one that is held out.
+SCANNED = [ANALYTICAL[index] for index in (0, 11, 15, 17, 19, 20)]
