@@ -386,5 +386,5 @@ KINDS = {"analytical": ANALYTICAL, "long texts": LONG_TEXTS, "revisions": REVISI
 QUERIES = [query for queries in KINDS.values() for query in queries]
 # Do not tune with these. They show whether a change also helps queries that it was not made for.
 HELD_OUT = QUERIES[2::3]
-# These also run without columns: one query of each public data set, and one that is held out.
+# These also run without columns: two queries of each public data set, of which one is held out.
 SCANNED = [ANALYTICAL[index] for index in (0, 11, 15, 17, 19, 20)]

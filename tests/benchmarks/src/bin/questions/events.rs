@@ -5,10 +5,8 @@ use blockdb::{Document, Timestamp, doc};
 /// The first day, 2026-01-01, in milliseconds since 1970.
 const START_MS: u64 = 1_767_225_600_000;
 const TIME_SPAN_MS: u64 = 45 * 86_400_000;
-/// The beginning of the last 24 hours.
-pub const LAST_DAY_START: &str = "2026-02-14T00:00:00.000Z";
 /// So many messages have this word.
-pub const RARE_WORD_AND_COUNT: (&str, u64) = ("Quokka", 20);
+const RARE_WORD_AND_COUNT: (&str, u64) = ("Quokka", 20);
 
 const USERS: u64 = 10_000;
 const ACTIONS: [&str; 12] = [
