@@ -48,7 +48,7 @@ pub trait RecordSource {
 }
 
 /// The sequence number as a value for comparisons.
-pub(super) fn u64_to_int_value(seq: u64) -> Value {
+pub(crate) fn u64_to_int_value(seq: u64) -> Value {
     Value::Int(i64::try_from(seq).unwrap_or(i64::MAX))
 }
 

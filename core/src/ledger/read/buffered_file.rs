@@ -3,6 +3,7 @@
 //! cache. It never allocates more than the length of the file. The head of a block is its first part on disk,
 //! with the header fields and the directory of its frames.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -117,6 +118,12 @@ impl FileWindow {
     /// The length of the file when the window was created.
     pub fn file_bytes(&self) -> u64 {
         self.file_bytes
+    }
+
+    /// Whether the buffer has the `size` bytes at `offset`.
+    pub fn contains(&self, offset: u64, size: usize) -> bool {
+        self.buffer_offset <= offset
+            && offset + size as u64 <= self.buffer_offset + self.buffer.len() as u64
     }
 
     /// `size` bytes at `offset`; `None` if the file is shorter.
@@ -240,21 +247,26 @@ impl FileWindow {
 
     /// The stored bytes of a frame of the block at `block_offset`, after checking them.
     pub fn read_stored_frame(&mut self, block_offset: u64, frame: &FrameEntry) -> Result<&[u8]> {
-        let offset = block_offset + frame.offset;
-        let path = self.path.clone();
-        let stored = self.get(offset, frame.stored_bytes)?;
-        let stored =
-            stored.ok_or_else(|| Error::corrupt(&path, offset, "the file ends inside a frame"))?;
-        check_frame(stored, frame, &path, offset)?;
-        Ok(stored)
+        let range = self.load_frame(block_offset + frame.offset, frame)?;
+        Ok(&self.buffer[range])
     }
 
     /// The raw bytes of a frame of the block at `block_offset`.
     pub fn read_frame(&mut self, block_offset: u64, frame: &FrameEntry) -> Result<Bytes> {
-        let path = self.path.clone();
-        let stored = self.read_stored_frame(block_offset, frame)?;
         let offset = block_offset + frame.offset;
-        Ok(frame.codec.decompress(stored, frame.raw_bytes, &path, offset)?.into())
+        let range = self.load_frame(offset, frame)?;
+        Ok(frame.codec.decompress(&self.buffer[range], frame.raw_bytes, &self.path, offset)?.into())
+    }
+
+    /// Reads and checks the frame at `offset`. Returns its position in the buffer.
+    fn load_frame(&mut self, offset: u64, frame: &FrameEntry) -> Result<Range<usize>> {
+        if self.get(offset, frame.stored_bytes)?.is_none() {
+            return Err(Error::corrupt(&self.path, offset, "the file ends inside a frame"));
+        }
+        let start = (offset - self.buffer_offset) as usize;
+        let range = start..start + frame.stored_bytes;
+        check_frame(&self.buffer[range.clone()], frame, &self.path, offset)?;
+        Ok(range)
     }
 }
 

@@ -12,8 +12,8 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::files::{LedgerFiles, slot_len_matches};
 use crate::ledger::format::block::{BlockHead, FrameEntry, FrameKind};
 use crate::ledger::format::footer::BlockTarget;
-use crate::ledger::format::frame::{read_leaf, read_slot};
-use crate::ledger::format::leaf::{LedgerBodySlot, StoredLeaf};
+use crate::ledger::format::frame::{borrow_body, borrow_leaf, read_leaf, read_slot};
+use crate::ledger::format::leaf::{BorrowedBody, BorrowedLeaf, LedgerBodySlot, StoredLeaf};
 use crate::ledger::view::LedgerView;
 
 /// Limit for the bodies of one batch of leaves, because a batch is held in memory.
@@ -81,6 +81,35 @@ impl LedgerIter {
             leaves.push(leaf);
         }
         Ok(leaves)
+    }
+
+    /// Passes the next leaves before `end_seq` to `should_skip`, and skips them until it returns false. Returns their
+    /// number. This is faster than `next`, because the leaves are borrowed. They have no bodies unless `with_bodies`.
+    ///
+    /// It stops at the end of the block, and before an erased, hidden or damaged leaf. Only `next` returns these leaves
+    /// and their errors.
+    pub fn skip_borrowed(
+        &mut self,
+        end_seq: u64,
+        with_bodies: bool,
+        mut should_skip: impl FnMut(&BorrowedLeaf<'_>) -> Result<bool>,
+    ) -> Result<u64> {
+        let (Some(view), Some(block)) = (&self.view, &mut self.block) else { return Ok(0) };
+        let first_seq = block.head.first_seq();
+        let end_seq = end_seq.min(first_seq + block.head.leaf_count());
+        let from_seq = self.next_seq;
+        while self.next_seq < end_seq {
+            let Some(leaf) = block.borrow_leaf_at(self.next_seq, first_seq, with_bodies) else {
+                break;
+            };
+            let is_visible =
+                matches!(self.files.is_hidden(leaf.seq, view.file_replacement_count), Ok(false));
+            if !is_visible || !should_skip(&leaf)? {
+                break;
+            }
+            self.next_seq += 1;
+        }
+        Ok(self.next_seq - from_seq)
     }
 
     /// After an error: continues after the leaves that cannot be read. Returns these leaves: one if only its document
@@ -189,6 +218,10 @@ impl BlockCursor {
             blocks_end_offset = files.blocks_end_offset(view, segment)?;
             windows = files.open_window(segment, STREAM_READ_BYTES)?.into_pair();
         }
+        // The window of the bodies has usually read beyond their end.
+        if windows[1].contains(offset, 1) {
+            windows.swap(0, 1);
+        }
         let head = windows[0].read_head(offset, blocks_end_offset)?;
         if (head.id(), head.first_seq()) != expected_id_and_first_seq {
             let path = files.segment_path(segment);
@@ -230,18 +263,54 @@ impl BlockCursor {
         leaf.ok_or_else(|| self.malformed_error(FrameKind::Leaves, leaf_index))
     }
 
+    /// Borrows a leaf of this block, which begins at `first_seq`. Returns `None` if it is erased or cannot be read.
+    #[inline(always)]
+    fn borrow_leaf_at(
+        &mut self,
+        seq: u64,
+        first_seq: u64,
+        with_body: bool,
+    ) -> Option<BorrowedLeaf<'_>> {
+        let leaf_index = seq - first_seq;
+        let index_in = |frame: &FrameEntry| (leaf_index - frame.first_leaf_index) as usize;
+        self.load_frame(FrameKind::Leaves, leaf_index).ok()?;
+        if with_body {
+            self.load_frame(FrameKind::Bodies, leaf_index).ok()?;
+        }
+        let (frame, raw) = self.frames[FrameKind::Leaves as usize].as_ref()?;
+        let mut leaf = borrow_leaf(raw, frame.leaf_count, index_in(frame), seq)?;
+        if with_body {
+            let (frame, raw) = self.frames[FrameKind::Bodies as usize].as_ref()?;
+            leaf.body = borrow_body(raw, frame.leaf_count, index_in(frame))?;
+            let BorrowedBody::Live { body, .. } = leaf.body else { return None };
+            if body.len() as u64 != leaf.body_len || !leaf.extract_key_from_body() {
+                return None;
+            }
+        }
+        Some(leaf)
+    }
+
     fn malformed_error(&self, kind: FrameKind, leaf_index: u64) -> Error {
         let offset = self.offset + self.head.frame_containing(kind, leaf_index).offset;
         Error::corrupt(self.windows[0].path(), offset, "the frame's content is malformed")
     }
 
+    #[inline(always)]
     fn load_frame(&mut self, kind: FrameKind, leaf_index: u64) -> Result<&(FrameEntry, Bytes)> {
-        let current = &mut self.frames[kind as usize];
+        let current = &self.frames[kind as usize];
         if current.as_ref().is_none_or(|(frame, _)| !frame.contains(leaf_index)) {
-            let frame = self.head.frame_containing(kind, leaf_index);
-            let raw = self.windows[kind as usize].read_frame(self.offset, &frame)?;
-            *current = Some((frame, raw));
+            self.read_frame(kind, leaf_index)?;
         }
-        Ok(current.as_ref().expect("filled above"))
+        Ok(self.frames[kind as usize].as_ref().expect("filled above"))
+    }
+
+    fn read_frame(&mut self, kind: FrameKind, leaf_index: u64) -> Result<()> {
+        let expected_frame = self.frames[kind as usize].take().map_or(0, |(it, _)| it.index + 1);
+        let frame = self.head.frame_with_hint(kind, leaf_index, expected_frame);
+        // The first window has usually read beyond the leaf frames.
+        let is_buffered = self.windows[0].contains(self.offset + frame.offset, frame.stored_bytes);
+        let window = &mut self.windows[if is_buffered { 0 } else { kind as usize }];
+        self.frames[kind as usize] = Some((frame, window.read_frame(self.offset, &frame)?));
+        Ok(())
     }
 }

@@ -32,6 +32,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use self::elements::ElementColumn;
+use self::numbers::NumberScale;
 use self::packed_codes::PackedCodes;
 use super::PathValues;
 use super::decimal::TEXTS;
@@ -151,12 +152,10 @@ impl Column {
             next = gap.end;
             is_valid
         });
-        let lowest = if self.has_unstored { UNSTORED_CODE } else { NULL_CODE };
-        let max_distance = self
-            .codes
-            .fold(self.row_count, 0, |distance, code| code.wrapping_sub(lowest).max(distance));
+        let count_at_least = |code| self.codes.count_at_least(self.row_count, code);
         are_gaps_valid
-            && max_distance <= self.max_code - lowest
+            && count_at_least(self.max_code + 1) == 0
+            && (self.has_unstored || count_at_least(NULL_CODE) == self.row_count)
             && self.is_dictionary_valid()
             && self.element_column.as_ref().is_none_or(|elements| elements.is_valid(self.row_count))
     }
@@ -189,9 +188,10 @@ impl Column {
 
     /// Whether a record has no value.
     pub fn has_nulls(&self) -> bool {
-        let nulls = self
-            .codes
-            .fold(self.row_count, 0, |nulls, code| nulls + usize::from(code == NULL_CODE));
+        let count_at_least = |code| self.codes.count_at_least(self.row_count, code);
+        let stored_count =
+            if self.has_unstored { count_at_least(NULL_CODE) } else { self.row_count };
+        let nulls = stored_count - count_at_least(FIRST_VALUE_CODE);
         nulls > self.ranges_without_document().map(|gap| gap.len()).sum()
     }
 
@@ -241,10 +241,14 @@ impl Column {
         if self.max_code == NULL_CODE && !self.has_unstored {
             return Ok(());
         }
+        let integers = self.range_if_only_numbers().filter(|it| it.scale == NumberScale::Integers);
         for row in (0..self.row_count).map(|row| row as RowIndex) {
-            match self.code(row) {
-                NULL_CODE => {}
-                code => visit(row, self.value(code)?.as_i64().ok_or_else(invalid_value_error)?),
+            match (self.code(row), integers) {
+                (NULL_CODE, _) => {}
+                (code, Some(integers)) => visit(row, integers.decode_number(code)),
+                (code, None) => {
+                    visit(row, self.value(code)?.as_i64().ok_or_else(invalid_value_error)?)
+                }
             }
         }
         Ok(())

@@ -349,6 +349,23 @@ pub struct ViewLeaves {
 }
 
 impl ViewLeaves {
+    /// Ends the iterator before `end_seq`, if it does not end earlier.
+    fn ending_at(self, end_seq: u64) -> Self {
+        ViewLeaves { end_seq: self.end_seq.min(end_seq), ..self }
+    }
+
+    /// See [`LedgerIter::skip_borrowed`]. Pending leaves are not skipped.
+    fn skip_borrowed(
+        &mut self,
+        with_bodies: bool,
+        should_skip: impl FnMut(&BorrowedLeaf<'_>) -> Result<bool>,
+    ) -> Result<u64> {
+        let Some(ledger) = &mut self.ledger else { return Ok(0) };
+        let count = ledger.skip_borrowed(self.end_seq, with_bodies, should_skip)?;
+        self.next_seq += count;
+        Ok(count)
+    }
+
     fn next_leaf(&mut self) -> Option<Result<StoredLeaf>> {
         if let Some(ledger) = &mut self.ledger {
             match ledger.next() {
@@ -371,6 +388,9 @@ impl Iterator for ViewLeaves {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        if self.next_seq >= self.end_seq {
+            return None;
+        }
         match self.next_leaf()? {
             Ok(leaf) if leaf.seq >= self.end_seq => None,
             Ok(leaf) => {

@@ -12,7 +12,7 @@ use super::{
     Aggregator, encode_distinct_elements, encode_period, single_value, unusable_value_error,
 };
 use crate::error::Result;
-use crate::query::aggregate::partition_range::partition_of;
+use crate::query::aggregate::partition_range::{PartitionRange, partition_of};
 use crate::query::aggregate::{AggregateFunction, Aggregation, Measure};
 use crate::query::byte_set::ByteStringList;
 use crate::query::order;
@@ -31,6 +31,8 @@ pub struct GroupWriter<'g> {
     pub(super) batch_keys: PartitionedBatch,
     buffers: BatchBuffers,
     groups_bytes: u64,
+    /// The partitions of this pass, unless it is the first one for any groups.
+    later_range: Option<PartitionRange>,
 }
 
 /// The records that the groups do not have yet.
@@ -51,7 +53,9 @@ struct DistinctValues {
 impl Aggregator<'_> {
     /// Creates a writer for the current pass. Each worker needs its own.
     pub fn writer(&self) -> GroupWriter<'_> {
+        let range = self.partitions.read().group_partition_range;
         GroupWriter {
+            later_range: Some(range).filter(|range| range.partitions().start > 0),
             aggregator: self,
             pending: PendingGroups::new(self.aggregation),
             group_key: Vec::new(),
@@ -107,8 +111,8 @@ impl GroupWriter<'_> {
         Ok(())
     }
 
-    /// Adds records to one group. `element` is its encoded value for `$each`. The values of groups that belong to
-    /// other passes are read too. So the first record with an unusable value gives the error, whenever the memory
+    /// Adds records to one group. `element` is its encoded value for `$each`. The first pass also reads the values
+    /// of the groups of other passes. So the first record with an unusable value gives the error, whenever the memory
     /// fills up.
     fn add_to_group(
         &mut self,
@@ -117,6 +121,9 @@ impl GroupWriter<'_> {
         element: &[u8],
     ) -> Result<()> {
         self.encode_key(source, element)?;
+        if self.later_range.is_some_and(|range| !range.contains(partition_of(&self.group_key))) {
+            return Ok(());
+        }
         let PendingGroups { table, distinct_values, values_bytes } = &mut self.pending;
         let group_index = table.find_or_insert(&self.group_key);
         table.counts[group_index] += record_count;

@@ -183,7 +183,7 @@ impl DataAndQueryGenerator {
         single_field(field, predicate)
     }
 
-    fn filter(&mut self, fields: &[&str], depth: u32) -> Object {
+    pub fn filter(&mut self, fields: &[&str], depth: u32) -> Object {
         match self.random_below(if depth < 2 { 8 } else { 4 }) {
             0 if fields == FIELDS => {
                 single_field("lines", single_field("$elemMatch", self.filter(&LINE_FIELDS, 1)))
@@ -198,7 +198,7 @@ impl DataAndQueryGenerator {
         }
     }
 
-    fn aggregate(&mut self) -> Aggregate {
+    pub fn aggregate(&mut self) -> Aggregate {
         let mut aggregate = Aggregate::new();
         for _ in 0..self.random_below(3) {
             let each = ["$each(tags)", "$each(lines.word)", "$each(lines.price)", "$each(o.a)"];

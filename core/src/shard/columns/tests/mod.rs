@@ -1,8 +1,10 @@
 //! Tests of column files. `equivalence.rs` compares results with and without them, and `lifecycle.rs` follows the files
 //! through erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
+//! `scans.rs` tests the scans of the leaves that no column covers.
 
 mod equivalence;
 mod lifecycle;
+mod scans;
 mod workers;
 
 use std::path::PathBuf;

@@ -2,13 +2,14 @@
 //! groups them. Records are read in the order of the plan, which for most filters is that of the ledger.
 
 use super::column_scan::MatchChunk;
-use super::matches::{MatchIter, to_encoded_record};
+use super::leaf_record::read_record;
+use super::matches::MatchIter;
 use super::{QueryExecution, ShardQuery, record_index_use};
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
-use crate::host::supervision::{self, MemoryReservation};
-use crate::ledger::{LedgerBodySlot, StoredLeaf};
+use crate::host::supervision::MemoryReservation;
+use crate::ledger::BorrowedLeaf;
 use crate::query::{
     self, Aggregation, Aggregator, Filter, GroupWriter, IndexFields, Sort, Target, Warning,
 };
@@ -23,20 +24,21 @@ struct Grouper<'g> {
 impl Grouper<'_> {
     /// Adds all matches that are left.
     fn add_all(&mut self, matches: &mut MatchIter) -> Result<()> {
-        while let Some(chunk) = matches.next()? {
+        while let Some(chunk) = matches.next_consuming(&mut |leaf| self.add(leaf))? {
             match chunk {
-                MatchChunk::Leaf(leaf) => {
-                    with_document(&leaf, |document| {
-                        self.writer.add(&to_encoded_record(&leaf, document)?, 1)
-                    })?;
-                }
+                MatchChunk::Leaf(leaf) => self.add(&leaf.as_borrowed())?,
                 MatchChunk::Rows(stripe, rows) => {
                     matches.requeue_as_records(&stripe, &self.writer.add_rows(&stripe, rows)?);
+                    self.memory.grow_to(self.writer.groups_bytes())?;
                 }
             }
-            self.memory.grow_to(self.writer.groups_bytes())?;
         }
         Ok(())
+    }
+
+    fn add(&mut self, leaf: &BorrowedLeaf<'_>) -> Result<()> {
+        read_record(leaf, |record| self.writer.add(record, 1))?;
+        self.memory.grow_to(self.writer.groups_bytes())
     }
 }
 
@@ -79,8 +81,8 @@ impl CollectionView {
         for (measure_index, (target, is_max)) in min_max_targets.into_iter().enumerate() {
             let Some(mut results) = self.find_min_or_max(target, is_max)? else { return Ok(false) };
             if let Some(leaf) = results.next().transpose()? {
-                with_document(&leaf, |document| {
-                    aggregator.add_min_or_max(measure_index, &to_encoded_record(&leaf, document)?)
+                read_record(&leaf.as_borrowed(), |it| {
+                    aggregator.add_min_or_max(measure_index, it)
                 })?;
                 // An index does not have amounts and times in their order if they are texts.
                 if self.may_have_decimal_or_time_text(target)? {
@@ -165,16 +167,5 @@ impl CollectionView {
         // The first grouper is that of this thread, so it has the permits.
         *memory = groupers.swap_remove(0).memory;
         memory.grow_to(aggregator.bytes())
-    }
-}
-
-/// Calls `visit` with the document of a record that is not erased.
-fn with_document(leaf: &StoredLeaf, visit: impl FnOnce(&Document) -> Result<()>) -> Result<()> {
-    match &leaf.body_slot {
-        LedgerBodySlot::Live { body, .. } => {
-            let _turn = supervision::admit_decoding(body.len())?;
-            visit(&Document::from_trusted(body.clone()))
-        }
-        _ => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::ledger_scan::{LedgerScan, ScanFilter, ScanStep};
+use super::ledger_scan::{LedgerScan, MatchConsumer, ScanFilter, ScanStep};
 use super::row_selector::{RowSelector, SortBound, SpanSelection, StripeSpan};
 use crate::error::Result;
 use crate::host::supervision;
@@ -104,14 +104,18 @@ impl ColumnScan {
     /// Returns the next rows that match, or the next step among leaves. If the selector has no `value_targets`,
     /// there are only leaves, and they come in order.
     #[inline]
-    pub fn next(&mut self, scan_filter: &ScanFilter<'_>) -> Result<Option<ColumnScanStep>> {
+    pub fn next(
+        &mut self,
+        scan_filter: &ScanFilter<'_>,
+        consume: &mut Option<MatchConsumer<'_>>,
+    ) -> Result<Option<ColumnScanStep>> {
         loop {
             let step = match self.seqs_to_read.next() {
                 Some(seq) => {
                     let leaf = scan_filter.view.collection.read_leaf_with(&mut self.reader, seq)?;
                     Some(ScanStep::Candidate(leaf))
                 }
-                None => self.scan.next(scan_filter)?,
+                None => self.scan.next(scan_filter, consume)?,
             };
             if let Some(step) = step {
                 if self.lacks_column {

@@ -2,6 +2,9 @@
 //! drop those that the query does not need, and count them. The reader gets the same leaves and the same
 //! counts as if it had read alone.
 //!
+//! Most leaves are only borrowed from their frames: those that the query does not need, and the matches that a count
+//! or an aggregation consumes at once.
+//!
 //! A worker stops at anything unusual: an error, a value that the filter cannot compare, or too many matches.
 //! The reader reads the rest of that chunk itself. So it meets errors and such values in order, and only if
 //! it gets that far.
@@ -11,11 +14,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::matches::{BoxedLeaves, ResidualFilter, leaves_in};
-use super::sort::{SortCutoff, sort_key};
+use super::leaf_record::read_record;
+use super::residual_filter::ResidualFilter;
+use super::sort::SortCutoff;
+use super::superseded_revisions::SupersededSet;
 use crate::error::Result;
 use crate::host::supervision;
-use crate::ledger::{LedgerBodySlot, StoredLeaf};
+use crate::ledger::{BorrowedLeaf, LedgerBodySlot, StoredLeaf};
+use crate::shard::read::ViewLeaves;
+use crate::shard::read::backward::ReverseLeaves;
 use crate::shard::state::CollectionView;
 
 /// A scan reads this many chunks alone before workers help, because many queries end early.
@@ -27,13 +34,16 @@ const CHUNK_MATCH_BYTES_MAX: usize = 256 << 10;
 /// Tests make stripes so short that a part of one is not worth a task.
 const CHUNK_LEAVES_MIN: u64 = 16;
 
+/// Takes a match, so that the scan need not return it.
+pub(super) type MatchConsumer<'a> = &'a mut dyn FnMut(&BorrowedLeaf<'_>) -> Result<()>;
+
 /// The next step of a scan.
 pub(super) enum ScanStep {
     /// A leaf that may match.
     Candidate(StoredLeaf),
     /// A record that matches.
     Match(StoredLeaf),
-    /// This many leaves were skipped, because the query does not need them.
+    /// This many leaves were skipped, because the query does not need them or has consumed them.
     Skipped(u64),
 }
 
@@ -45,6 +55,31 @@ pub(super) struct ScanFilter<'a> {
     pub sort_cutoff: Option<SortCutoff<'a>>,
     /// Whether further threads may help. Not so if this query is itself one of several workers.
     pub may_parallelize: bool,
+    /// Whether the filter or the wanted values need more than the metadata of a record.
+    pub needs_documents: bool,
+}
+
+/// The leaves of a range, in one of the two directions.
+enum RangeLeaves {
+    Ascending(Box<ViewLeaves>),
+    Descending(Box<ReverseLeaves>),
+}
+
+impl RangeLeaves {
+    fn new(view: &CollectionView, seqs: Range<u64>, is_reverse: bool) -> Self {
+        if is_reverse {
+            RangeLeaves::Descending(Box::new(ReverseLeaves::new(view, seqs.start, seqs.end)))
+        } else {
+            RangeLeaves::Ascending(Box::new(view.leaves_from(seqs.start).ending_at(seqs.end)))
+        }
+    }
+
+    fn next(&mut self) -> Option<Result<StoredLeaf>> {
+        match self {
+            RangeLeaves::Ascending(leaves) => leaves.next(),
+            RangeLeaves::Descending(leaves) => leaves.next(),
+        }
+    }
 }
 
 /// The result of a worker for one chunk.
@@ -58,7 +93,9 @@ struct FilteredChunk {
 pub(super) struct LedgerScan {
     is_reverse: bool,
     /// The leaves that the reader reads itself. They come first.
-    unfiltered_leaves: Option<BoxedLeaves>,
+    unfiltered_leaves: Option<RangeLeaves>,
+    /// Whether the last step has skipped leaves, so that the next one of `unfiltered_leaves` must be returned.
+    has_skipped: bool,
     /// The chunks that workers have filtered. They come next.
     prefiltered: VecDeque<FilteredChunk>,
     /// The leaves that no thread has started to read.
@@ -95,6 +132,7 @@ impl LedgerScan {
         LedgerScan {
             is_reverse,
             unfiltered_leaves: None,
+            has_skipped: false,
             prefiltered: VecDeque::new(),
             remaining: seqs,
             started_leaves: 0,
@@ -112,10 +150,23 @@ impl LedgerScan {
     }
 
     #[inline]
-    pub fn next(&mut self, scan_filter: &ScanFilter<'_>) -> Result<Option<ScanStep>> {
+    pub fn next(
+        &mut self,
+        scan_filter: &ScanFilter<'_>,
+        consume: &mut Option<MatchConsumer<'_>>,
+    ) -> Result<Option<ScanStep>> {
         loop {
-            if let Some(leaf) = self.unfiltered_leaves.as_mut().and_then(Iterator::next) {
-                return leaf.map(|leaf| Some(ScanStep::Candidate(leaf)));
+            if let Some(leaves) = &mut self.unfiltered_leaves {
+                if !std::mem::take(&mut self.has_skipped) {
+                    let count = scan_filter.skip_unneeded(scan_filter.view, leaves, consume)?;
+                    if count > 0 {
+                        self.has_skipped = true;
+                        return Ok(Some(ScanStep::Skipped(count)));
+                    }
+                }
+                if let Some(leaf) = leaves.next() {
+                    return leaf.map(|leaf| Some(ScanStep::Candidate(leaf)));
+                }
             }
             self.unfiltered_leaves = None;
             let Some(chunk) = self.prefiltered.front_mut() else {
@@ -134,8 +185,11 @@ impl LedgerScan {
                 }
                 Some(step) => return Ok(Some(step)),
                 None => {
-                    self.unfiltered_leaves =
-                        Some(leaves_in(scan_filter.view, chunk.unread.clone(), self.is_reverse));
+                    self.unfiltered_leaves = Some(RangeLeaves::new(
+                        scan_filter.view,
+                        chunk.unread.clone(),
+                        self.is_reverse,
+                    ));
                     self.prefiltered.pop_front();
                 }
             }
@@ -163,12 +217,8 @@ impl LedgerScan {
         );
         let is_early = self.started_leaves < SEQUENTIAL_CHUNKS_MIN * chunk_len;
         self.started_leaves += seqs.end - seqs.start;
-        if is_sequential
-            || is_early
-            || (scan_filter.residual.filter.matches_everything()
-                && scan_filter.sort_cutoff.is_none())
-        {
-            self.unfiltered_leaves = Some(leaves_in(view, seqs, is_reverse));
+        if is_sequential || is_early || scan_filter.needs_all_records() {
+            self.unfiltered_leaves = Some(RangeLeaves::new(view, seqs, is_reverse));
             return Ok(());
         }
         let mut chunks = Vec::new();
@@ -193,16 +243,22 @@ impl ScanFilter<'_> {
         let mut steps = Vec::new();
         let mut skipped_count = 0;
         let mut match_bytes = 0;
-        for leaf in leaves_in(&view, seqs, is_reverse) {
+        let has_mismatch = || view.mismatch_tracker.as_ref().is_some_and(|it| it.has_mismatch());
+        let mut leaves = RangeLeaves::new(&view, seqs, is_reverse);
+        loop {
             supervision::check_cancelled()?;
-            let Ok(leaf) = leaf else { break };
-            let Ok(is_needed) = self.needs_leaf(&view, &leaf) else { break };
+            let Ok(count) = self.skip_unneeded(&view, &mut leaves, &mut None) else { break };
+            if has_mismatch() {
+                break;
+            }
+            unread.start += count;
+            skipped_count += count;
+            let Some(Ok(leaf)) = leaves.next() else { break };
+            let Ok(is_needed) = self.needs_leaf(&view, &leaf.as_borrowed(), None) else { break };
             if is_needed {
                 match_bytes += 2 * size_of::<ScanStep>() + leaf.body_len as usize;
             }
-            if match_bytes > CHUNK_MATCH_BYTES_MAX
-                || view.mismatch_tracker.as_ref().is_some_and(|it| it.has_mismatch())
-            {
+            if match_bytes > CHUNK_MATCH_BYTES_MAX || has_mismatch() {
                 break;
             }
             unread = if is_reverse { unread.start..leaf.seq } else { leaf.seq + 1..unread.end };
@@ -217,12 +273,48 @@ impl ScanFilter<'_> {
         Ok(FilteredChunk { steps: steps.into_iter(), unread })
     }
 
-    fn needs_leaf(&self, view: &CollectionView, leaf: &StoredLeaf) -> Result<bool> {
-        if !self.residual.accepts(view, leaf, false)? {
+    /// Skips the next leaves while the query does not need them, or `consume` takes them. Returns their number. It can
+    /// stop at any leaf, and so at most saves work.
+    fn skip_unneeded(
+        &self,
+        view: &CollectionView,
+        leaves: &mut RangeLeaves,
+        consume: &mut Option<MatchConsumer<'_>>,
+    ) -> Result<u64> {
+        let RangeLeaves::Ascending(leaves) = leaves else { return Ok(0) };
+        let superseded = match &self.residual.superseded {
+            Some(superseded) => superseded.for_scan(view)?,
+            None if self.needs_all_records() && consume.is_none() => return Ok(0),
+            None => None,
+        };
+        // Only the frame of a document shows that it is erased.
+        let erasures = view.collection.erasures.load_full();
+        leaves.skip_borrowed(self.needs_documents, |leaf| {
+            supervision::check_cancelled()?;
+            let is_erased = !self.needs_documents && erasures.contains(leaf.seq);
+            if is_erased || !self.needs_leaf(view, leaf, superseded.as_deref())? {
+                return Ok(true);
+            }
+            consume.as_mut().map_or(Ok(false), |consume| consume(leaf).map(|()| true))
+        })
+    }
+
+    fn needs_all_records(&self) -> bool {
+        self.residual.filter.matches_everything() && self.sort_cutoff.is_none()
+    }
+
+    #[inline]
+    fn needs_leaf(
+        &self,
+        view: &CollectionView,
+        leaf: &BorrowedLeaf<'_>,
+        superseded: Option<&SupersededSet>,
+    ) -> Result<bool> {
+        if !self.residual.accepts(view, leaf, superseded)? {
             return Ok(false);
         }
         let Some(cutoff) = self.sort_cutoff else { return Ok(true) };
-        Ok(cutoff.admits(&sort_key(cutoff.sort, leaf)?))
+        Ok(cutoff.admits(&read_record(leaf, |record| cutoff.sort.sort_key(record))?))
     }
 }
 

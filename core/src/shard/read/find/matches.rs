@@ -6,27 +6,28 @@ use std::sync::Arc;
 
 use super::column_scan::{ColumnReads, ColumnScan, ColumnScanStep, MatchChunk};
 use super::index_scan::{IndexRunGrouping, IndexScan};
+use super::leaf_record::key_text;
 use super::ledger_scan::{
-    LedgerScan, ScanFilter, ScanStep, is_stored_locally, leaves_per_chunk, take_leaves,
+    LedgerScan, MatchConsumer, ScanFilter, ScanStep, is_stored_locally, leaves_per_chunk,
+    take_leaves,
 };
 use super::postings::Postings;
+use super::residual_filter::ResidualFilter;
 use super::revisions::RevisionIter;
 use super::row_selector::RowSelector;
 use super::sort::SortCutoff;
-use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
+use super::superseded_revisions::SupersededRecords;
+use super::{BATCH_RECORDS_MAX, ReadCounts};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::parallel::Workers;
 use crate::host::{non_blocking, supervision};
-use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
-use crate::proof::LeafKind;
+use crate::ledger::{LedgerReader, StoredLeaf};
 use crate::query::column::{RowIndex, Stripe};
 use crate::query::plan::LedgerRange;
 use crate::query::{
-    EncodedRecord, Filter, IndexEntry, Provenance, QueryAccessPath, QueryPlan, Sort, Target,
-    TransactionId,
+    EncodedRecord, IndexEntry, Provenance, QueryAccessPath, QueryPlan, Sort, Target, TransactionId,
 };
-use crate::shard::read::backward::ReverseLeaves;
 use crate::shard::read::leaf_batch::LeafBatch;
 use crate::shard::read::{KeyRange, KeyScan};
 use crate::shard::secondary_index::SecondaryIndex;
@@ -35,21 +36,20 @@ use crate::shard::state::CollectionView;
 /// This many chunks of the ledger are worth a thread.
 const CHUNKS_PER_WORKER: usize = 2;
 
-pub(super) type BoxedLeaves = Box<dyn Iterator<Item = Result<StoredLeaf>> + Send>;
-
 enum AccessPath {
     Nothing,
     Index(Box<IndexScan>),
     Postings(Box<Postings>),
     KeyRange(Box<KeyScan>),
     PointLookups(std::vec::IntoIter<String>),
-    Leaves(BoxedLeaves),
+    Revisions(Box<RevisionIter>),
     Scan(Box<LedgerScan>),
     ColumnScan(Box<ColumnScan>),
 }
 
 impl AccessPath {
     /// Opens the access path of `plan`. If `resume_leaf` is given, reading starts at the position of this record.
+    /// A scan of the ledger limits `superseded` to its range.
     fn new(
         view: &CollectionView,
         plan: &QueryPlan,
@@ -57,11 +57,12 @@ impl AccessPath {
         run_grouping: Option<IndexRunGrouping>,
         resume_leaf: Option<&StoredLeaf>,
         value_targets: Option<&[Target]>,
+        superseded: &mut Option<Arc<SupersededRecords>>,
     ) -> Result<Self> {
         Ok(match &plan.access {
             QueryAccessPath::NoPossibleMatch => AccessPath::Nothing,
             QueryAccessPath::Keys { keys } if view.shows_all_revisions => {
-                AccessPath::Leaves(Box::new(RevisionIter::for_keys(view, keys)))
+                AccessPath::Revisions(Box::new(RevisionIter::for_keys(view, keys)))
             }
             QueryAccessPath::Keys { keys } => AccessPath::PointLookups(keys.clone().into_iter()),
             QueryAccessPath::KeyRange { lower, upper, reverse } => {
@@ -74,7 +75,7 @@ impl AccessPath {
                     }
                 }
                 match view.shows_all_revisions {
-                    true => AccessPath::Leaves(Box::new(RevisionIter::in_range(view, range))),
+                    true => AccessPath::Revisions(Box::new(RevisionIter::in_range(view, range))),
                     false => AccessPath::KeyRange(Box::new(view.scan(&range))),
                 }
             }
@@ -82,8 +83,17 @@ impl AccessPath {
                 // A scan reads ahead, and asks for columns.
                 non_blocking::check_may_block()?;
                 let seqs = remaining_seqs(view, range, *reverse, resume_leaf)?;
-                let selector =
-                    RowSelector::new(view, seqs.clone(), &plan.residual_filter, value_targets)?;
+                if let Some(superseded) = superseded {
+                    *superseded = Arc::new(SupersededRecords::new(seqs.clone()));
+                }
+                let filter = &plan.residual_filter;
+                let selector = RowSelector::new(
+                    view,
+                    seqs.clone(),
+                    filter,
+                    value_targets,
+                    superseded.clone(),
+                )?;
                 AccessPath::from_ledger(selector.map(Arc::new), seqs, *reverse)
             }
             QueryAccessPath::Index { ranges, reverse, needs_deduplication, .. } => {
@@ -159,82 +169,9 @@ fn remaining_seqs(
     Ok(from_seq..end_seq)
 }
 
-/// Iterates over the leaves `seqs`.
-pub(super) fn leaves_in(view: &CollectionView, seqs: Range<u64>, reverse: bool) -> BoxedLeaves {
-    match reverse {
-        _ if seqs.is_empty() => Box::new(std::iter::empty()),
-        false => {
-            let is_before_end = move |leaf: &Result<StoredLeaf>| {
-                leaf.as_ref().map_or(true, |leaf| leaf.seq < seqs.end)
-            };
-            Box::new(view.leaves_from(seqs.start).take_while(is_before_end))
-        }
-        true => Box::new(ReverseLeaves::new(view, seqs.start, seqs.end)),
-    }
-}
-
 fn missing_index_error(plan: &QueryPlan) -> Error {
     let name = plan.index_name.as_deref().unwrap_or_default();
     Error::new(Code::Internal, format!("the query plan uses index {name:?}, which is not active"))
-}
-
-/// Conditions that remain to be checked.
-#[derive(Clone)]
-pub(super) struct ResidualFilter {
-    pub filter: Filter,
-    /// Whether an index entry is enough to evaluate the filter.
-    is_covered: bool,
-    /// Whether the record must be the newest revision of its key.
-    newest_only: bool,
-}
-
-impl ResidualFilter {
-    /// Whether a leaf is a record that is not erased, is the newest revision of its key if required, and matches the
-    /// filter. The filter is not evaluated if `should_skip_filter` is true.
-    pub fn accepts(
-        &self,
-        view: &CollectionView,
-        leaf: &StoredLeaf,
-        should_skip_filter: bool,
-    ) -> Result<bool> {
-        let (LeafKind::Record, Some(key), LedgerBodySlot::Live { body, .. }) =
-            (leaf.kind, &leaf.key, &leaf.body_slot)
-        else {
-            return Ok(false);
-        };
-        non_blocking::charge_examined_bytes(body.len())?;
-        supervision::count_document(body.len())?;
-        if self.newest_only
-            && !view.collection.is_newest_revision_of(key, leaf.seq, view.end_seq)?
-        {
-            return Ok(false);
-        }
-        match should_skip_filter || self.filter.matches_everything() {
-            true => Ok(true),
-            false => {
-                let _turn = supervision::admit_decoding(body.len())?;
-                let document = Document::from_trusted(body.clone());
-                TypeMismatchTracker::check_filter(
-                    view.mismatch_tracker.as_deref(),
-                    &self.filter,
-                    &to_encoded_record(leaf, &document)?,
-                )
-            }
-        }
-    }
-
-    /// Reads the record of an index entry, and returns it if it matches.
-    fn read_if_accepted(
-        &self,
-        view: &CollectionView,
-        reader: &mut LedgerReader,
-        seq: u64,
-        read_counts: &mut ReadCounts,
-    ) -> Result<Option<StoredLeaf>> {
-        let leaf = view.collection.read_leaf_with(reader, seq)?;
-        read_counts.record_count += 1;
-        Ok(self.accepts(view, &leaf, self.is_covered)?.then_some(leaf))
-    }
 }
 
 /// Returns the record of a leaf in the form that filters and sort orders use.
@@ -242,11 +179,7 @@ pub(crate) fn to_encoded_record<'a>(
     leaf: &'a StoredLeaf,
     document: &'a Document,
 ) -> Result<EncodedRecord<'a>> {
-    let key = leaf.key.as_deref().unwrap_or_default();
-    let key = std::str::from_utf8(key).map_err(|_| {
-        let detail = format!("the key at seq {} is not UTF-8", leaf.seq);
-        Error::new(Code::Corrupt, detail)
-    })?;
+    let key = key_text(leaf.key.as_deref(), leaf.seq)?;
     let provenance = Provenance {
         revision: leaf.revision.unwrap_or(1),
         actor: leaf.actor.as_deref(),
@@ -269,6 +202,8 @@ pub(super) struct MatchIter {
     batch_max: usize,
     /// See [`ScanFilter::may_parallelize`].
     may_parallelize: bool,
+    /// See [`ScanFilter::needs_documents`].
+    needs_documents: bool,
     pub read_counts: ReadCounts,
 }
 
@@ -302,10 +237,10 @@ impl MatchIter {
                 | QueryAccessPath::Index { .. }
                 | QueryAccessPath::Words { .. }
         );
-        let residual = ResidualFilter {
+        let mut residual = ResidualFilter {
             filter: plan.residual_filter.clone(),
             is_covered: plan.is_covered,
-            newest_only: may_read_old_revisions && view.hides_old_revisions(),
+            superseded: (may_read_old_revisions && view.hides_old_revisions()).then(Arc::default),
         };
         Ok(MatchIter {
             path: AccessPath::new(
@@ -315,7 +250,12 @@ impl MatchIter {
                 run_grouping,
                 resume_leaf.filter(|_| is_in_order),
                 value_targets,
+                &mut residual.superseded,
             )?,
+            needs_documents: plan.residual_filter.needs_document()
+                || value_targets
+                    .is_none_or(|targets| targets.iter().any(|it| it.field().is_some()))
+                || view.collection.has_personal_keys,
             reader: view.collection.ledger.reader(),
             view: view.clone(),
             residual,
@@ -369,10 +309,24 @@ impl MatchIter {
         self.next_admitted_by(None)
     }
 
+    /// Like [`MatchIter::next`], for a caller that reads all matches. A scan passes most of them to `consume` instead
+    /// of returning them. These have a document only if the `value_targets` need one.
+    pub fn next_consuming(&mut self, consume: MatchConsumer<'_>) -> Result<Option<MatchChunk>> {
+        self.next_chunk(None, Some(consume))
+    }
+
     /// Like [`MatchIter::next`], for a sort. It may leave out matches that `cutoff` does not admit.
     pub fn next_admitted_by(
         &mut self,
         cutoff: Option<SortCutoff<'_>>,
+    ) -> Result<Option<MatchChunk>> {
+        self.next_chunk(cutoff, None)
+    }
+
+    fn next_chunk(
+        &mut self,
+        cutoff: Option<SortCutoff<'_>>,
+        mut consume: Option<MatchConsumer<'_>>,
     ) -> Result<Option<MatchChunk>> {
         loop {
             if !self.batch.is_empty()
@@ -388,6 +342,7 @@ impl MatchIter {
                 residual: &self.residual,
                 sort_cutoff: cutoff,
                 may_parallelize,
+                needs_documents: self.needs_documents,
             };
             let step = match &mut self.path {
                 AccessPath::Nothing => None,
@@ -400,15 +355,19 @@ impl MatchIter {
                 AccessPath::KeyRange(records) => {
                     records.next().transpose()?.map(ScanStep::Candidate)
                 }
-                AccessPath::Leaves(leaves) => leaves.next().transpose()?.map(ScanStep::Candidate),
-                AccessPath::Scan(scan) => scan.next(&scan_filter)?,
-                AccessPath::ColumnScan(column_scan) => match column_scan.next(&scan_filter)? {
-                    Some(ColumnScanStep::Leaves(step)) => Some(step),
-                    Some(ColumnScanStep::Rows(stripe, rows)) => {
-                        return Ok(Some(MatchChunk::Rows(stripe, rows)));
+                AccessPath::Revisions(leaves) => {
+                    leaves.next().transpose()?.map(ScanStep::Candidate)
+                }
+                AccessPath::Scan(scan) => scan.next(&scan_filter, &mut consume)?,
+                AccessPath::ColumnScan(column_scan) => {
+                    match column_scan.next(&scan_filter, &mut consume)? {
+                        Some(ColumnScanStep::Leaves(step)) => Some(step),
+                        Some(ColumnScanStep::Rows(stripe, rows)) => {
+                            return Ok(Some(MatchChunk::Rows(stripe, rows)));
+                        }
+                        None => None,
                     }
-                    None => None,
-                },
+                }
                 AccessPath::PointLookups(keys) => match keys.next() {
                     None => None,
                     Some(key) => match self.view.get(key.as_bytes(), None)? {
@@ -426,7 +385,7 @@ impl MatchIter {
                 }
                 Some(ScanStep::Candidate(leaf)) => {
                     self.read_counts.record_count += 1;
-                    if self.residual.accepts(&self.view, &leaf, false)? {
+                    if self.residual.accepts(&self.view, &leaf.as_borrowed(), None)? {
                         return Ok(Some(MatchChunk::Leaf(leaf)));
                     }
                 }
@@ -457,7 +416,7 @@ impl MatchIter {
             return Ok(vec![state]);
         }
         let selector = self.selector().cloned();
-        let MatchIter { view, residual, .. } = &self;
+        let MatchIter { view, residual, needs_documents, .. } = &self;
         let new_worker_state = || {
             let matches = MatchIter {
                 view: view.clone(),
@@ -469,6 +428,7 @@ impl MatchIter {
                 batch_size: BATCH_RECORDS_MAX,
                 batch_max: BATCH_RECORDS_MAX,
                 may_parallelize: false,
+                needs_documents: *needs_documents,
                 read_counts: ReadCounts::default(),
             };
             WorkerState { state: init_state(), matches }
@@ -567,7 +527,7 @@ impl MatchIter {
         let mut count = 0;
         if matches!(self.path, AccessPath::Index(_) | AccessPath::Postings(_))
             && self.residual.is_covered
-            && !self.residual.newest_only
+            && self.residual.superseded.is_none()
         {
             while let Some((_, is_match)) = self.path.next_entry(&self.residual)? {
                 count += u64::from(is_match);
@@ -576,7 +536,10 @@ impl MatchIter {
         }
         let workers = self.view.collection.columns.workers().clone();
         let counts = self.fold_parallel(&workers, u64::default, |count, matches| {
-            while let Some(chunk) = matches.next()? {
+            while let Some(chunk) = matches.next_consuming(&mut |_| {
+                *count += 1;
+                Ok(())
+            })? {
                 *count += if let MatchChunk::Rows(_, rows) = chunk { rows.len() as u64 } else { 1 };
             }
             Ok(())

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::column_plan::{UsableColumns, common_end_seq, filter_excludes_stripe, value_range};
 use super::sort::SortCutoff;
-use super::superseded_revisions::SupersededSet;
+use super::superseded_revisions::SupersededRecords;
 use crate::error::Result;
 use crate::host::bugs::seeded_bug;
-use crate::host::locks::Mutex;
 use crate::query::column::{RowIndex, RowSelection, Stripe};
 use crate::query::{Filter, Sort, Target};
 use crate::shard::state::CollectionView;
@@ -69,8 +68,8 @@ pub(super) struct RowSelector {
     columns: UsableColumns,
     /// All leaves that the query reads, over all stripes.
     seqs: Range<u64>,
-    /// The records that later revisions replace. The first worker that needs them computes them under this lock.
-    superseded: Mutex<Option<Arc<SupersededSet>>>,
+    /// The records that later revisions replace. `None` if the query does not hide them.
+    superseded: Option<Arc<SupersededRecords>>,
     /// The leaves that were read for lack of a column.
     uncovered_leaf_count: AtomicU64,
 }
@@ -82,6 +81,7 @@ impl RowSelector {
         seqs: Range<u64>,
         filter: &Filter,
         value_targets: Option<&[Target]>,
+        superseded: Option<Arc<SupersededRecords>>,
     ) -> Result<Option<Self>> {
         let value_targets = value_targets.filter(|value_targets| {
             !value_targets.contains(&Target::Key) && !filter.needs_record()
@@ -93,7 +93,7 @@ impl RowSelector {
             value_targets: value_targets.map(<[Target]>::to_vec),
             columns,
             seqs,
-            superseded: Mutex::new(None),
+            superseded,
             uncovered_leaf_count: AtomicU64::new(0),
         }))
     }
@@ -220,33 +220,22 @@ impl RowSelector {
         if !erased.is_empty() && !seeded_bug!("column_counts_erased") {
             selection.matched.retain(|row| !erased.contains(stripe.seq(*row)));
         }
-        if self.view.hides_old_revisions() && !selection.matched.is_empty() {
-            let superseded = self.superseded_among(&span.remaining_seqs)?;
+        if let Some(superseded) = self.superseded.as_ref().filter(|_| !selection.matched.is_empty())
+        {
+            let superseded = superseded.among(&self.view, &span.remaining_seqs)?;
             if !superseded.is_empty() && !seeded_bug!("column_counts_replaced") {
                 selection.matched.retain(|row| !superseded.contains(stripe.seq(*row)));
             }
         }
         Ok(selection)
     }
-
-    /// The replaced records among at least `seqs`. They are found again only if the worker of a later stripe was
-    /// first.
-    fn superseded_among(&self, seqs: &Range<u64>) -> Result<Arc<SupersededSet>> {
-        let mut cached = self.superseded.lock();
-        if let Some(superseded) = cached.as_ref().filter(|superseded| superseded.covers(seqs)) {
-            return Ok(superseded.clone());
-        }
-        let superseded = SupersededSet::find(&self.view, &self.columns.files, seqs.clone())?;
-        self.add_uncovered_leaves(superseded.scanned_leaf_count);
-        Ok(cached.insert(Arc::new(superseded)).clone())
-    }
 }
 
 impl Drop for RowSelector {
     fn drop(&mut self) {
         // A query with a limit ends when its caller stops.
-        self.view
-            .collection
-            .request_columns(&self.columns.targets(), *self.uncovered_leaf_count.get_mut());
+        let scanned_count = self.superseded.as_ref().map_or(0, |it| it.scanned_leaf_count());
+        let read_count = *self.uncovered_leaf_count.get_mut() + scanned_count;
+        self.view.collection.request_columns(&self.columns.targets(), read_count);
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BinaryHeap;
 
 use super::column_scan::{ColumnReads, MatchChunk};
-use super::matches::{MatchIter, to_encoded_record};
+use super::leaf_record::read_record;
+use super::matches::MatchIter;
 use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
-use crate::document::Document;
 use crate::error::{Error, Result};
-use crate::host::supervision::{self, MemoryReservation};
+use crate::host::supervision::MemoryReservation;
 use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
 use crate::limits::SORT_BYTES_MAX;
 use crate::query::Sort;
@@ -21,13 +21,10 @@ const SORT_ENTRY_BYTES: u64 = 48;
 
 /// Encodes the position of a record in the order of `sort`, so that comparing the bytes compares the positions.
 pub(super) fn sort_key(sort: &Sort, leaf: &StoredLeaf) -> Result<Vec<u8>> {
-    let body = match &leaf.body_slot {
-        LedgerBodySlot::Live { body, .. } => body.clone(),
-        _ => return Err(Error::invalid("the cursor's record was erased; repeat without a cursor")),
-    };
-    let _turn = supervision::admit_decoding(body.len())?;
-    let document = Document::from_trusted(body);
-    sort.sort_key(&to_encoded_record(leaf, &document)?)
+    if !matches!(leaf.body_slot, LedgerBodySlot::Live { .. }) {
+        return Err(Error::invalid("the cursor's record was erased; repeat without a cursor"));
+    }
+    read_record(&leaf.as_borrowed(), |record| sort.sort_key(record))
 }
 
 /// Passes the sort fields of a record to `tracker`, if it needs another sample.
@@ -37,10 +34,8 @@ pub(super) fn sample_sort_field_mismatches(
     leaf: &StoredLeaf,
 ) -> Result<()> {
     match &leaf.body_slot {
-        LedgerBodySlot::Live { body, .. } if tracker.claim_sample(sort) => {
-            let _turn = supervision::admit_decoding(body.len())?;
-            let document = Document::from_trusted(body.clone());
-            tracker.sample_sort_fields(sort, &to_encoded_record(leaf, &document)?)
+        LedgerBodySlot::Live { .. } if tracker.claim_sample(sort) => {
+            read_record(&leaf.as_borrowed(), |record| tracker.sample_sort_fields(sort, record))
         }
         _ => Ok(()),
     }
