@@ -282,9 +282,11 @@ impl ScanFilter<'_> {
         consume: &mut Option<MatchConsumer<'_>>,
     ) -> Result<u64> {
         let RangeLeaves::Ascending(leaves) = leaves else { return Ok(0) };
+        if self.needs_all_records() && consume.is_none() {
+            return Ok(0);
+        }
         let superseded = match &self.residual.superseded {
             Some(superseded) => superseded.for_scan(view)?,
-            None if self.needs_all_records() && consume.is_none() => return Ok(0),
             None => None,
         };
         // Only the frame of a document shows that it is erased.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::ledger_scan::is_stored_locally;
+use crate::disk::damage::none_if_corrupt;
 use crate::error::Result;
 use crate::host::locks::Mutex;
 use crate::host::supervision::{self, MemoryReservation};
@@ -54,7 +55,8 @@ impl SupersededRecords {
         if self.lookup_count.load(Ordering::Relaxed) > lookups_max
             && is_stored_locally(view, self.seqs.start)
         {
-            self.cover(&mut cached, view, &self.seqs)?;
+            // Damage in leaves that the query does not read must not fail it. Lookups give the same result.
+            none_if_corrupt(self.cover(&mut cached, view, &self.seqs))?;
         }
         Ok(cached.clone())
     }
