@@ -6,10 +6,11 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::equivalence::{DataAndQueryGenerator, FIELDS};
-use super::{STRIPE_ROWS, open_db};
+use super::{STRIPE_ROWS, open_db, test_options};
 use crate::cases::case_count;
 use crate::disk::simulated::SimDisk;
 use crate::host::parallel::Workers;
+use crate::host::simulated::SimClock;
 use crate::query::{Aggregation, Aggregator, EncodedRecord, Provenance, Sort};
 use crate::{
     Aggregate, Collection, CollectionOptions, Document, EraseOptions, ErasedRevisions, Record,
@@ -127,4 +128,33 @@ fn scans_find_the_records_of_a_descending_scan_with_some_columns_and_soft_delete
 #[test]
 fn scans_find_the_records_of_a_descending_scan_with_personal_keys() {
     compare_scans(CollectionOptions::new().set("columns", "-*").set("personal_keys", true));
+}
+
+#[test]
+fn a_scan_fails_at_a_damaged_document_in_the_middle_of_a_block() {
+    // Compression leaves the first occurrence of a text as it is.
+    const MARK: &str = "QZXJVKWPGHYB";
+    let disk = SimDisk::new();
+    let db = open_db(&disk);
+    let collection = db.create_collection("records", CollectionOptions::new().set("columns", "-*"));
+    let document = |n: i64| {
+        let text = if n == 150 { MARK.to_owned() } else { "a".repeat(200) };
+        doc! { "n": n, "text": text }
+    };
+    collection.unwrap().insert_many((0..200).map(document)).unwrap();
+    db.settle().unwrap();
+    db.close().unwrap();
+    for file in disk.files().into_iter().filter(|file| file.starts_with("/db/collections")) {
+        let position =
+            disk.read_file(&file).windows(MARK.len()).position(|it| it == MARK.as_bytes());
+        if let Some(offset) = position {
+            disk.flip_bits(&file, offset as u64, 1);
+        }
+    }
+    let db = test_options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
+    let collection = db.collection("records");
+    let count = collection.find(doc! { "n": 7 }).unwrap().count();
+    assert_eq!(count.unwrap_err().code(), crate::Code::Corrupt);
+    let groups = collection.aggregate(&Aggregate::new().sum("n"));
+    assert_eq!(groups.unwrap_err().code(), crate::Code::Corrupt);
 }
