@@ -204,7 +204,8 @@ def write_table(source: str, file: Path) -> None:
 
 def insert(server: Server, lines: Path, key_field: str | None) -> None:
     """Writes the records in batches. Revisions are written in transactions."""
-    server.run("create", "events", *(["--revisions", "--key-field", key_field] if key_field else []))
+    flags = ["--revisions", "--key-field", key_field] if key_field else []
+    server.run("create", "events", *flags)
     connection = http.client.HTTPConnection(server.address)
     with lines.open("rb") as file:
         while body := file.read(BATCH_BYTES) + file.readline():
