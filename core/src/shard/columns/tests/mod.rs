@@ -1,11 +1,13 @@
 //! Tests of column files. `equivalence.rs` compares results with and without them, and `lifecycle.rs` follows the files
 //! through erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
 //! `sampling.rs` and `lives.rs` check the columns that no query has asked for.
+//! `scans.rs` tests the scans of the leaves that no column covers.
 
 mod equivalence;
 mod lifecycle;
 mod lives;
 mod sampling;
+mod scans;
 mod workers;
 
 use std::path::PathBuf;
