@@ -187,34 +187,30 @@ impl Record {
 
     /// The record as one JSON object on one line.
     pub fn to_json(&self) -> String {
-        let mut out = String::with_capacity(160 + self.document.as_bytes().len());
-        let mut write_field = |name: &str, value: String| {
-            out.push(if out.is_empty() { '{' } else { ',' });
-            out.push_str(&json_string(name));
-            out.push(':');
-            out.push_str(&value);
-        };
-        write_field("collection", json_string(&self.collection));
-        write_field("key", json_string(&self.key));
+        let document_bytes = self.document.len_bytes();
+        let mut out = Vec::with_capacity(256 + document_bytes + document_bytes / 2);
+        write_field(&mut out, r#"{"collection":"#, &self.collection);
+        write_field(&mut out, r#","key":"#, &self.key);
         if self.seq > 0 {
-            write_field("seq", self.seq.to_string());
+            write_field(&mut out, r#","seq":"#, &self.seq);
         }
-        write_field("revision", self.revision.to_string());
+        write_field(&mut out, r#","revision":"#, &self.revision);
         if self.seq > 0 {
-            write_field("timestamp", json_string(&self.timestamp.to_string()));
+            write_field(&mut out, r#","timestamp":"#, &format_args!("{}", self.timestamp));
         }
-        if let Some(schema) = self.schema {
-            write_field("schema", schema.to_string());
+        if let Some(schema) = &self.schema {
+            write_field(&mut out, r#","schema":"#, schema);
         }
         if let Some(transaction) = &self.transaction {
-            write_field("transaction", json_string(transaction));
+            write_field(&mut out, r#","transaction":"#, transaction);
         }
         if let Some(actor) = &self.actor {
-            write_field("actor", json_string(actor));
+            write_field(&mut out, r#","actor":"#, actor);
         }
-        write_field("document", self.document.to_json());
-        out.push('}');
-        out
+        out.extend_from_slice(br#","document":"#);
+        self.document.write_json(&mut out);
+        out.push(b'}');
+        String::from_utf8(out).expect("JSON is written as UTF-8")
     }
 }
 
@@ -365,6 +361,8 @@ fn erased_error(seq: u64) -> Error {
     Error::new(Code::Erased, detail)
 }
 
-fn json_string(text: &str) -> String {
-    serde_json::Value::String(text.to_owned()).to_string()
+/// Appends the name of a field with its punctuation, and then its value as JSON.
+fn write_field(out: &mut Vec<u8>, name: &str, value: &impl Serialize) {
+    out.extend_from_slice(name.as_bytes());
+    serde_json::to_writer(out, value).expect("texts and numbers can always be written");
 }
