@@ -39,23 +39,22 @@ mod validation;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri, Version};
+use axum::http::{HeaderValue, StatusCode, Uri};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on};
 use blockdb::{Code, Error};
-use tower_http::compression::CompressionLayer;
-use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 
 use crate::app::App;
 use crate::requests::problem::HttpProblem;
 
 use self::call::HttpCall;
-pub(crate) use self::content_length::{needs_content_length, with_content_length};
-use self::response::OCTET_STREAM;
+pub use self::content_encoding::Compressible;
+pub(crate) use self::content_length::{needs_content_length, with_content_length, without_body};
 use self::route::Route;
+use self::routes::etags::ReadConditions;
 
 /// The HTTP interface over `app`. Unknown paths and methods get a problem document. The limits that apply to all
 /// requests are enforced earlier, by `requests`.
@@ -74,47 +73,35 @@ pub fn router(app: App) -> Router {
     {
         router = router.merge(console::router());
     }
+    // Each request clones all layers of its route. So only the pages have one, and the routes below call `respond`.
+    router = router.layer(from_fn(|request, next: Next| respond(request, |it| next.run(it))));
     for route in routes {
         let method_filter = MethodFilter::try_from(route.method.clone());
         let filter = method_filter.expect("routes have methods that the router knows");
         let path = route.path.clone();
-        let route = Arc::new(route);
-        let state = state.clone();
-        let serve = move |request| serve(route.clone(), state.clone(), request);
+        let served = Arc::new(ServedRoute { route, app: state.clone() });
+        let serve = move |request| async move { respond(request, |it| served.serve(it)).await };
         router = router.route(&path, on(filter, serve));
     }
-    // Hashes do not compress, so binary responses are compressed only if they are marked, as bundles of leaves are.
-    let is_marked_compressible =
-        |_: StatusCode, _: Version, _: &HeaderMap, extensions: &Extensions| {
-            extensions.get::<Compressible>().is_some()
-        };
-    let is_not_binary = NotForContentType::const_new(OCTET_STREAM);
-    let should_compress =
-        DefaultPredicate::new().and(EitherPredicate(is_not_binary, is_marked_compressible));
     let router = router
-        .fallback(handle_unknown_route)
-        .method_not_allowed_fallback(handle_wrong_method)
-        .layer(CompressionLayer::new().compress_when(should_compress))
-        .layer(axum::middleware::from_fn(routes::etags::etag_middleware))
-        .layer(axum::middleware::from_fn(content_encoding::normalize));
+        .fallback(|request| respond(request, handle_unknown_route))
+        .method_not_allowed_fallback(|request| respond(request, handle_wrong_method));
     // These routes decompress their bodies themselves, because gRPC has other rules.
     #[cfg(feature = "otlp")]
     let router = router.merge(otlp::router(&state));
-    router
+    // Without this call, the router would build a service from the handler for each request.
+    router.with_state(())
 }
 
-/// Marks binary responses that are worth compressing.
-#[derive(Clone, Copy, Debug)]
-pub struct Compressible;
-
-/// True if one of two predicates is true.
-#[derive(Clone, Copy, Debug)]
-struct EitherPredicate<A, B>(A, B);
-
-impl<A: Predicate, B: Predicate> Predicate for EitherPredicate<A, B> {
-    fn should_compress<T: HttpBody>(&self, response: &axum::http::Response<T>) -> bool {
-        self.0.should_compress(response) || self.1.should_compress(response)
-    }
+/// Runs `handler`, compresses its response, and evaluates the conditions of a read.
+async fn respond<F: Future<Output = Response>>(
+    mut request: Request,
+    handler: impl FnOnce(Request) -> F,
+) -> Response {
+    let conditions = ReadConditions::of(&request);
+    content_encoding::normalize(&mut request);
+    let response = content_encoding::compress(request, handler).await;
+    content_encoding::add_headers(conditions.apply(response))
 }
 
 /// Removes a slash from the end of a path, because the path means the same without it.
@@ -127,17 +114,25 @@ pub fn trim_trailing_slash(uri: &mut Uri) {
     }
 }
 
-/// Handles one request.
-async fn serve(route: Arc<Route>, state: Arc<App>, request: Request) -> Response {
-    let result = match HttpCall::decode(&state, &route, request).await {
-        Ok(call) => (route.handler)(call).await,
-        Err(problem) => Err(problem),
-    };
-    let mut response = result.unwrap_or_else(HttpProblem::into_response);
-    // Collections change, so caches must check for a new version, unless the handler has set another rule.
-    let headers = response.headers_mut();
-    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
-    response
+/// A route, and the state that its handler gets.
+struct ServedRoute {
+    route: Route,
+    app: Arc<App>,
+}
+
+impl ServedRoute {
+    /// Handles one request.
+    async fn serve(&self, request: Request) -> Response {
+        let result = match HttpCall::decode(&self.app, &self.route, request).await {
+            Ok(call) => (self.route.handler)(call).await,
+            Err(problem) => Err(problem),
+        };
+        let mut response = result.unwrap_or_else(HttpProblem::into_response);
+        // Collections change, so caches must check for a new version, unless the handler has set another rule.
+        let headers = response.headers_mut();
+        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
+        response
+    }
 }
 
 /// A handler that returns a constant text.
@@ -149,17 +144,18 @@ fn static_handler(
     move || std::future::ready(([(CONTENT_TYPE, media_type.clone())], text.clone()).into_response())
 }
 
-async fn handle_unknown_route(request: Request) -> HttpProblem {
+async fn handle_unknown_route(request: Request) -> Response {
     let path = request.uri().path();
     let detail = format!("there is no route {path}; /openapi.json lists all routes");
-    Error::new(Code::NotFound, detail).into()
+    HttpProblem::from(Error::new(Code::NotFound, detail)).into_response()
 }
 
-async fn handle_wrong_method(request: Request) -> HttpProblem {
+async fn handle_wrong_method(request: Request) -> Response {
     let method = request.method();
     let path = request.uri().path();
     let detail = format!("{path} does not support {method}; the header Allow lists its methods");
-    HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, Error::new(Code::Unsupported, detail))
+    let error = Error::new(Code::Unsupported, detail);
+    HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, error).into_response()
 }
 
 #[cfg(test)]

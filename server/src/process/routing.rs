@@ -9,9 +9,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Method, Request, Response};
 use blockdb::{Code, Error};
-use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
+use tower::{Layer, ServiceExt, service_fn};
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
 use crate::context::{ServerContext, ServerPhase};
@@ -25,64 +26,35 @@ use crate::{grpc, health, http};
 /// How long a node that stops waits for the leader's response to a forwarded request.
 const FORWARD_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The routes of a server.
-#[derive(Debug)]
-pub struct ServerRouter {
-    dispatcher: Arc<Dispatcher>,
-    /// Passes requests to `dispatcher`, and completes the responses with their length and the headers for CORS. gRPC
-    /// needs neither.
-    http: Router,
-}
-
 /// All services of a server.
 #[derive(Debug)]
-struct Dispatcher {
+pub struct ServerRouter {
     server: Arc<ServerContext>,
     groups: Option<Arc<GroupManager>>,
     served_database_id: ServedDatabaseId,
     grpc: grpc::GrpcServices,
     http: Router,
+    /// `None` unless web pages of other origins may read responses.
+    cors: Option<CorsLayer>,
+}
+
+impl RequestRouter for ServerRouter {
+    fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>> {
+        match (protocol, &self.cors) {
+            (Protocol::Grpc, _) => Box::pin(self.dispatch(request, protocol)),
+            (Protocol::Http, None) => Box::pin(self.dispatch_http(request)),
+            (Protocol::Http, Some(cors)) => Box::pin(async move {
+                let dispatch = |request| self.dispatch_http(request).map(Ok::<_, Infallible>);
+                let Ok(response) = cors.layer(service_fn(dispatch)).oneshot(request).await;
+                response
+            }),
+        }
+    }
 }
 
 impl ServerRouter {
     /// The routes of `server`. A node of a cluster has `groups`.
     pub fn new(server: &Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
-        let dispatcher = Arc::new(Dispatcher::new(server.clone(), groups));
-        let http_dispatcher = dispatcher.clone();
-        let router = Router::new().fallback(move |request: Request<Body>| {
-            let dispatcher = http_dispatcher.clone();
-            async move {
-                let is_head = request.method() == Method::HEAD;
-                let server = &dispatcher.server;
-                let needs_length = http::needs_content_length(&request, || {
-                    server.tls.client_tls_config.load().is_some()
-                });
-                let response = dispatcher.dispatch(request, Protocol::Http).await;
-                match is_head {
-                    true => with_unknown_length(response),
-                    false if needs_length => http::with_content_length(&server.app, response).await,
-                    false => response,
-                }
-            }
-        });
-        let cors_origins = &server.config.load_full().server.origins;
-        let http =
-            if cors_origins.is_empty() { router } else { router.layer(cors_layer(cors_origins)) };
-        ServerRouter { dispatcher, http }
-    }
-}
-
-impl RequestRouter for ServerRouter {
-    fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>> {
-        match protocol {
-            Protocol::Grpc => Box::pin(self.dispatcher.dispatch(request, protocol)),
-            Protocol::Http => RequestRouter::route(&self.http, request, protocol),
-        }
-    }
-}
-
-impl Dispatcher {
-    fn new(server: Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
         let app = &server.app;
         let cluster_and_groups = server.cluster.clone().zip(groups.clone());
         let admin =
@@ -92,7 +64,24 @@ impl Dispatcher {
         let http = http::router(app.clone()).merge(health::routes::router(server.clone()));
         let http = http.merge(health::groups::router(app.clone(), groups.clone()));
         let served_database_id = ServedDatabaseId::new(server.database());
-        Dispatcher { server, groups, served_database_id, grpc, http }
+        let origins = &server.config.load_full().server.origins;
+        let cors = (!origins.is_empty()).then(|| cors_layer(origins));
+        ServerRouter { server: server.clone(), groups, served_database_id, grpc, http, cors }
+    }
+
+    /// Dispatches a request that is not for gRPC, and completes its response.
+    async fn dispatch_http(&self, request: Request<Body>) -> Response<Body> {
+        let is_head = request.method() == Method::HEAD;
+        let has_tls = || self.server.tls.client_tls_config.load().is_some();
+        let needs_length = http::needs_content_length(&request, has_tls);
+        let response = self.dispatch(request, Protocol::Http).await;
+        if is_head {
+            http::without_body(response)
+        } else if needs_length {
+            http::with_content_length(&self.server.app, response).await
+        } else {
+            response
+        }
     }
 
     async fn dispatch(&self, mut request: Request<Body>, protocol: Protocol) -> Response<Body> {
@@ -203,12 +192,6 @@ async fn wait_for_shutdown(server: &ServerContext, groups: &GroupManager) -> Err
     }
     let detail = "this node is stopping; the request may have been carried out";
     Error::new(Code::Unavailable, detail)
-}
-
-/// Replaces the empty body of a response to HEAD by one of unknown length. Otherwise the outer router would state the
-/// length 0 if the inner one has stated none, because the response to GET is streamed.
-fn with_unknown_length(response: Response<Body>) -> Response<Body> {
-    response.map(|_| Body::from_stream(tokio_stream::empty::<Result<Bytes, Infallible>>()))
 }
 
 /// Lets web pages of `origins` read responses (CORS).

@@ -12,8 +12,7 @@ use axum::http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH,
     TRANSFER_ENCODING,
 };
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
-use axum::middleware::Next;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use blockdb::api::version::{KnownRevision, PutCondition, Version};
 use blockdb::hosting::CollectionId;
@@ -120,42 +119,65 @@ pub fn precondition_schema() -> Value {
     json!({ "type": "string", "pattern": pattern })
 }
 
-/// Completes responses with a tag after compression: adds the coding to the tag, and evaluates conditions of reads.
-pub async fn etag_middleware(request: Request, next: Next) -> Response {
-    let is_head = request.method() == Method::HEAD;
-    let is_read = is_head || request.method() == Method::GET;
-    let if_match = header_list(request.headers(), &IF_MATCH);
-    let client_tags: Vec<HeaderValue> =
-        request.headers().get_all(IF_NONE_MATCH).iter().cloned().collect();
-    let mut response = next.run(request).await;
-    let headers = response.headers_mut();
-    let text = |value: &HeaderValue| value.to_str().ok().map(str::to_owned);
-    let Some(mut tag) = headers.get(ETAG).and_then(text) else { return response };
-    if let Some(coding) = headers.get(CONTENT_ENCODING).and_then(text) {
-        tag.truncate(tag.len() - 1);
-        tag = format!("{tag}-{coding}\"");
-        if let Ok(value) = HeaderValue::from_str(&tag) {
-            headers.insert(ETAG, value);
+/// The conditions of a request, which are evaluated after its response is compressed.
+pub struct ReadConditions {
+    method: Method,
+    if_match: Result<Option<String>>,
+    if_none_match: Vec<HeaderValue>,
+}
+
+impl ReadConditions {
+    /// The conditions of `request`.
+    pub fn of(request: &Request) -> Self {
+        let headers = request.headers();
+        ReadConditions {
+            method: request.method().clone(),
+            if_match: header_list(headers, &IF_MATCH),
+            if_none_match: headers.get_all(IF_NONE_MATCH).iter().cloned().collect(),
         }
     }
-    if !is_read || response.status() != StatusCode::OK {
-        return response;
+
+    /// Adds the coding to the tag of `response`. Replaces the response to a read if a condition demands it.
+    pub fn apply(self, mut response: Response) -> Response {
+        add_coding_to_tag(response.headers_mut());
+        let is_head = self.method == Method::HEAD;
+        let is_read = is_head || self.method == Method::GET;
+        let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
+        let Some(tag) = tag.filter(|_| is_read && response.status() == StatusCode::OK) else {
+            return response;
+        };
+        // Section 13.2.2 demands this order.
+        let checked = self.if_match.and_then(|if_match| check_if_match(if_match.as_deref(), tag));
+        if let Err(error) = checked {
+            return HttpProblem::from(error).into_response();
+        }
+        // The response to HEAD is never compressed, but the client can hold a compressed response to GET.
+        let mut client_tags = self.if_none_match.iter().filter_map(|tags| tags.to_str().ok());
+        if client_tags.any(|tags| is_cached_by_client(tags, tag, is_head)) {
+            not_modified_response(response)
+        } else {
+            response
+        }
     }
-    // Section 13.2.2 demands this order.
-    if let Err(error) = if_match.and_then(|if_match| check_if_match(if_match.as_deref(), &tag)) {
-        return HttpProblem::from(error).into_response();
-    }
-    // The response to HEAD is never compressed, but the client can hold a compressed response to GET.
-    let is_cached = |client_tags: &str| is_cached_by_client(client_tags, &tag, is_head);
-    match client_tags.iter().filter_map(|client_tags| client_tags.to_str().ok()).any(is_cached) {
-        true => not_modified_response(response),
-        false => response,
+}
+
+/// Gives a compressed response a tag of its own.
+fn add_coding_to_tag(headers: &mut HeaderMap) {
+    let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    if let Some(coding) = text(CONTENT_ENCODING)
+        && let Some(tag) = text(ETAG).and_then(|tag| tag.strip_suffix('"'))
+        && let Ok(tag) = HeaderValue::try_from(format!("{tag}-{coding}\""))
+    {
+        headers.insert(ETAG, tag);
     }
 }
 
 /// Fails unless `If-Match` names the record with `tag`. The header means the same as for a put, so the tag of any
 /// encoding matches.
 fn check_if_match(if_match: Option<&str>, tag: &str) -> Result<()> {
+    if if_match.is_none() {
+        return Ok(());
+    }
     let matches = match (parse_precondition(if_match, None)?, parse_version(tag.trim_matches('"')))
     {
         (PutCondition::OneOf(revisions), Some(version)) => {

@@ -16,6 +16,7 @@ mod unread_body;
 
 use std::fmt::Write;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -114,7 +115,8 @@ impl RequestHandler for Middleware {
         let id = self.request_id(request.headers());
         request.headers_mut().insert(REQUEST_ID, id.clone());
         let method = request.method().clone();
-        let path = request.uri().path().to_owned();
+        let uri = request.uri().clone();
+        let path = uri.path();
         let span = tracing::debug_span!(
             "request",
             id = id.to_str().unwrap_or_default(),
@@ -133,25 +135,30 @@ impl RequestHandler for Middleware {
         #[cfg(feature = "otlp")]
         let otlp_export = crate::requests::otlp::OtlpExport::from_request(&request);
         let (request, body_tracker) = BodyReadTracker::track(request);
-        let handler = self.check_and_route(request, &class).instrument(span.clone());
-        let handler = async {
-            let revocation = match self.server.app.authenticator.is_required() {
-                true => Either::Left(client_guard.0.wait_for_revocation()),
-                false => Either::Right(future::pending()),
-            };
-            tokio::select! {
-                biased;
-                response = handler => response,
-                error = revocation => error_response(class.protocol, &effect.in_doubt(error)),
+        let mut response = {
+            // Pinned futures are passed on by reference. Otherwise each future around them would contain and move a copy.
+            let handler = pin!(self.check_and_route(request, &class).instrument(span.clone()));
+            let handler = pin!(async {
+                let revocation = match self.server.app.authenticator.is_required() {
+                    true => Either::Left(client_guard.0.wait_for_revocation()),
+                    false => Either::Right(future::pending()),
+                };
+                tokio::select! {
+                    biased;
+                    response = handler => response,
+                    error = revocation => error_response(class.protocol, &effect.in_doubt(error)),
+                }
+            });
+            match deadline {
+                None => handler.await,
+                Some(deadline) => {
+                    deadline::run_until(deadline, handler).await.unwrap_or_else(|| {
+                        client_guard.0.mark_client_gone();
+                        let error = Error::new(Code::Timeout, DEADLINE_MESSAGE);
+                        error_response(class.protocol, &effect.in_doubt(error))
+                    })
+                }
             }
-        };
-        let mut response = match deadline {
-            None => handler.await,
-            Some(deadline) => deadline::run_until(deadline, handler).await.unwrap_or_else(|| {
-                client_guard.0.mark_client_gone();
-                let error = Error::new(Code::Timeout, DEADLINE_MESSAGE);
-                error_response(class.protocol, &effect.in_doubt(error))
-            }),
         };
         // Count the response in the memory budget.
         let account = self.server.app.permit_pools.load().memory().clone();

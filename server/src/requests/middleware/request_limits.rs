@@ -8,8 +8,8 @@ tokio::task_local! {
 }
 
 /// Runs `handler` with `limits`.
-pub async fn run_with_limits<F: Future>(limits: Limits, handler: F) -> F::Output {
-    LIMITS.scope(limits, handler).await
+pub fn run_with_limits<F: Future>(limits: Limits, handler: F) -> impl Future<Output = F::Output> {
+    LIMITS.scope(limits, handler)
 }
 
 /// The limits for the current request. Routes that are served without [`super::Middleware`] use the default limits.

@@ -1,9 +1,8 @@
 //! Accepts connections, and enforces their limits and timeouts. HTTP/1 and HTTP/2 share the port. Without TLS, clients
 //! can start HTTP/2 directly ("prior knowledge"), as gRPC clients do.
 //!
-//! hyper has only one timeout for HTTP/1, from the end of a response to the end of the next header. A client may be
-//! idle for longer than it may take to send a header. So hyper gets the longer limit, and `activity.rs` enforces the
-//! shorter one by watching the bytes.
+//! `activity.rs` enforces the timeouts for headers and for idle clients by watching the bytes. hyper has only one
+//! timeout for both, and would set a timer for each request.
 
 mod activity;
 mod executor;
@@ -276,8 +275,7 @@ fn connection_builder(limits: &Limits) -> Builder<StreamExecutor> {
     let header_bytes_max = limits.header_bytes_max;
     builder
         .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(duration_from_ms(limits.idle_ms))
+        .header_read_timeout(None)
         // hyper refuses buffers smaller than 8 KiB. `requests::middleware` enforces the exact limit.
         .max_buf_size((header_bytes_max as usize).max(8 << 10));
     builder
