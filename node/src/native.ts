@@ -16,9 +16,17 @@ export interface Handle {
   attempt(bytes: Buffer, length: number): number | Buffer | Handle | null
   /**
    * Runs a copy of the request without blocking this thread. The response is sent to `port`. `inside` contains the
-   * transactions whose functions make the request.
+   * transactions whose functions make the request. With `mayWait`, this thread waits up to two milliseconds for the
+   * response to a short call to a server.
    */
-  send(port: Port, id: number, bytes: Buffer, length: number, inside: Inside): void
+  send(
+    port: Port,
+    id: number,
+    bytes: Buffer,
+    length: number,
+    inside: Inside,
+    mayWait: boolean,
+  ): void
   /** Whether this is a database that runs in this process. It sends no request. */
   isEmbedded(): boolean
   /** Whether both are handles of one database. It sends no request. */

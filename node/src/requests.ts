@@ -28,6 +28,15 @@ const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
 
+/** A call is quick if it ends within this time. A busy event loop delays responses, so it has no quick calls. */
+const QUICK_MS_MAX = 1
+/**
+ * After this many quick calls in a row, the event loop itself waits for the response to a lone call, because another
+ * thread would take longer than a near server. The call is pending until the next turn, so each turn waits at most once.
+ */
+const QUICK_CALLS_MIN = 4
+let quickCalls = 0
+
 /** A timer that only keeps the process alive. It is referenced while calls are pending. */
 const alive = setInterval(() => {}, 2 ** 30).unref()
 
@@ -66,10 +75,13 @@ export function send(handle: Handle, request: Written, conditions: Conditions, i
     if (signal?.aborted) throw new AbortError(signal)
     if (limit?.interruption !== undefined) throw limit.interruption()
     const id = (lastId = (lastId + 1) >>> 0)
-    handle.send(port, id, request.bytes, request.length, inside())
+    const mayWait = calls.size === 0 && quickCalls >= QUICK_CALLS_MIN
+    const begunMs = performance.now()
+    handle.send(port, id, request.bytes, request.length, inside(), mayWait)
     let timer: NodeJS.Timeout | undefined
     let stopListening: (() => void) | undefined
     const settle = () => {
+      quickCalls = performance.now() - begunMs < QUICK_MS_MAX ? quickCalls + 1 : 0
       calls.delete(id)
       pending.set(handle, (pending.get(handle) as number) - 1)
       if (calls.size === 0) alive.unref()

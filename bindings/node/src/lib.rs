@@ -22,9 +22,9 @@ mod text_segments;
 
 use std::sync::Arc;
 
-use blockdb::api::calls::{CallExecutor, start_inline};
+use blockdb::api::calls::{CallExecutor, start_inline_within};
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::hosting::supervision::try_non_blocking;
+use blockdb::hosting::supervision::{BlockingLimit, try_non_blocking};
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
@@ -89,16 +89,26 @@ impl Handle {
     }
 
     /// Runs such a request without blocking this thread. The response is sent to `port` with the same `id`. `inside`
-    /// contains the transactions whose functions make the request.
+    /// contains the transactions whose functions make the request. With `may_wait`, this thread waits up to two
+    /// milliseconds for the response to a short call to a server.
     #[napi]
-    pub fn send(&self, port: &Port, id: u32, bytes: BufferSlice<'_>, length: u32, inside: &Inside) {
+    pub fn send(
+        &self,
+        port: &Port,
+        id: u32,
+        bytes: BufferSlice<'_>,
+        length: u32,
+        inside: &Inside,
+        may_wait: bool,
+    ) {
         let native_object = self.0.clone();
         let request = request_bytes(&bytes, length).to_vec();
         let is_inline = operations::is_short_remote_call(&native_object, &request);
         let execute_request = move || operations::try_execute(&native_object, &request);
         let respond = port.responder(id);
+        let limit = if may_wait { BlockingLimit::Short } else { BlockingLimit::NeverBlock };
         let call = inside.0.clone().run_within(|| match is_inline {
-            true => start_inline(execute_request, respond),
+            true => start_inline_within(limit, execute_request, respond),
             false => CallExecutor::shared().start(execute_request, respond),
         });
         port.register_call(id, call);

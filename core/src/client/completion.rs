@@ -44,10 +44,6 @@ impl ClientTransport {
             None => InFlightOperation::begin(self, &call, make_future()),
         };
         if let Some(result) = in_flight.take_result() {
-            drop(in_flight);
-            if call.blocking_limit() == BlockingLimit::NeverBlock {
-                self.runtime_driver.park_io_thread_if_idle();
-            }
             return result;
         }
         if call.is_cancelled() {
@@ -120,7 +116,7 @@ impl ClientTransport {
         blocking_limit: BlockingLimit,
     ) -> Option<SpawnedCall> {
         let drive_time = match blocking_limit {
-            BlockingLimit::NeverBlock => return self.runtime_driver.send_without_waiting(future),
+            BlockingLimit::NeverBlock => return self.runtime_driver.hand_over(future),
             BlockingLimit::Short => DRIVE_TIME_SHORT,
             BlockingLimit::Long => DRIVE_TIME_LONG,
         };

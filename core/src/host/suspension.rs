@@ -34,7 +34,7 @@ thread_local! {
 pub enum BlockingLimit {
     /// The thread runs an event loop.
     NeverBlock,
-    /// The thread also runs cooperative tasks, such as greenlets.
+    /// The thread also runs cooperative tasks, such as greenlets, or an event loop that is idle.
     Short,
     /// The thread only has to notice signals and cancellations.
     Long,

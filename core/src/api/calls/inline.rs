@@ -36,10 +36,18 @@ pub fn start_inline<T: 'static>(
     body: impl FnMut() -> Result<T> + Send + 'static,
     on_done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Call {
+    start_inline_within(BlockingLimit::NeverBlock, body, on_done)
+}
+
+/// Like [`start_inline`], but this thread first waits for the response itself, as long as `limit` allows.
+pub fn start_inline_within<T: 'static>(
+    limit: BlockingLimit,
+    body: impl FnMut() -> Result<T> + Send + 'static,
+    on_done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Call {
     let state = Arc::<Mutex<InlineState>>::default();
     let waker_state = state.clone();
-    let call =
-        ResumableCall::with_blocking_limit(BlockingLimit::NeverBlock, move || wake(&waker_state));
+    let call = ResumableCall::with_blocking_limit(limit, move || wake(&waker_state));
     run(&state, SuspendedCall { call: call.clone(), step: make_step(body, on_done) });
     Call(call)
 }

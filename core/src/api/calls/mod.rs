@@ -31,7 +31,7 @@ use crate::host::{Clock, ThreadSpawner};
 use crate::transaction::locks::EnclosingTransactions;
 
 pub use caller_driven::CallerDrivenCall;
-pub use inline::start_inline;
+pub use inline::{start_inline, start_inline_within};
 
 /// Number of threads that take the next call immediately. Further threads take one only if these are stuck, because calls
 /// usually end or wait before a thread has started.

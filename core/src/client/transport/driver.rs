@@ -4,9 +4,6 @@
 //!
 //! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::keep_running) it, or
 //! soon after the last call. So an idle client still responds to pings, and notices a closed connection.
-//!
-//! An event loop must not wait for the response. It only [sends](RuntimeDriver::send_without_waiting) its request, and
-//! wakes the I/O thread while the server works.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -23,7 +20,7 @@ use crate::client::completion::poll_once;
 use crate::disk::closed_fd_detection::check_runtime_fds_not_closed;
 use crate::error::{Code, Error, Result};
 use crate::host::ThreadSpawner;
-use crate::host::sync::{Condvar, Mutex, MutexGuard};
+use crate::host::sync::{Condvar, Mutex};
 use crate::host::threads::{RealThreads, spawn_error};
 use crate::transaction::locks::EnclosingTransactions;
 
@@ -120,68 +117,40 @@ impl RuntimeDriver {
         if !state.begin_call() {
             return false;
         }
-        self.0.park(&mut state);
-        self.run_on_this_thread(state, async { timeout(time_limit, call).await.is_ok() })
-    }
-
-    /// Begins a call without waiting for its response. If it is the only call and the I/O thread is parked, this
-    /// thread writes the request. Returns `None` if the call has ended.
-    pub fn send_without_waiting(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
-        let mut state = self.0.state.lock();
-        if !state.begin_call() || !state.is_parked {
-            drop(state);
-            return self.spawn_call(call);
+        // Ask the I/O thread to leave the runtime, or keep it parked for longer.
+        state.was_used_by_caller = true;
+        if !replace(&mut state.is_parked, true) {
+            self.0.park_requested.notify_one();
         }
-        let task = self.run_on_this_thread(state, async {
-            let task = poll_then_spawn(self.handle(), call)?;
-            // This ends when no task is ready any more, so the connection has written the request.
-            yield_now().await;
-            Some(task)
-        });
-        task.map(|task| SpawnedCall { task, _runtime_guard: self.keep_runtime_running() })
-    }
-
-    /// Lets the I/O thread run a call. Returns `None` if the call has ended.
-    pub fn spawn_call(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
-        let _runtime_guard = self.keep_runtime_running();
-        let _context = self.handle().enter();
-        poll_then_spawn(self.handle(), call).map(|task| SpawnedCall { task, _runtime_guard })
-    }
-
-    /// Parks the I/O thread after a sequential call, so that [`Self::send_without_waiting`] finds the runtime free.
-    pub fn park_io_thread_if_idle(&self) {
-        let mut state = self.0.state.lock();
-        if state.active_operations == 0 && state.sequential_calls >= SEQUENTIAL_CALLS_MIN {
-            self.0.park(&mut state);
-        }
-    }
-
-    /// Runs `work` and the runtime on this thread, as the only operation.
-    fn run_on_this_thread<T>(
-        &self,
-        mut state: MutexGuard<'_, DriverState>,
-        work: impl Future<Output = T>,
-    ) -> T {
         state.active_operations = 1;
         drop(state);
         let _runtime_guard = RuntimeGuard(self.0.clone());
-        let work_after_io_poll = async {
+        let call_after_io_poll = async {
             // A request must not be sent over a connection that the server has closed since the last call. The first pause
             // collects the events of the sockets, and the second one lets the connections handle them.
             yield_now().await;
             yield_now().await;
-            work.await
+            timeout(time_limit, call).await.is_ok()
         };
         // Tasks of other callers can run here too. They are outside of the transactions of this thread.
         EnclosingTransactions::default()
-            .run_within(|| self.0.runtime().block_on(work_after_io_poll))
+            .run_within(|| self.0.runtime().block_on(call_after_io_poll))
     }
-}
 
-/// Takes the first step of a call on this thread, so that its request enters its queue before the runtime continues. Returns
-/// the task for the rest, unless the call has ended.
-fn poll_then_spawn(runtime: &Handle, mut call: BoxedFuture<()>) -> Option<JoinHandle<()>> {
-    poll_once(&mut call, Waker::noop()).is_none().then(|| runtime.spawn(call))
+    /// Counts a call whose caller must not wait, and lets the I/O thread run it. Returns `None` if the call has ended.
+    pub fn hand_over(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
+        self.0.state.lock().begin_call();
+        self.spawn_call(call)
+    }
+
+    /// Lets the I/O thread run a call. Returns `None` if the call has ended.
+    pub fn spawn_call(&self, mut call: BoxedFuture<()>) -> Option<SpawnedCall> {
+        let _runtime_guard = self.keep_runtime_running();
+        let _context = self.handle().enter();
+        // This thread takes the first step, so that the request enters its queue before the runtime continues.
+        let is_pending = poll_once(&mut call, Waker::noop()).is_none();
+        is_pending.then(|| SpawnedCall { task: self.handle().spawn(call), _runtime_guard })
+    }
 }
 
 impl DriverState {
@@ -196,14 +165,6 @@ impl DriverState {
 impl DriverInner {
     fn runtime(&self) -> &Runtime {
         self.runtime.as_ref().expect("only drop takes the runtime")
-    }
-
-    /// Asks the I/O thread to leave the runtime, or keeps it parked for longer.
-    fn park(&self, state: &mut DriverState) {
-        state.was_used_by_caller = true;
-        if !replace(&mut state.is_parked, true) {
-            self.park_requested.notify_one();
-        }
     }
 
     /// The main loop of the I/O thread. While a caller runs the runtime, `block_on` waits to take it over.

@@ -66,27 +66,16 @@ fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
 }
 
 #[test]
-fn an_event_loop_sends_a_lone_call_itself_and_the_io_thread_ends_it() {
+fn the_parked_io_thread_ends_a_call_whose_caller_must_not_wait() {
     let driver = sequential_driver();
-    // Returns the thread that has run the task which represents the connection.
-    let send_one_call = || {
-        let (response_sender, response) = tokio::sync::oneshot::channel();
-        let (result_sender, result_receiver) = channel();
-        let spawned_call = driver.send_without_waiting(Box::pin(async move {
-            let connection_task = tokio::spawn(async { current().id() });
-            response.await.unwrap();
-            result_sender.send((connection_task.await.unwrap(), current().id())).unwrap();
-        }));
-        response_sender.send(()).unwrap();
-        let (sending_thread, receiving_thread) =
-            result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
-        assert_ne!(receiving_thread, current().id());
-        drop(spawned_call);
-        driver.park_io_thread_if_idle();
-        sending_thread
-    };
-    // The I/O thread can still have the runtime.
-    wait::until("the caller sends a call", || send_one_call() == current().id());
+    let (response_sender, response) = tokio::sync::oneshot::channel();
+    let (thread_sender, thread_receiver) = channel();
+    let _call = driver.hand_over(Box::pin(async move {
+        response.await.unwrap();
+        thread_sender.send(current().id()).unwrap();
+    }));
+    response_sender.send(()).unwrap();
+    assert_ne!(thread_receiver.recv_timeout(wait::TIMEOUT).unwrap(), current().id());
 }
 
 #[test]
