@@ -90,7 +90,7 @@ def main() -> None:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         server = stack.enter_context(serve(COMMAND, folder / "data"))
-        request(server, "POST", "/v1/collections", b'{"name": "packages"}')
+        request(server, "POST", "/v1/collections", b'{"name": "packages", "revisions": true}')
         request(server, "PUT", RECORD, document)
         body = request(server, "GET", RECORD)
         bare = stack.enter_context(serve_bare(options.bare, body))

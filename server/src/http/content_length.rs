@@ -31,14 +31,6 @@ pub fn needs_content_length(request: &Request<Body>, has_tls: impl FnOnce() -> b
         || proxies.any(|proxy| proxy.trim().trim_start_matches("HTTP/").starts_with("1.0 "))
 }
 
-/// Returns the response to HEAD. A route has removed its body already, but a refusal before the route has one.
-pub fn without_body(mut response: Response) -> Response {
-    if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
-        response.headers_mut().insert(CONTENT_LENGTH, length.into());
-    }
-    response.map(|_| Body::empty())
-}
-
 /// Returns `response` with a length. Events keep their form, because they have no end.
 pub async fn with_content_length(app: &App, response: Response) -> Response {
     let is_event_stream =

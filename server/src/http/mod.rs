@@ -52,7 +52,7 @@ use crate::requests::problem::HttpProblem;
 
 use self::call::HttpCall;
 pub use self::content_encoding::Compressible;
-pub(crate) use self::content_length::{needs_content_length, with_content_length, without_body};
+pub(crate) use self::content_length::{needs_content_length, with_content_length};
 use self::route::Route;
 use self::routes::etags::ReadConditions;
 

@@ -76,7 +76,8 @@ impl ServerRouter {
         let needs_length = http::needs_content_length(&request, has_tls);
         let response = self.dispatch(request, Protocol::Http).await;
         if is_head {
-            http::without_body(response)
+            // A route has removed the body already, but a refusal before the route has one.
+            response.map(|_| Body::empty())
         } else if needs_length {
             http::with_content_length(&self.server.app, response).await
         } else {
