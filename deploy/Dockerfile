@@ -1,23 +1,29 @@
 # The image of a BlockDB server. docs/operate/containers.md shows how to run it. In the root of the source tree:
 #   docker build --file deploy/Dockerfile --tag blockdb .
 #
+# The same with the small program, which has only `serve`, `init` and `health`:
+#   docker build --file deploy/Dockerfile --tag blockdb-server --build-arg PROGRAM=blockdb-server .
+#
 # To use a command that is already built, name it, and the distribution that it was built on:
 #   docker build --file deploy/Dockerfile --tag blockdb \
 #     --build-arg COMMAND=target/release/blockdb --build-arg BASE=docker.io/library/debian:trixie-slim .
 
 ARG BASE=docker.io/library/rust:1.95-slim-trixie
 FROM ${BASE} AS build
+ARG PROGRAM=blockdb
 ARG COMMAND=
 WORKDIR /source
 COPY . .
-RUN test -n "$COMMAND" || cargo build --profile packages --locked -p blockdb-cli
+RUN test -n "$COMMAND" || cargo build --profile packages --locked \
+    -p blockdb-cli -p blockdb-server-program --bin "$PROGRAM"
 # Authorities for connections to witnesses, buckets and webhooks.
 RUN test -e /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install --yes --no-install-recommends ca-certificates; }
-# The image contains the command, the libraries that it needs, and no shell.
+# The image contains the program, the libraries that it needs, and no shell. Both programs are named `blockdb` in it, so that
+# the entry point and the health check are the same.
 RUN set -e; \
     mkdir -p /image/usr/bin /image/usr/share/doc/blockdb /image/etc/ssl/certs /image/certs /image/data /image/tmp; \
-    cp "${COMMAND:-target/packages/blockdb}" /image/usr/bin/blockdb; \
+    cp "${COMMAND:-target/packages/$PROGRAM}" /image/usr/bin/blockdb; \
     chmod 755 /image/usr/bin/blockdb; \
     cp LICENSE THIRD-PARTY-NOTICES /image/usr/share/doc/blockdb/; \
     ldd /image/usr/bin/blockdb > /libraries; \

@@ -9,6 +9,9 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      args:
+        # Or blockdb-server, the small program without add-ons and administrative commands.
+        PROGRAM: blockdb
     ports:
       - "7420:7420"
     volumes:

@@ -30,6 +30,7 @@ jobs:
         run: >-
           cargo test --locked --no-fail-fast
           -p blockdb -p blockdb-verifier -p blockdb-sha256 -p blockdb-storage -p blockdb-server -p blockdb-cli
+          -p blockdb-arguments -p blockdb-command -p blockdb-server-add-ons
 
   package:
     needs: test

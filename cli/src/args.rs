@@ -1,14 +1,14 @@
-//! The command-line interface: global options and the list of commands. Each command defines its own options in its
+//! The command-line interface: the list of commands. Each command defines its own options in its
 //! file under `commands`, and `help` arranges their texts. Parsing does no I/O.
 
-use std::path::PathBuf;
+use std::ops::{Deref, DerefMut};
 
 use blockdb::LogBound;
-#[cfg(feature = "server")]
-use blockdb::Reads;
 use blockdb::hosting::collections::is_reserved_name;
-use clap::parser::ValueSource;
-use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+pub use blockdb_command::options::{DB_DEFAULT, option_parser};
+use blockdb_command::options::{GlobalOptions, without_empty_env_vars};
+pub use blockdb_command::output::shell_quote;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::collection::{collections, configure, create, describe, drop, index, schema};
 use crate::commands::proofs::{
@@ -20,20 +20,6 @@ use crate::commands::records::{
 };
 use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
 use crate::help;
-use crate::output::OutputFormat;
-
-/// Without the client, an address is refused before this option has an effect.
-#[cfg(not(feature = "server"))]
-type Reads = String;
-
-/// The database folder, if neither `--db` nor `BLOCKDB_DB` names one.
-pub const DB_DEFAULT: &str = "./blockdb-data";
-
-/// Help heading of options for remote servers.
-const SERVER_OPTIONS_HEADING: &str = "Options for servers";
-
-/// Help heading of options that store signing keys outside the database. Most users do not need them.
-const KEY_OPTIONS_HEADING: &str = "Options for signing keys outside of the database";
 
 /// BlockDB, the append-only document database that can prove what it stores
 #[derive(Parser, Debug)]
@@ -45,87 +31,32 @@ const KEY_OPTIONS_HEADING: &str = "Options for signing keys outside of the datab
     arg_required_else_help = true
 )]
 pub struct Cli {
-    /// Database folder, URL of a server, URLs of cluster nodes with commas between them, or :memory: for a new database
-    /// that ends with the command
-    #[arg(
-        long,
-        global = true,
-        env = "BLOCKDB_DB",
-        default_value = DB_DEFAULT,
-        value_name = "PATH|URL"
-    )]
-    pub db: PathBuf,
-
-    /// Whether neither `--db` nor `BLOCKDB_DB` names the database
-    #[arg(skip)]
-    #[cfg_attr(not(feature = "server"), allow(dead_code))]
-    pub uses_default_db_path: bool,
-
-    /// Whether the command line has `--db`
-    #[arg(skip)]
-    pub has_db_argument: bool,
+    /// The options that all commands accept
+    #[command(flatten)]
+    pub global: GlobalOptions,
 
     /// Whether the command names a reserved collection, such as `_audit`
     #[arg(skip)]
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub names_reserved: bool,
 
-    /// The folder of `init` that has the database
-    #[arg(skip)]
-    #[cfg(feature = "server")]
-    pub server_folder: Option<blockdb_server::setup::ServerFolder>,
-
-    /// Whether the user has named that folder itself, and not the database in it
-    #[arg(skip)]
-    #[cfg(feature = "server")]
-    pub names_server_folder: bool,
-
-    /// The beginning of the commands that messages advise: `blockdb`, and `--db` if this command has it
-    #[arg(skip)]
-    pub program: String,
-
-    /// Output format: tables, or one JSON object per line
-    #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Table, value_name = "FORMAT")]
-    pub output: OutputFormat,
-
-    /// How long to wait for a folder that another process has locked, or for a server that is starting, in seconds
-    /// [default: 5, and 2 for a server]
-    #[arg(long, global = true, value_name = "SECONDS")]
-    pub wait: Option<u32>,
-
-    /// File that contains the access token for the server. The default is the token in BLOCKDB_TOKEN
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_OPTIONS_HEADING)]
-    pub token_file: Option<PathBuf>,
-
-    /// File with the CA certificate of the server. The default is the file in BLOCKDB_CA
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_OPTIONS_HEADING)]
-    pub ca: Option<PathBuf>,
-
-    /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
-    /// this option, all nodes listed in --db serve reads
-    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVER_OPTIONS_HEADING)]
-    #[cfg_attr(feature = "server", arg(value_parser = option_parser(str::parse::<Reads>)))]
-    pub reads: Option<Reads>,
-
-    /// File with the key that signs checkpoints, if the key is stored outside the database. If the file is missing
-    /// when a database is created, the key is created there
-    #[arg(long, global = true, env = "BLOCKDB_SIGNING_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEY_OPTIONS_HEADING)]
-    pub signing_key: Option<PathBuf>,
-
-    /// File with the key that signs COSE receipts. Requires --signing-key
-    #[arg(long, global = true, env = "BLOCKDB_COSE_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEY_OPTIONS_HEADING)]
-    pub cose_key: Option<PathBuf>,
-
-    /// External program that holds the signing keys; see blockdb help key
-    #[arg(long, global = true, env = "BLOCKDB_SIGNING_COMMAND", hide_env_values = true)]
-    #[arg(value_name = "CMD", help_heading = KEY_OPTIONS_HEADING)]
-    pub signing_command: Option<String>,
-
     /// The command to run
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Deref for Cli {
+    type Target = GlobalOptions;
+
+    fn deref(&self) -> &GlobalOptions {
+        &self.global
+    }
+}
+
+impl DerefMut for Cli {
+    fn deref_mut(&mut self) -> &mut GlobalOptions {
+        &mut self.global
+    }
 }
 
 impl Cli {
@@ -137,40 +68,20 @@ impl Cli {
     /// Parses the arguments of this process.
     pub fn from_arguments() -> Result<Cli, clap::Error> {
         let mut definition = without_empty_env_vars(Cli::command_with_help_layout());
-        let mut matches = definition.try_get_matches_from_mut(std::env::args_os())?;
+        let matches = definition.try_get_matches_from_mut(std::env::args_os())?;
         if matches.subcommand_name() == Some(help::OPTIONS_TOPIC) {
             // The topic has nothing to run. clap returns its help as an error.
             definition.try_get_matches_from_mut(["blockdb", "help", help::OPTIONS_TOPIC])?;
         }
-        let db_option_source = matches.value_source("db");
         let names_reserved = matches.subcommand().is_some_and(|(_, arguments)| {
             let name = |id| arguments.try_get_one::<String>(id).ok().flatten();
             ["name", "prefix"].into_iter().filter_map(name).any(|name| is_reserved_name(name))
         });
-        let cli = Cli::from_arg_matches_mut(&mut matches);
-        let cli = cli.map_err(|error| error.format(&mut definition))?;
-        let program = match db_option_source {
-            Some(ValueSource::CommandLine) => {
-                format!("blockdb --db {}", shell_quote(&cli.db.to_string_lossy()))
-            }
-            _ => "blockdb".to_owned(),
-        };
-        let uses_default_db_path = db_option_source == Some(ValueSource::DefaultValue);
-        let has_db_argument = db_option_source == Some(ValueSource::CommandLine);
-        Ok(Cli { uses_default_db_path, has_db_argument, program, names_reserved, ..cli })
+        let cli = Cli::from_arg_matches(&matches);
+        let mut cli = cli.map_err(|error| error.format(&mut definition))?;
+        cli.global.complete(&definition, &matches);
+        Ok(Cli { names_reserved, ..cli })
     }
-}
-
-/// Treats an empty environment variable like a missing one. Docker Compose passes variables without a value in this way.
-fn without_empty_env_vars(command: clap::Command) -> clap::Command {
-    let is_empty = |option: &Arg| {
-        option.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
-    };
-    let command = command.mut_args(|option| match is_empty(&option) {
-        true => option.env(None::<&'static str>),
-        false => option,
-    });
-    command.mut_subcommands(without_empty_env_vars)
 }
 
 /// Rejoins the field paths of a list that was split at every comma. A comma after a backslash is a part of a name.
@@ -184,31 +95,6 @@ pub fn rejoin_field_paths(parts: &[String]) -> Vec<String> {
         }
     }
     paths
-}
-
-/// A parser for the value of an option. The message around it says that the value is invalid, so the code of the error
-/// is left out.
-pub fn option_parser<T>(
-    parse: fn(&str) -> blockdb::Result<T>,
-) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static
-where
-    T: 'static,
-{
-    move |text| parse(text).map_err(|error| error.detail().to_owned())
-}
-
-/// Quotes a path, a name or a key as one word of a shell command.
-pub fn shell_quote(text: &str) -> String {
-    let is_plain =
-        |c: char| c.is_alphanumeric() || std::path::is_separator(c) || ".,:_-@%+=[]".contains(c);
-    // cmd knows only double quotes. Other characters, or a final backslash, have a meaning in them there or in PowerShell.
-    let fits_double_quotes = text.chars().all(|c| (is_plain(c) && c != '%') || " '()~".contains(c))
-        && !text.ends_with('\\');
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false if cfg!(windows) && fits_double_quotes => format!("\"{text}\""),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 /// The moment whose state a command reads. The default is the present.
@@ -361,19 +247,19 @@ To keep this database, name a new folder with --db.")]
     Bench(bench::BenchCommand),
     /// Set up a server with TLS, tokens, encryption and backups
     #[cfg(feature = "server")]
-    Init(crate::commands::servers::init::InitCommand),
+    Init(blockdb_command::init::InitCommand),
     /// Copy a server's keys and settings to its recovery folder
     #[cfg(feature = "server")]
     RenewRecovery(crate::commands::servers::renew_recovery::RenewRecoveryCommand),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
-    Serve(crate::commands::servers::serve::ServeCommand),
+    Serve(blockdb_command::serve::ServeCommand),
     /// Open the console in a browser
     #[cfg(feature = "server")]
     Ui(crate::commands::servers::ui::UiCommand),
     /// Ask a server whether it is ready
     #[cfg(feature = "server")]
-    Health(crate::commands::servers::health::HealthCommand),
+    Health(blockdb_command::health::HealthCommand),
     /// Create and administer a cluster
     #[cfg(feature = "server")]
     Cluster(crate::commands::servers::cluster::ClusterCommand),
@@ -394,18 +280,7 @@ To keep this database, name a new folder with --db.")]
 
 #[cfg(test)]
 mod tests {
-    use super::{Cli, shell_quote};
-
-    #[test]
-    fn a_folder_in_an_advised_command_is_one_word() {
-        let words = ["./data", "http://[::1]:7420,b", "$a", r"a b\"];
-        assert_eq!(words.map(shell_quote), ["./data", "http://[::1]:7420,b", "'$a'", r"'a b\'"]);
-        let expected = match cfg!(windows) {
-            true => [r#""C:\my data""#, r#""it's""#],
-            false => [r"'C:\my data'", r"'it'\''s'"],
-        };
-        assert_eq!([r"C:\my data", "it's"].map(shell_quote), expected);
-    }
+    use super::Cli;
 
     #[test]
     fn the_arguments_of_the_command_line_are_consistent() {

@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::{FileReadPermission, FileReplacement, RealVfs};
 use blockdb::{Error, Result};
-use blockdb_transfer::files::{check_output_path, open, replace_file_with};
-
-/// Maximum length read from a text file. Tokens, certificates and keys have only a few kilobytes.
-const TEXT_BYTES_MAX: u64 = 1 << 20;
+#[cfg(feature = "server")]
+pub use blockdb_command::open::read_text;
+use blockdb_transfer::files::{check_output_path, replace_file_with};
 
 /// Writes a file with [`replace_file_with`], so an existing one keeps its content if this fails.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
@@ -61,18 +60,6 @@ pub fn create_folder(dir: &Path) -> Result<()> {
 pub fn replace(path: &Path, bytes: &[u8], readers: FileReadPermission) -> Result<()> {
     check_output_path(path)?;
     FileReplacement::new(path).readable_by(readers).write(&RealVfs, bytes)
-}
-
-/// Reads a short text file.
-pub fn read_text(path: &Path) -> Result<String> {
-    let file = open(path)?;
-    let mut bytes = Vec::new();
-    file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
-        Error::invalid(format!("the file {} cannot be read: {error}", path.display()))
-    })?;
-    blockdb::hosting::text::decode_text(&bytes).map(String::from).map_err(|error| {
-        Error::invalid(format!("the file {} is {}", path.display(), error.detail()))
-    })
 }
 
 /// Returns the largest file in `dir` whose name begins with `prefix`, and its length.

@@ -2,10 +2,10 @@
 //! output is aligned on a terminal. Otherwise it has one row per line, with tabs between columns and without
 //! headings, so that other programs can parse it. Colours are never used, which also satisfies `NO_COLOR`.
 
-use std::fmt::Write as _;
 use std::io::{BufWriter, IsTerminal, Stdout, Write};
 
 use blockdb::{Find, Record, Warning};
+pub use blockdb_command::output::{OutputFormat, escape_control_chars, print_note};
 use blockdb_transfer::suggestions;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
@@ -22,15 +22,6 @@ const DOCUMENT_CHARS_MAX: usize = 400;
 const TERMINAL_WIDTH_DEFAULT: u16 = 100;
 const BUFFER_BYTES: usize = 64 << 10;
 const RECORD_HEADINGS: [&str; 5] = ["key", "seq", "revision", "timestamp", "document"];
-
-/// Output format of results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum OutputFormat {
-    /// Aligned on a terminal, tab-separated in a pipe
-    Table,
-    /// One JSON object per line
-    Json,
-}
 
 /// The columns of a table of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -349,38 +340,6 @@ fn flatten_to_rows(name: &str, value: &Value, is_terminal: bool, rows: &mut Vec<
         }
         other => rows.push(name_value_row(name, other)),
     }
-}
-
-/// Escapes control characters, so that text cannot move the cursor or break lines and columns.
-pub fn escape_control_chars(text: &str) -> String {
-    // The second kind changes the direction of the text that follows.
-    let is_control = |char: char| {
-        char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    if !text.chars().any(is_control) {
-        return text.to_owned();
-    }
-    let mut escaped = String::with_capacity(text.len() + 8);
-    for char in text.chars() {
-        match is_control(char) {
-            true => write!(escaped, "{}", char.escape_default()).expect("a String takes all"),
-            false => escaped.push(char),
-        }
-    }
-    escaped
-}
-
-/// Prints a note to the user on stderr, as text or as a JSON object.
-pub fn print_note(format: OutputFormat, message: &str) {
-    // A note that cannot be printed must not stop the command.
-    let _ = match format {
-        OutputFormat::Json => {
-            writeln!(std::io::stderr(), "{}", serde_json::json!({ "note": message }))
-        }
-        OutputFormat::Table => {
-            writeln!(std::io::stderr(), "note: {}", escape_control_chars(message))
-        }
-    };
 }
 
 /// Prints warnings about the values that a query has skipped, and the notes in `unknown_field_notes`. These notes replace

@@ -17,10 +17,10 @@ use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
 };
 
+use crate::add_ons::AddOns;
 use crate::config::{AuthSettings, Limits};
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::backups::BackupScheduler;
-use crate::jobs::forward::ForwardJob;
 use crate::node::cluster::LeaderContact;
 use crate::requests::access::{Authenticator, Caller, FeedPermit};
 use crate::requests::admission::PermitPools;
@@ -68,19 +68,16 @@ pub struct ServerState {
     pub cluster_contact: Option<LeaderContact>,
     /// Scheduled backups.
     pub backups: Arc<BackupScheduler>,
-    /// The state of forwarding.
-    pub(crate) forward_job: Arc<ForwardJob>,
+    /// The add-ons with their state.
+    pub add_ons: AddOns,
     /// The jobs that get the logs of `unchecked_engine` cosigned, published and time-stamped. The server sets this once.
     attestation_jobs: OnceLock<Weak<AttestationJobs>>,
-    /// The last complete verification of each collection on this node.
-    #[cfg(feature = "console")]
-    pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
     pub panic_count: Arc<AtomicU64>,
     /// Number of records that shippers have sent, and that were not stored although the status was a success.
-    pub(crate) skipped_record_count: Arc<AtomicU64>,
+    pub skipped_record_count: Arc<AtomicU64>,
     /// The requests of each token and collection.
-    pub(crate) traffic: Arc<TrafficCounters>,
+    pub traffic: Arc<TrafficCounters>,
     /// The writes that clients have cancelled.
     pub(crate) cancelled_writes: Arc<CancelledWrites>,
     /// The permits to run calls. A reload of the configuration can replace the pools atomically.
@@ -91,7 +88,7 @@ pub struct ServerState {
 
 /// A request extension with the [`App`] that serves the request: that of a group other than 0, or of all groups.
 #[derive(Clone, Debug)]
-pub(crate) struct RoutedApp(pub App);
+pub struct RoutedApp(pub App);
 
 impl Deref for App {
     type Target = ServerState;
@@ -129,10 +126,8 @@ impl App {
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: Arc::default(),
-            forward_job: Arc::default(),
+            add_ons: AddOns::of_program(),
             attestation_jobs: OnceLock::new(),
-            #[cfg(feature = "console")]
-            verifications: Arc::default(),
             panic_count: Arc::default(),
             skipped_record_count: Arc::default(),
             traffic: Arc::default(),
@@ -168,8 +163,7 @@ impl App {
     }
 
     /// Serves a folder that was opened read-only, with the same limits.
-    #[cfg(feature = "console")]
-    pub(crate) fn for_snapshot(&self, db: Db) -> Self {
+    pub fn for_snapshot(&self, db: Db) -> Self {
         let state = self.state_for(&db, None);
         App::with_state(db, state)
     }
@@ -193,10 +187,8 @@ impl App {
             insert_queue: InsertQueue::default(),
             cluster_contact,
             backups: self.backups.clone(),
-            forward_job: self.forward_job.clone(),
+            add_ons: self.add_ons.clone(),
             attestation_jobs: OnceLock::new(),
-            #[cfg(feature = "console")]
-            verifications: self.verifications.clone(),
             panic_count: self.panic_count.clone(),
             skipped_record_count: self.skipped_record_count.clone(),
             traffic: self.traffic.clone(),
@@ -245,12 +237,7 @@ impl App {
 
     /// The app for the many reads that make a file of `collection`. If these reads are audited, the audit log gets one
     /// event for all of them.
-    #[cfg(feature = "console")]
-    pub(crate) async fn begin_download(
-        &self,
-        operation: &'static str,
-        collection: &str,
-    ) -> Result<App> {
+    pub async fn begin_download(&self, operation: &'static str, collection: &str) -> Result<App> {
         let guard = self.caller.as_ref().map(|caller| caller.access_guard.clone());
         let Some(guard) = guard.filter(|guard| guard.are_reads_audited(collection)) else {
             return Ok(self.clone());
@@ -454,7 +441,9 @@ impl App {
             self.require_authentication_enabled()?;
         }
         let response = operation.perform(&self.db, arguments, control)?;
-        Ok(self.forward_job.add_destinations(operation.facts.name, arguments, response))
+        Ok(self.add_ons.iter().fold(response, |response, add_on| {
+            add_on.extend_response(operation.facts.name, arguments, response)
+        }))
     }
 
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local

@@ -21,7 +21,6 @@ use crate::config::Config;
 use crate::grpc::ClientService;
 use crate::health::metrics::ServerMetrics;
 use crate::health::monitor::HealthReport;
-use crate::jobs::anomalies::AnomalyJob;
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::cdc::CdcStatusCell;
 use crate::jobs::protections::ProtectionState;
@@ -61,8 +60,6 @@ pub struct ServerContext {
     pub attestation_jobs: Arc<AttestationJobs>,
     /// The state of the followed PostgreSQL database.
     pub cdc_status: Arc<CdcStatusCell>,
-    /// The usual activity, and what differs from it.
-    pub(crate) anomaly_job: AnomalyJob,
     /// The node of the cluster, if the server belongs to one.
     pub cluster: Option<Arc<ClusterNode>>,
     /// The replicas of further groups on this node.
@@ -99,7 +96,6 @@ impl ServerContext {
             config_reload_error: ArcSwapOption::empty(),
             protections: ProtectionState::new(config.load_full()),
             cdc_status,
-            anomaly_job: AnomalyJob::default(),
             attestation_jobs,
             app,
             config,

@@ -13,15 +13,17 @@
 //!
 //! `process` puts these parts together. A folder uses only those before it in this order: `logs`, `transport`,
 //! `requests`, `http`, `jobs`, `node`, `grpc`, `health`, `process`, `setup`. All of them use the shared state in `config`, `app`
-//! and `context`, which has a piece of each part.
+//! and `context`, which has a piece of each part. `add_ons` is the interface of the parts that a program can leave out.
 //!
 //! The server translates protocols, checks access and enforces limits. The engine makes all decisions about records.
 //! Each request uses bounded memory and time, and a panic ends only the request that caused it. A storage error after
 //! which the engine stops writing ends the process, so that no client gets a wrong answer.
 
+mod add_on_kind;
+pub mod add_ons;
 pub mod app;
 pub mod config;
-mod context;
+pub mod context;
 pub mod grpc;
 mod health;
 pub mod http;
@@ -30,10 +32,9 @@ mod logs;
 pub mod node;
 pub mod process;
 pub mod requests;
-#[cfg(feature = "authority")]
 pub mod setup;
-mod tasks;
-mod timer_alignment;
+pub mod tasks;
+pub mod timer_alignment;
 mod transport;
 
 use blockdb::{Options, Result};
@@ -44,11 +45,8 @@ pub use health::readiness::check_ready;
 pub use process::serve::Server;
 #[cfg(windows)]
 pub use process::signals::begin_windows_service;
-#[cfg(feature = "console")]
-pub use process::viewer::serve_read_only_console;
 pub use process::{NodeFolder, run, run_node};
 pub use requests::admission::memory::on_memory_pressure;
-#[cfg(feature = "authority")]
 pub use transport::tls::authority;
 pub use transport::tls::subject_alt_names;
 

@@ -36,6 +36,11 @@ pub fn cli_path() -> PathBuf {
     workspace::target_dir().join("debug").join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
 }
 
+/// The path of `blockdb-server` after the build.
+pub fn small_server_path() -> PathBuf {
+    cli_path().with_file_name(format!("blockdb-server{}", std::env::consts::EXE_SUFFIX))
+}
+
 /// Builds the command and the library of a package for this machine. Returns the paths of both. The engine and the server are
 /// those of `cargo build --release -p blockdb-cli`, so they are compiled once for the command, Python and Node.
 pub fn build_release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {

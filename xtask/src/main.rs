@@ -170,7 +170,7 @@ enum Language {
     Node,
     /// The npm package that checks receipts in browsers, and the checker, written to dist/verifier below the build folder
     Verifier,
-    /// An archive with the command for each platform, written to dist/command below the build folder
+    /// Archives with `blockdb` and with `blockdb-server` for each platform, written to dist/command below the build folder
     Command,
     /// An archive and a wheel with `blockdb-sql` for each platform, written to dist/sql below the build folder
     Sql,

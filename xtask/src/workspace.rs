@@ -92,7 +92,8 @@ mod tests {
             compiled_crates(&["-p", "blockdb"], TEST_EDGES),
             compiled_crates(&["-p", "blockdb-verifier"], TEST_EDGES),
         ];
-        let names = "arrow audit cli console evidence forward otlp postgres server storage tests transfer unusual";
+        let names = "arguments arrow audit cli command console evidence forward otlp postgres server server-add-ons storage \
+                     tests transfer unusual";
         for package in names.split(' ') {
             let partial_build = compiled_crates(&["-p", &format!("blockdb-{package}")], TEST_EDGES);
             let engine = partial_build.iter().find(|line| line.starts_with("blockdb v")).unwrap();
@@ -115,7 +116,7 @@ mod tests {
     #[test]
     fn the_command_and_the_packages_share_one_release_build() {
         let command = compiled_crates(&["-p", "blockdb-cli"], "normal,build");
-        for package in ["blockdb-python", "blockdb-node"] {
+        for package in ["blockdb-python", "blockdb-node", "blockdb-server-program"] {
             let both = compiled_crates(&["-p", "blockdb-cli", "-p", package], "normal,build");
             let duplicates = crates_with_other_features(&command, &both).join("\n");
             assert!(
@@ -123,6 +124,17 @@ mod tests {
                 "enable the features of {package} in Cargo.toml:\n{duplicates}"
             );
             assert!(!both.iter().any(|line| line.starts_with("blockdb-features")));
+        }
+    }
+
+    #[test]
+    fn the_small_server_has_no_library_of_an_add_on() {
+        let crates = compiled_crates(&["-p", "blockdb-server-program"], "normal,build");
+        for name in
+            "console evidence forward otlp postgres server-add-ons transfer unusual".split(' ')
+        {
+            let prefix = format!("blockdb-{name} ");
+            assert!(!crates.iter().any(|line| line.starts_with(&prefix)), "{name}");
         }
     }
 }

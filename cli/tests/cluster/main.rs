@@ -32,6 +32,7 @@ mod pauses;
 mod reads;
 mod recovery;
 mod regions;
+mod small_server;
 mod upgrade;
 
 /// Whether the tests use large counts.

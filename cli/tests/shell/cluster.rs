@@ -17,7 +17,7 @@ use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request_with_opt
 #[cfg(unix)]
 use blockdb_test_support::process::Signal;
 use blockdb_test_support::server::ServerProcess;
-use blockdb_test_support::{clusters, ports, wait};
+use blockdb_test_support::{clusters, ports, process, wait};
 
 /// The nodes that found a cluster.
 const INITIAL_NODES: [u64; 3] = [1, 2, 3];
@@ -59,6 +59,8 @@ pub struct Cluster {
     pub election_timeout: ElectionTimeout,
     /// Environment variables of the nodes that start from now on.
     pub env_variables: Vec<(&'static str, String)>,
+    /// The nodes that run `blockdb-server` from their next start on.
+    pub small_nodes: Vec<u64>,
 }
 
 impl Cluster {
@@ -126,6 +128,7 @@ impl Cluster {
             connect_options: options,
             election_timeout: ElectionTimeout::Long,
             env_variables: Vec::new(),
+            small_nodes: Vec::new(),
         }
     }
 
@@ -165,7 +168,10 @@ impl Cluster {
         }
         let mut variables = vec![self.election_timeout.env_variable()];
         variables.extend(self.env_variables.iter().map(|(name, value)| (*name, value.as_str())));
-        ServerProcess::start_with_env(&folder, &arguments, &variables)
+        let is_small = self.small_nodes.contains(&node);
+        let program =
+            if is_small { process::small_server_command() } else { process::blockdb_command() };
+        ServerProcess::start_program(program, &folder, &arguments, &variables)
     }
 
     /// Lets a new node join, with these further arguments. Returns its number in this value, which the cluster may skip.

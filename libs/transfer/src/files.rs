@@ -6,7 +6,6 @@
 )]
 
 mod atomic_replace;
-mod destination;
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -17,8 +16,8 @@ use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 pub use atomic_replace::replace_file_with;
-pub use destination::check_output_path;
-pub(crate) use destination::is_database;
+pub use blockdb_arguments::output_path::check_output_path;
+pub(crate) use blockdb_arguments::output_path::is_database;
 
 /// Interval at which a locked file is tried again.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -45,7 +45,7 @@ pub mod files;
 #[doc(hidden)]
 pub mod named_options;
 #[doc(hidden)]
-pub mod period;
+pub use blockdb_arguments::period;
 #[doc(hidden)]
 pub mod presentation;
 #[doc(hidden)]

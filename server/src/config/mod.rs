@@ -22,7 +22,8 @@ use toml::Value;
 use tracing_subscriber::EnvFilter;
 
 use self::protection::Protection;
-use crate::jobs::{backups, cdc, cosigning, forward, publishing, timestamping};
+use crate::add_ons::AddOns;
+use crate::jobs::{backups, cosigning, publishing, timestamping};
 
 pub use sources::ConfigSources;
 
@@ -500,8 +501,7 @@ impl Config {
             blockdb_storage::check_archive_with(&archive, &self.archive.place_options())?;
         }
         timestamping::check(&self.timestamp)?;
-        cdc::check(&self.follow)?;
-        forward::check(&self.forward)?;
+        AddOns::of_program().check_settings(self)?;
         protection::check_no_conflicting_give_up(self)?;
         // Check the settings that depend on each other.
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
@@ -595,7 +595,10 @@ impl Config {
     /// Like [`Config::to_documented_toml`], with only these settings.
     pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
         let mut redacted = self.clone();
-        if cdc::has_password(&redacted.follow.address) {
+        let address = &self.follow.address;
+        let is_printable = address.is_empty()
+            || AddOns::of_program().iter().any(|it| it.is_address_without_password(address));
+        if !is_printable {
             "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
         }
         let mut text = String::new();

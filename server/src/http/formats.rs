@@ -16,7 +16,6 @@ pub enum ResponseFormat {
     /// Server-sent events, without an end.
     EventStream,
     /// A table for spreadsheets.
-    #[cfg_attr(not(feature = "console"), expect(dead_code))]
     Csv,
     /// JSON with the schema of this name, instead of bytes.
     Json(&'static str),
@@ -25,6 +24,7 @@ pub enum ResponseFormat {
 /// The operation that returns a response in another format.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteVariant {
+    /// The format of its response.
     pub format: ResponseFormat,
     /// Its name in generated clients.
     pub name: &'static str,

@@ -28,9 +28,9 @@ at <a href="/openapi.json">/openapi.json</a> are generated from the same table o
 "#;
 
 /// Builds the page.
-pub fn render(routes: &[Route]) -> String {
+pub fn render(routes: &[Route], has_console: bool) -> String {
     let mut page = HTML_HEAD.to_owned();
-    if cfg!(feature = "console") {
+    if has_console {
         page.push_str(
             "<p>To look at the records, <a href=\"/console\">open the console</a>.</p>\n",
         );

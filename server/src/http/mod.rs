@@ -14,24 +14,20 @@
 //! makes no progress for `limits.idle_ms`.
 
 mod body_text;
-mod call;
-#[cfg(feature = "console")]
-mod console;
+pub mod call;
 mod content_encoding;
 mod content_length;
-mod formats;
+pub mod formats;
 mod gzip;
 mod index_page;
 mod openapi;
-#[cfg(feature = "otlp")]
-mod otlp;
 mod pagination;
 mod portable_schema;
 mod progress;
-mod response;
-mod route;
-mod routes;
-mod schema;
+pub mod response;
+pub mod route;
+pub mod routes;
+pub mod schema;
 mod spool;
 mod stream;
 mod validation;
@@ -44,12 +40,14 @@ use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, get, on};
+use axum::routing::{MethodFilter, any, get, on};
 use blockdb::{Code, Error};
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 
+use crate::add_ons::AddOnKind;
 use crate::app::App;
+use crate::requests::middleware::{RequestClass, error_response};
 use crate::requests::problem::HttpProblem;
 
 use self::call::HttpCall;
@@ -61,7 +59,8 @@ use self::route::Route;
 /// requests are enforced earlier, by `requests`.
 pub fn router(app: App) -> Router {
     let state = Arc::new(app);
-    let routes = routes::all();
+    let routes = routes::all(&state.add_ons);
+    let has_console = state.add_ons.has(AddOnKind::Console);
     let json_type = HeaderValue::from_static("application/json");
     let page_type = HeaderValue::from_static("text/html; charset=utf-8");
     let mut router = Router::new()
@@ -69,10 +68,9 @@ pub fn router(app: App) -> Router {
             "/openapi.json",
             get(static_handler(json_type, openapi::build_document(&routes).to_string())),
         )
-        .route("/", get(static_handler(page_type, index_page::render(&routes))));
-    #[cfg(feature = "console")]
-    {
-        router = router.merge(console::router());
+        .route("/", get(static_handler(page_type, index_page::render(&routes, has_console))));
+    for add_on in state.add_ons.iter() {
+        router = router.merge(add_on.pages());
     }
     for route in routes {
         let method_filter = MethodFilter::try_from(route.method.clone());
@@ -91,15 +89,21 @@ pub fn router(app: App) -> Router {
     let is_not_binary = NotForContentType::const_new(OCTET_STREAM);
     let should_compress =
         DefaultPredicate::new().and(EitherPredicate(is_not_binary, is_marked_compressible));
-    let router = router
+    let mut router = router
         .fallback(handle_unknown_route)
         .method_not_allowed_fallback(handle_wrong_method)
         .layer(CompressionLayer::new().compress_when(should_compress))
         .layer(axum::middleware::from_fn(routes::etags::etag_middleware))
         .layer(axum::middleware::from_fn(content_encoding::normalize));
     // These routes decompress their bodies themselves, because gRPC has other rules.
-    #[cfg(feature = "otlp")]
-    let router = router.merge(otlp::router(&state));
+    for add_on in state.add_ons.iter() {
+        router = router.merge(add_on.protocol_routes(&state));
+    }
+    for kind in state.add_ons.missing() {
+        for path in kind.paths() {
+            router = router.route(path, any(move |request| handle_missing_add_on(kind, request)));
+        }
+    }
     router
 }
 
@@ -155,6 +159,12 @@ async fn handle_unknown_route(request: Request) -> HttpProblem {
     Error::new(Code::NotFound, detail).into()
 }
 
+async fn handle_missing_add_on(kind: AddOnKind, request: Request) -> Response {
+    let path = request.uri().path();
+    let class = RequestClass::classify(request.method(), path, request.headers());
+    error_response(class.protocol, &Error::new(Code::Unsupported, kind.missing_message(path)))
+}
+
 async fn handle_wrong_method(request: Request) -> HttpProblem {
     let method = request.method();
     let path = request.uri().path();
@@ -167,10 +177,11 @@ mod tests {
     use blockdb::api::catalogue::OPERATIONS;
 
     use super::*;
+    use crate::add_ons::AddOns;
 
     #[test]
     fn every_operation_of_the_catalogue_has_its_route() {
-        let served: Vec<String> = routes::all()
+        let served: Vec<String> = routes::all(&AddOns::of_program())
             .iter()
             .map(|route| format!("{} {}", route.method, openapi::path_template(&route.path)))
             .collect();
@@ -185,7 +196,7 @@ mod tests {
 
     #[test]
     fn every_link_names_an_existing_operation_and_one_of_its_parameters() {
-        let routes = routes::all();
+        let routes = routes::all(&AddOns::of_program());
         for link in routes.iter().flat_map(|route| &route.links) {
             let linked_route = routes.iter().find(|route| route.name == link.operation);
             let linked_route =
@@ -196,7 +207,7 @@ mod tests {
 
     #[test]
     fn no_operation_has_the_name_of_another() {
-        let routes = routes::all();
+        let routes = routes::all(&AddOns::of_program());
         let mut names: Vec<&str> = routes.iter().map(|route| &*route.name).collect();
         let count = names.len();
         names.sort_unstable();

@@ -17,6 +17,7 @@ use super::response::JSON;
 use crate::requests::problem::HttpProblem;
 
 /// A route below a collection.
+#[macro_export]
 macro_rules! collection_route {
     ($method:expr, $path_suffix:literal, $name:literal, $summary:literal, $handler:expr) => {
         Route::new(
@@ -28,7 +29,7 @@ macro_rules! collection_route {
         )
     };
 }
-pub(super) use collection_route;
+pub use collection_route;
 
 /// A constant, or a text that is built from the specification of an operation.
 pub type RouteText = Cow<'static, str>;

@@ -1,18 +1,17 @@
 //! Work that the server does without a request.
 //!
-//! `backups` follows a schedule, and `cdc` a PostgreSQL database. Three jobs let external parties attest the logs:
+//! `backups` follows a schedule. Three jobs let external parties attest the logs:
 //! `cosigning` (witnesses), `publishing` (a store for copies of checkpoints) and `timestamping` (an authority).
 //! `driver` runs each of the three, `status` records how a party responds, and `attestation` combines them for one
-//! group. `anomalies` detects unusual activity. `protections` gives each node the settings of the jobs that its
-//! database requires. `forward` sends records to a URL.
+//! group. `protections` gives each node the settings of the jobs that its database requires. `cdc` and `forward` have the
+//! status of two jobs that add-ons run.
 
-pub(crate) mod anomalies;
 pub(crate) mod attestation;
 pub mod backups;
-pub(crate) mod cdc;
+pub mod cdc;
 pub(crate) mod cosigning;
 mod driver;
-pub(crate) mod forward;
+pub mod forward;
 pub(crate) mod outages;
 pub(crate) mod protections;
 pub(crate) mod publishing;

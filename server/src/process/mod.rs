@@ -3,11 +3,10 @@
 
 pub mod bootstrap;
 pub(crate) mod local_clients;
+pub mod loopback;
 mod routing;
 pub mod serve;
 pub(crate) mod signals;
-#[cfg(feature = "console")]
-pub(crate) mod viewer;
 pub mod witness;
 
 use std::path::PathBuf;
@@ -27,11 +26,13 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::bootstrap::NodeAddresses;
 use self::serve::Server;
 use self::signals::{SignalAction, Signals};
+use crate::add_ons::AddOnKind;
 use crate::config::{Config, ConfigSources, LogSettings};
 use crate::context::ServerPhase;
 use crate::logs::LogHandle;
 use crate::node::cluster;
 use crate::requests::admission::THREADS_MAX;
+use crate::requests::console::CONSOLE_PATH;
 use crate::tasks::{Task, spawn, spawn_blocking};
 use crate::transport::tls::TlsConfigs;
 
@@ -306,8 +307,7 @@ async fn serve(
     let mut reload_requests = server.context().app.backups.take_reload_requests();
     log_config_warnings(&server.context().config.load());
     tracing::info!(address = %server.address(), "the server is ready");
-    #[cfg(feature = "console")]
-    log_console_url(&server);
+    log_add_ons(&server);
     on_ready(&server);
     let mut reload_if_changed = || match sources.read_file_text() {
         Ok(new_text) if new_text != config_text => {
@@ -392,8 +392,20 @@ fn log_recovery(db: &Db) {
     }
 }
 
+/// Logs the address of the console, and the add-ons that are missing.
+fn log_add_ons(server: &Server) {
+    let add_ons = &server.context().app.add_ons;
+    if add_ons.has(AddOnKind::Console) {
+        log_console_url(server);
+    }
+    let missing: Vec<&str> = add_ons.missing().map(AddOnKind::name).collect();
+    if !missing.is_empty() {
+        let names = missing.join(", ");
+        tracing::info!("this server lacks these add-ons of the full program `blockdb`: {names}");
+    }
+}
+
 /// Logs the address of the console, as a browser on this machine reaches it.
-#[cfg(feature = "console")]
 fn log_console_url(server: &Server) {
     let has_tls = !server.context().config.load().tls.certificate.is_empty();
     let scheme = if has_tls { "https" } else { "http" };
@@ -402,7 +414,7 @@ fn log_console_url(server: &Server) {
         true => format!("localhost:{}", address.port()),
         false => address.to_string(),
     };
-    tracing::info!("the console is at {scheme}://{host}{}", blockdb_console::pages::BASE_PATH);
+    tracing::info!("the console is at {scheme}://{host}{CONSOLE_PATH}");
 }
 
 /// Logs which settings do not act as written.

@@ -14,12 +14,14 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer, ExposeHeaders};
 
+use crate::add_ons::AddOnKind;
 use crate::context::{ServerContext, ServerPhase};
 use crate::node::cluster::{self, ClusterAdminService, ClusterNode};
 use crate::node::groups::GroupManager;
 use crate::requests::console;
 use crate::requests::database_id::{self, AddressedDatabase, ServedDatabaseId};
 use crate::requests::middleware::{self, Protocol, RequestEffect, RequestRouter, error_response};
+use crate::requests::otlp::is_otlp_path;
 use crate::{grpc, health, http};
 
 /// How long a node that stops waits for the leader's response to a forwarded request.
@@ -98,7 +100,9 @@ impl Dispatcher {
     async fn dispatch(&self, mut request: Request<Body>, protocol: Protocol) -> Response<Body> {
         http::trim_trailing_slash(request.uri_mut());
         let redirection = console::redirect_browser(&request);
-        if let Some(response) = redirection.filter(|_| self.server.app.authenticator.is_required())
+        let app = &self.server.app;
+        if let Some(response) = redirection
+            .filter(|_| app.authenticator.is_required() && app.add_ons.has(AddOnKind::Console))
         {
             return response;
         }
@@ -179,10 +183,8 @@ impl Dispatcher {
         response
     }
 
-    #[cfg_attr(not(feature = "otlp"), expect(unused_variables))]
     fn service_of(&self, request: &Request<Body>, protocol: Protocol) -> &dyn RequestRouter {
-        #[cfg(feature = "otlp")]
-        if crate::requests::otlp::signal_for_path(request.uri().path()).is_some() {
+        if is_otlp_path(request.uri().path()) {
             return &self.http;
         }
         match protocol {

@@ -12,26 +12,27 @@ use blockdb::{Code, Db, Error, Result, Tuning};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
+use crate::add_ons::{AddOnKind, AllGroupsDb};
 use crate::app::App;
 use crate::config::{AuthSettings, Config};
 use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::health::monitor::{self, HealthMonitor};
-use crate::jobs::{anomalies, backups, cdc, forward, protections};
+use crate::jobs::{backups, protections};
 use crate::node::cluster::ClusterNode;
 use crate::node::groups::GroupManager;
 use crate::process::routing::ServerRouter;
 use crate::requests::access::Authenticator;
 use crate::requests::call_streams::CallStreams;
 use crate::requests::middleware::Middleware;
-use crate::tasks::{Task, run_blocking, spawn};
+use crate::tasks::{Task, run_blocking, spawn, spawn_blocking};
 use crate::transport::connections;
 use crate::transport::socket::ServerListener;
 use crate::transport::tls::TlsConfigs;
 
 /// How long the start waits for the first check of the protections.
 const PROTECTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the end waits for the last request of forwarding. After that, the next start repeats some events.
-const FORWARD_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the end waits for the job of an add-on, such as the last request of forwarding.
+const ADD_ON_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running server.
 #[derive(Debug)]
@@ -40,9 +41,9 @@ pub struct Server {
     context: Arc<ServerContext>,
     accept_task: Task<()>,
     /// Background tasks that run as long as the server.
-    background_tasks: [Task<()>; 7],
-    /// Forwarding, which ends by itself when the server stops.
-    forward_task: Task<()>,
+    background_tasks: [Task<()>; 5],
+    /// The jobs of the add-ons, which end by themselves when the server stops.
+    add_on_tasks: Vec<(AddOnKind, Task<()>)>,
     /// The further groups of a node of a cluster.
     groups: Option<Arc<GroupManager>>,
 }
@@ -133,17 +134,13 @@ impl Server {
         // Run the first health checks, and start the background jobs.
         let mut monitor = HealthMonitor::default();
         monitor.run_round(&context).await;
-        let cdc_groups = groups.clone();
-        let all_groups_db = move || cdc_groups.as_ref().and_then(|groups| groups.cluster_db());
-        let forward_task = spawn(forward::run(context.clone(), all_groups_db.clone()));
+        let add_on_tasks = start_add_on_jobs(&context, groups.clone());
         let background_tasks = [
             spawn(monitor.run(context.clone())),
             spawn(monitor::roll_back_abandoned_transactions(context.clone())),
             spawn(context.attestation_jobs.clone().run()),
             spawn(backups::run_schedule(context.clone())),
-            spawn(cdc::run(context.clone(), all_groups_db)),
             spawn(protections::run(context.clone())),
-            spawn(anomalies::run(context.clone())),
         ];
         // Accept clients only now, when all parts are running.
         let middleware =
@@ -155,7 +152,7 @@ impl Server {
             context,
             accept_task: connections,
             background_tasks,
-            forward_task,
+            add_on_tasks,
             groups,
         }))
     }
@@ -246,13 +243,21 @@ impl Server {
             self.context.enter_phase(ServerPhase::Closing);
             let _ = (&mut self.accept_task).await;
         }
-        if timeout(FORWARD_STOP_TIMEOUT, &mut self.forward_task).await.is_err() {
-            tracing::warn!("forwarding did not end in time; some events may be sent again");
-            self.forward_task.abort();
+        for (kind, task) in &mut self.add_on_tasks {
+            if timeout(ADD_ON_STOP_TIMEOUT, &mut *task).await.is_err() {
+                tracing::warn!(
+                    "{} did not end in time; its last step may be repeated",
+                    kind.name()
+                );
+                task.abort();
+            }
         }
         self.background_tasks.iter().for_each(Task::abort);
         self.context.app.authenticator.clone().audit_repeated_refusals(true).await;
-        anomalies::save_on_shutdown(self.context.clone()).await;
+        let app = self.context.app.clone();
+        let save = move || app.add_ons.iter().for_each(|it| it.save(&app.unchecked_engine));
+        // This fails only by a panic, which is logged.
+        let _ = spawn_blocking(save).await;
         if let Some(groups) = &self.groups {
             groups.stop().await;
         }
@@ -262,6 +267,18 @@ impl Server {
         }
         close_database(self.context.app.db.clone()).await
     }
+}
+
+fn start_add_on_jobs(
+    context: &Arc<ServerContext>,
+    groups: Option<Arc<GroupManager>>,
+) -> Vec<(AddOnKind, Task<()>)> {
+    let all_groups_db: AllGroupsDb = Arc::new(move || groups.as_ref()?.cluster_db());
+    let tasks = context.app.add_ons.iter().filter_map(|add_on| {
+        let job = add_on.clone().job(context.clone(), all_groups_db.clone())?;
+        Some((add_on.kind(), spawn(job)))
+    });
+    tasks.collect()
 }
 
 /// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.

@@ -25,7 +25,7 @@ fn box_call<T: Send + 'static>(work: impl FnOnce(&App) -> Result<T> + Send + 'st
 
 impl App {
     /// The tenant of the caller, if it has one.
-    pub(crate) fn tenant(&self) -> Option<&Tenant> {
+    pub fn tenant(&self) -> Option<&Tenant> {
         self.caller.as_ref().and_then(|caller| caller.access_guard.principal.tenant.as_deref())
     }
 

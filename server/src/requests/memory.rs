@@ -18,7 +18,7 @@ const STREAM_WAIT_MAX: Duration = Duration::from_secs(3);
 
 impl App {
     /// The memory of the body of the request with these extensions.
-    pub(crate) fn body_memory(&self, extensions: &Extensions) -> Arc<BodyMemory> {
+    pub fn body_memory(&self, extensions: &Extensions) -> Arc<BodyMemory> {
         let received = extensions.get::<Arc<BodyMemory>>().cloned();
         received.unwrap_or_else(|| Arc::new(self.caller_permits().memory().begin_body()))
     }

@@ -1,6 +1,6 @@
 //! Counts the requests of each token and collection, for the alert `unusual`. A *subject* is a token, a
 //! collection, or all clients without a token. A request costs two lookups at most, and a few atomic adds.
-//! `jobs/anomalies` takes the counts every five minutes.
+//! The add-on for unusual activity takes the counts every five minutes.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicU64;
@@ -8,41 +8,56 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use blockdb_unusual::{Activity, ActivitySubject, SUBJECTS_MAX};
-
 use crate::requests::middleware::{RequestKind, RequestOutcome};
 
 /// The watched tokens, and as many new ones. An identity provider can have any number of users.
-const TOKENS_MAX: usize = 2 * SUBJECTS_MAX;
+pub const TOKENS_MAX: usize = 1000;
 
-/// The counts of one subject since they were last taken.
-/// Requests add to them without a lock, and `take_activity` resets one after the other.
+/// The counts of one subject in one period.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestCounts {
+    /// The write requests that have succeeded.
+    pub writes: u64,
+    /// The read requests that have succeeded.
+    pub reads: u64,
+    /// The size of the responses.
+    pub sent_bytes: u64,
+    /// The requests that were refused, including those that have met a limit.
+    pub refusals: u64,
+    /// The total time until the responses of `writes` and `reads` began.
+    pub latency_total_us: u64,
+}
+
+/// The counts of all subjects in one period.
+#[derive(Debug)]
+pub struct Traffic {
+    /// By the name of the token.
+    pub tokens: HashMap<String, RequestCounts>,
+    /// By the name of the collection.
+    pub collections: HashMap<String, RequestCounts>,
+    /// The requests without a valid token.
+    pub anonymous: RequestCounts,
+}
+
+/// The [`RequestCounts`] since they were last taken. Requests add to them without a lock, and `take` resets one after the other.
 #[derive(Debug, Default)]
 struct SubjectCounters {
-    /// The write requests that have succeeded.
     writes: AtomicU64,
-    /// The read requests that have succeeded.
     reads: AtomicU64,
-    /// The size of the responses.
     sent_bytes: AtomicU64,
-    /// The requests that were refused, including those that have met a limit.
     refusals: AtomicU64,
-    /// The total time until the responses of `writes` and `reads` began.
     latency_total_us: AtomicU64,
 }
 
 impl SubjectCounters {
-    fn take_activity(&self) -> Activity {
+    fn take(&self) -> RequestCounts {
         let take = |count: &AtomicU64| count.swap(0, Relaxed);
-        let writes = take(&self.writes);
-        let reads = take(&self.reads);
-        Activity {
-            writes: Some(writes),
-            reads: Some(reads),
-            sent_bytes: Some(take(&self.sent_bytes)),
-            refusals: Some(take(&self.refusals)),
-            timed_requests: writes + reads,
-            total_latency_us: take(&self.latency_total_us),
+        RequestCounts {
+            writes: take(&self.writes),
+            reads: take(&self.reads),
+            sent_bytes: take(&self.sent_bytes),
+            refusals: take(&self.refusals),
+            latency_total_us: take(&self.latency_total_us),
         }
     }
 }
@@ -61,15 +76,9 @@ impl CountersByName {
         (by_name.len() < TOKENS_MAX).then(|| by_name.entry(name.to_owned()).or_default().clone())
     }
 
-    fn take_activities(
-        &self,
-        to_subject: fn(String) -> ActivitySubject,
-    ) -> Vec<(ActivitySubject, Activity)> {
+    fn take(&self) -> HashMap<String, RequestCounts> {
         let by_name = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        by_name
-            .iter()
-            .map(|(name, counters)| (to_subject(name.clone()), counters.take_activity()))
-            .collect()
+        by_name.iter().map(|(name, counters)| (name.clone(), counters.take())).collect()
     }
 
     fn set_names(&self, names: HashSet<&String>) {
@@ -95,24 +104,16 @@ pub struct TrafficCounters {
 
 impl TrafficCounters {
     /// Returns the counts since the last call.
-    pub fn take_activities(&self) -> Vec<(ActivitySubject, Activity)> {
-        let mut activities = self.tokens.take_activities(ActivitySubject::Token);
-        activities.extend(self.collections.take_activities(ActivitySubject::Collection));
-        activities.push((ActivitySubject::Anonymous, self.anonymous.take_activity()));
-        activities
+    pub fn take(&self) -> Traffic {
+        Traffic {
+            tokens: self.tokens.take(),
+            collections: self.collections.take(),
+            anonymous: self.anonymous.take(),
+        }
     }
 
     /// Counts for these subjects from now on, and for new tokens.
-    pub fn set_watched_subjects<'s>(&self, subjects: impl Iterator<Item = &'s ActivitySubject>) {
-        let mut tokens = HashSet::new();
-        let mut collections = HashSet::new();
-        for subject in subjects {
-            match subject {
-                ActivitySubject::Token(name) => _ = tokens.insert(name),
-                ActivitySubject::Collection(name) => _ = collections.insert(name),
-                ActivitySubject::Anonymous => {}
-            }
-        }
+    pub fn set_watched(&self, tokens: HashSet<&String>, collections: HashSet<&String>) {
         self.tokens.set_names(tokens);
         self.collections.set_names(collections);
     }

@@ -43,7 +43,6 @@ fn a_receipt_has_its_own_media_type_for_clients_that_ask_for_it() {
 }
 
 #[test]
-#[cfg(feature = "console")]
 fn evidence_is_an_attachment_with_the_whole_records_that_find_returns() {
     let (server, events) = TestServer::start_with_events_collection();
     events.insert_many((0..5).map(|n| (format!("e-{n}"), doc! { "n": n }))).unwrap();
@@ -70,7 +69,6 @@ fn evidence_is_an_attachment_with_the_whole_records_that_find_returns() {
 }
 
 #[test]
-#[cfg(feature = "console")]
 fn a_period_file_is_streamed_for_the_file_of_its_reader() {
     // A period file proves all records of a time range. The auditor's file has the keys that its reader trusts.
     let (server, events) = TestServer::start_with_events_collection();

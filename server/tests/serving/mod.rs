@@ -66,6 +66,7 @@ pub struct TestServer {
 impl TestServer {
     /// Serves `db` with all parts of a server, such as limits, health checks and jobs.
     pub fn start_with_all_services(db: &Db, config: Config) -> TestServer {
+        blockdb_server_add_ons::register();
         config.validate().unwrap();
         let runtime = Runtime::new().unwrap();
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
@@ -116,6 +117,7 @@ impl TestServer {
 
     /// Serves only the HTTP routes of `db`, on the threads of `runtime`, with at most `calls_max` calls at a time.
     pub fn start_http(db: Db, calls_max: usize, runtime: Runtime) -> TestServer {
+        blockdb_server_add_ons::register();
         TestServer::start_routes(
             App::new(db.clone(), calls_max, 64),
             db,

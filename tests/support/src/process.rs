@@ -20,8 +20,25 @@ pub fn blockdb_path() -> PathBuf {
 /// Prepares the command of [`blockdb_path`]. On Windows it gets a hidden console, so that Ctrl-C reaches only this process
 /// and those that it starts.
 pub fn blockdb_command() -> Command {
+    command_of(blockdb_path())
+}
+
+/// [`blockdb_command`] for the program `blockdb-server`: the one in `BLOCKDB_SMALL_PROGRAM`, or the one next to `blockdb`.
+pub fn small_server_command() -> Command {
+    let name = format!("blockdb-server{}", std::env::consts::EXE_SUFFIX);
+    let named_path = std::env::var_os("BLOCKDB_SMALL_PROGRAM").map(PathBuf::from);
+    let path = named_path.unwrap_or_else(|| blockdb_path().with_file_name(name));
+    assert!(
+        path.exists(),
+        "{} is missing; run `cargo build -p blockdb-server-program`",
+        path.display()
+    );
+    command_of(path)
+}
+
+fn command_of(path: PathBuf) -> Command {
     #[cfg_attr(not(windows), expect(unused_mut))]
-    let mut command = Command::new(blockdb_path());
+    let mut command = Command::new(path);
     #[cfg(windows)]
     std::os::windows::process::CommandExt::creation_flags(&mut command, CREATE_NO_WINDOW);
     command

@@ -40,7 +40,16 @@ impl ServerProcess {
         arguments: &[&str],
         variables: &[(&str, &str)],
     ) -> ServerProcess {
-        let mut command = process::blockdb_command();
+        ServerProcess::start_program(process::blockdb_command(), folder, arguments, variables)
+    }
+
+    /// [`ServerProcess::start_with_env`] with the program of `command`.
+    pub fn start_program(
+        mut command: Command,
+        folder: &Path,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) -> ServerProcess {
         command.args(["--db", "data", "serve"]).args(arguments).current_dir(folder);
         command.envs(variables.iter().copied());
         if !arguments.contains(&"--listen") {

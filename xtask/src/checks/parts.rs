@@ -3,7 +3,8 @@
 use clap::ValueEnum;
 
 use super::{
-    bugs, clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks, upgrade,
+    bugs, clients, foreign, network, nextest, openapi, otlp, programs, sql, storage, type_checks,
+    upgrade,
 };
 use crate::languages::{console, kotlin, node, python, verifier};
 use crate::promises::{self, PromisesArgs};
@@ -30,6 +31,8 @@ pub enum CiPart {
     Demo,
     /// Check the types of `blockdb-sql`
     Sql,
+    /// Check the types of `blockdb-server` with only its own dependencies
+    SmallServer,
     /// Check the types of the library for Android, with the engine as phones use it
     Phones,
     /// Check the types of the command, the server and the engine for Windows and ARM
@@ -42,7 +45,7 @@ pub enum CiPart {
     Suites,
     /// The Rust tests that start servers or other processes
     Processes,
-    /// The Rust tests that need PostgreSQL, libfaketime, private mounts or root
+    /// The Rust tests that need PostgreSQL, libfaketime, private mounts, root or both programs
     Machine,
     /// Examples in the documentation
     Doctest,
@@ -84,6 +87,8 @@ pub enum CiPart {
     Promises,
     /// Build all benchmarks, also those of RocksDB and fjall
     Benchmarks,
+    /// Build both programs with optimisation, report their sizes and build times, and test `blockdb-server`
+    Programs,
 }
 
 /// The parts of `--only lint` and `cargo xtask lint`.
@@ -170,6 +175,7 @@ impl CiPart {
                 .counted_as_compile_time()
                 .run(),
             CiPart::Sql => type_checks::check_sql(),
+            CiPart::SmallServer => type_checks::check_small_server(),
             CiPart::Phones => type_checks::check_phones(),
             CiPart::Cross => type_checks::check_windows_and_arm(),
             CiPart::Tests => nextest::run_remaining_tests(),
@@ -201,6 +207,7 @@ impl CiPart {
             CiPart::Defects => bugs::run(&[], None, None),
             CiPart::Promises => promises::run(&PromisesArgs::default()),
             CiPart::Benchmarks => bench::build_with_all_engines(),
+            CiPart::Programs => programs::run(),
         }
     }
 }

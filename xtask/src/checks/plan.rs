@@ -22,7 +22,7 @@ pub struct CiPlan {
 /// or root. `CiPart::Foreign` checks proofs with independent implementations.
 pub const REST_PLAN: CiPlan = CiPlan {
     cli_flag: "--rest",
-    background_parts: &[CiPart::Sql, CiPart::Phones],
+    background_parts: &[CiPart::Sql, CiPart::Phones, CiPart::SmallServer],
     initial_parts: &[CiPart::Fmt, CiPart::Build],
     parallel_parts: &[
         CiPart::Tests,
@@ -51,7 +51,13 @@ pub const NIGHTLY_PLAN: CiPlan = CiPlan {
     background_parts: &[CiPart::Cross],
     initial_parts: &[CiPart::Build],
     parallel_parts: &[CiPart::SqlTests, CiPart::Kotlin],
-    final_parts: &[CiPart::Upgrades, CiPart::Defects, CiPart::Promises, CiPart::Benchmarks],
+    final_parts: &[
+        CiPart::Upgrades,
+        CiPart::Defects,
+        CiPart::Promises,
+        CiPart::Benchmarks,
+        CiPart::Programs,
+    ],
 };
 
 const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &NIGHTLY_PLAN];

@@ -41,6 +41,7 @@ pub enum Prerequisite {
     PrivateMounts,
     NetworkNamespaces,
     Root,
+    SmallServer,
 }
 
 /// The texts that describe a prerequisite.
@@ -54,13 +55,14 @@ struct PrerequisiteInfo {
 }
 
 impl Prerequisite {
-    const ALL: [Prerequisite; 6] = [
+    const ALL: [Prerequisite; 7] = [
         Prerequisite::Postgres,
         Prerequisite::Chromium,
         Prerequisite::Faketime,
         Prerequisite::PrivateMounts,
         Prerequisite::NetworkNamespaces,
         Prerequisite::Root,
+        Prerequisite::SmallServer,
     ];
 
     /// Returns the texts for messages about this prerequisite.
@@ -82,6 +84,9 @@ impl Prerequisite {
                 ("network namespaces", "cut links", "run as root, with iproute2")
             }
             Prerequisite::Root => ("root", "folders of other users", "run as root"),
+            Prerequisite::SmallServer => {
+                ("blockdb-server", "the small server", "cargo build -p blockdb-server-program")
+            }
         };
         PrerequisiteInfo { name, affected_tests, remedy }
     }
@@ -99,6 +104,8 @@ impl Prerequisite {
                     .output()
                     .is_ok_and(|output| output.status.success())
             }
+            // The part `machine` builds all programs of the workspace.
+            Prerequisite::SmallServer => true,
             Prerequisite::NetworkNamespaces => network::can_create_namespaces(),
             Prerequisite::Root => {
                 Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout == b"0\n")

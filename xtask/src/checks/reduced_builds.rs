@@ -18,7 +18,7 @@ struct ReducedCrate {
     removed_dependencies: &'static [&'static str],
 }
 
-const REDUCED_CRATES: [ReducedCrate; 3] = [
+const REDUCED_CRATES: [ReducedCrate; 5] = [
     ReducedCrate {
         name: "blockdb",
         is_program: false,
@@ -50,38 +50,56 @@ const REDUCED_CRATES: [ReducedCrate; 3] = [
             "blockdb_otlp",
             "blockdb_postgres",
             "blockdb_server",
+            "blockdb_server_add_ons",
             "blockdb_storage",
             "blockdb_unusual",
         ],
     },
     ReducedCrate {
-        name: TRANSFER_CRATE,
+        name: "blockdb_transfer",
         is_program: false,
         removed_features: &["parquet"],
         removed_dependencies: &["arrow_array", "arrow_schema", "blockdb_arrow", "parquet"],
     },
+    ReducedCrate {
+        name: "blockdb_command",
+        is_program: false,
+        removed_features: &["server"],
+        removed_dependencies: &["blockdb_arguments", "blockdb_server", "blockdb_storage"],
+    },
+    ReducedCrate {
+        name: "blockdb_arguments",
+        is_program: false,
+        removed_features: &[],
+        removed_dependencies: &[],
+    },
 ];
 
-/// The library between the engine and the command. All three must have the same variant of the engine.
-const TRANSFER_CRATE: &str = "blockdb_transfer";
+/// The libraries between the engine and the command, each after those that it uses. All must have the same variant of the
+/// engine.
+const LIBRARIES: [&str; 3] = ["blockdb_arguments", "blockdb_transfer", "blockdb_command"];
 
 /// Returns the arguments of each run of the compiler that checks this crate without the server.
 ///
 /// Cargo starts a library as soon as the ordinary metadata of its dependencies exists, so the variant of the engine may not
-/// be ready for [`TRANSFER_CRATE`]. Its arguments are stored in a file instead, and it is checked just before the command.
+/// be ready for the [`LIBRARIES`]. Their arguments are stored in files instead, and they are checked just before the command.
 pub fn reduced_check_args(args: &[OsString], folder: &Path) -> std::io::Result<Vec<Vec<OsString>>> {
     let Some(check_args) = reduced_args(args, folder) else { return Ok(Vec::new()) };
-    let args_file = folder.join("transfer.arguments");
-    if option_value(args, "--crate-name") == Some(TRANSFER_CRATE) {
+    let args_file = |library: &str| folder.join(format!("{library}.arguments"));
+    if let Some(name) = option_value(args, "--crate-name").filter(|name| LIBRARIES.contains(name)) {
         std::fs::create_dir_all(folder)?;
         let lines: Vec<_> = check_args.iter().map(|arg| arg.to_string_lossy()).collect();
-        std::fs::write(args_file, lines.join("\n"))?;
+        std::fs::write(args_file(name), lines.join("\n"))?;
         return Ok(Vec::new());
     }
-    let mut args_file_arg = OsString::from("@");
-    args_file_arg.push(args_file);
+    let stored_args = |library| {
+        let mut args_file_arg = OsString::from("@");
+        args_file_arg.push(args_file(library));
+        vec![args_file_arg]
+    };
     let is_program = option_value(args, "--crate-type") == Some("bin");
-    Ok(is_program.then(|| vec![args_file_arg]).into_iter().chain([check_args]).collect())
+    let libraries = LIBRARIES.into_iter().filter(|_| is_program);
+    Ok(libraries.map(stored_args).chain([check_args]).collect())
 }
 
 /// Returns the argument after the option `name`.
@@ -100,7 +118,7 @@ fn reduced_args(args: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
     if args.iter().any(|arg| arg == "--test") {
         return None;
     }
-    let has_reduced_dependencies = is_program || name == TRANSFER_CRATE;
+    let has_reduced_dependencies = is_program || LIBRARIES.contains(&name);
     let mut new_args = Vec::new();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
@@ -123,7 +141,7 @@ fn reduced_args(args: &[OsString], folder: &Path) -> Option<Vec<OsString>> {
                     continue;
                 }
                 new_args.push(arg.clone());
-                if has_reduced_dependencies && ["blockdb", TRANSFER_CRATE].contains(&key) {
+                if has_reduced_dependencies && (key == "blockdb" || LIBRARIES.contains(&key)) {
                     let mut extern_arg = OsString::from(format!("{key}="));
                     extern_arg.push(folder.join(format!("lib{key}.rmeta")));
                     new_args.push(extern_arg);
@@ -155,6 +173,7 @@ mod tests {
 
     const ENGINE_MANIFEST: &str = include_str!("../../../core/Cargo.toml");
     const TRANSFER_MANIFEST: &str = include_str!("../../../libs/transfer/Cargo.toml");
+    const COMMAND_MANIFEST: &str = include_str!("../../../libs/command/Cargo.toml");
     const CLI_MANIFEST: &str = include_str!("../../../cli/Cargo.toml");
 
     #[test]
@@ -185,17 +204,20 @@ mod tests {
             "--crate-name blockdb_transfer --crate-type lib --extern blockdb=a/libblockdb-1.rmeta";
         assert!(checks(library).is_empty());
         let runs = checks("--crate-name blockdb --crate-type bin");
-        assert_eq!(runs.len(), 2);
-        let args_file = runs[0][0].to_str().unwrap().strip_prefix('@').unwrap();
+        assert_eq!(runs.len(), LIBRARIES.len() + 1);
+        let args_file = runs[1][0].to_str().unwrap().strip_prefix('@').unwrap();
         let engine = format!("blockdb={}", folder.path().join("libblockdb.rmeta").display());
         assert!(std::fs::read_to_string(args_file).unwrap().lines().any(|line| line == engine));
     }
 
     #[test]
     fn the_list_names_all_optional_dependencies() {
-        for (variant, manifest) in
-            REDUCED_CRATES.iter().zip([ENGINE_MANIFEST, CLI_MANIFEST, TRANSFER_MANIFEST])
-        {
+        for (variant, manifest) in REDUCED_CRATES.iter().zip([
+            ENGINE_MANIFEST,
+            CLI_MANIFEST,
+            TRANSFER_MANIFEST,
+            COMMAND_MANIFEST,
+        ]) {
             let optional = manifest.lines().filter(|line| line.contains("optional = true"));
             let names =
                 optional.map(|line| line.split(['.', ' ']).next().unwrap().replace('-', "_"));

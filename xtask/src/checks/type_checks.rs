@@ -1,5 +1,5 @@
-//! Checks the types of the code that the build of the workspace leaves out: `sql/`, the library for phones, and the code for
-//! Windows and ARM.
+//! Checks the types of the code that the build of the workspace leaves out: `sql/`, the library for phones, `blockdb-server` with
+//! only its own features, and the code for Windows and ARM.
 //!
 //! These checks need other dependencies than the workspace, so they have their own build folder.
 
@@ -27,6 +27,11 @@ pub fn check_sql() -> anyhow::Result<()> {
     check.args(["--manifest-path", sql::MANIFEST, "--all-targets"].map(str::to_owned)).run()
 }
 
+/// Checks `blockdb-server` without the features that the add-ons enable in its dependencies.
+pub fn check_small_server() -> anyhow::Result<()> {
+    check_step("small server", &tools::host_triple()?).arg("--package=blockdb-server-program").run()
+}
+
 /// Checks the library for Android with the features of its package. Its engine has only the feature `client`.
 pub fn check_phones() -> anyhow::Result<()> {
     let library = ["-p", "blockdb-mobile", "--no-default-features", "--features", "client"];
@@ -37,7 +42,8 @@ pub fn check_phones() -> anyhow::Result<()> {
 pub fn check_windows_and_arm() -> anyhow::Result<()> {
     // Parquet has no code for a platform, and its dependencies are large.
     let command = ["-p", "blockdb-cli", "--no-default-features", "--features", "server"];
-    cross_check_step("cross", WINDOWS_ON_ARM)?.args(command.map(str::to_owned)).run()
+    let check = cross_check_step("cross", WINDOWS_ON_ARM)?.args(command.map(str::to_owned));
+    check.arg("--package=blockdb-server-program").run()
 }
 
 fn cross_check_step(name: &str, triple: &str) -> anyhow::Result<TaskStep> {

@@ -1,4 +1,4 @@
-//! `package command`: builds the command `blockdb` for each platform, and packs it with the licence and the notices.
+//! `package command`: builds `blockdb` and `blockdb-server` for each platform, and packs each with the licence and the notices.
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,9 @@ use crate::{folders, packages, release, workspace};
 
 /// The name of the command in the names of its archives.
 pub const CLI_NAME: &str = "blockdb";
+
+/// The name of the small server in the names of its archives.
+pub const SMALL_SERVER_NAME: &str = "blockdb-server";
 
 /// A program that packs a folder. The files belong to root, so that root can unpack them into a folder of the system.
 const TAR_SCRIPT: &str = "\
@@ -29,12 +32,13 @@ pub fn package(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     folders::recreate_empty(&out)?;
     for platform in platforms {
         pack(CLI_NAME, *platform, &platform.build_cli()?, notices::MAIN, &out)?;
+        pack(SMALL_SERVER_NAME, *platform, &platform.build_small_server()?, notices::MAIN, &out)?;
         if platform.is_host() {
             smoke_test(*platform, &out)?;
         }
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::write_release_metadata(&out, &["blockdb-cli"], &triples)
+    release::write_release_metadata(&out, &["blockdb-cli", "blockdb-server-program"], &triples)
 }
 
 /// The folder for release packages.
@@ -42,22 +46,40 @@ pub fn output_folder() -> PathBuf {
     workspace::target_dir().join("dist").join("command")
 }
 
-/// Unpacks the archive of this machine's platform from the folder `archives`, and runs the demonstration of its command.
+/// Unpacks the archives of this machine's platform from the folder `archives`. Runs the demonstration of the command, and
+/// lets it verify a folder that the small server has made.
 pub fn smoke_test(host: ReleaseTarget, archives: &Path) -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let command = unpack(host, archives, folder.path())?;
-    let demo = TaskStep::new("command demo", ["demo"]).override_program(command);
-    demo.current_dir(folder.path()).run()
+    let demo = TaskStep::new("command demo", ["demo"]).override_program(&command);
+    demo.current_dir(folder.path()).run()?;
+
+    let server_folder = unpack_product(SMALL_SERVER_NAME, host, archives, folder.path())?;
+    let init = TaskStep::new("small server init", ["init", "shop"]);
+    let init = init.override_program(server_folder.join(host.small_server_file_name()));
+    init.current_dir(folder.path()).run()?;
+    let verify = TaskStep::new("command verify", ["--db", "shop", "verify"]);
+    verify.override_program(command).current_dir(folder.path()).run()
 }
 
 /// Unpacks the archive of a platform from the folder `archives` into `folder`, and returns the path of the command.
 pub fn unpack(platform: ReleaseTarget, archives: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
-    let archive = path_arg(&archives.join(archive_file_name(CLI_NAME, platform)));
+    Ok(unpack_product(CLI_NAME, platform, archives, folder)?.join(platform.cli_file_name()))
+}
+
+/// Returns the folder with the files of the archive.
+fn unpack_product(
+    product: &str,
+    platform: ReleaseTarget,
+    archives: &Path,
+    folder: &Path,
+) -> anyhow::Result<PathBuf> {
+    let archive = path_arg(&archives.join(archive_file_name(product, platform)));
     let destination = path_arg(folder);
     let unpack =
         ["-c", "import shutil, sys; shutil.unpack_archive(*sys.argv[1:])", &archive, &destination];
     packages::python_step("command unpack", unpack)?.run_without_status_lines()?;
-    Ok(folder.join(folder_name(CLI_NAME, platform)).join(platform.cli_file_name()))
+    Ok(folder.join(folder_name(product, platform)))
 }
 
 /// Writes the archive of the program `product`, whose file is `program_path`, to the folder `out`.

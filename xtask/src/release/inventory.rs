@@ -100,7 +100,9 @@ impl Inventory {
         let has_archive =
             |product| self.file_names.contains(&archives::archive_file_name(product, platform));
         match kind {
-            PackageKind::Command => has_archive(archives::CLI_NAME),
+            PackageKind::Command => {
+                has_archive(archives::CLI_NAME) && has_archive(archives::SMALL_SERVER_NAME)
+            }
             PackageKind::Python => self.has_wheel("blockdb", platform),
             PackageKind::Node => self.file_names.contains(&node::package_file_name(platform)),
             PackageKind::Sql => {
@@ -182,6 +184,7 @@ mod tests {
         let tag = platform.wheel_tag();
         vec![
             archives::archive_file_name("blockdb", platform),
+            archives::archive_file_name("blockdb-server", platform),
             format!("blockdb-{VERSION}-cp310-abi3-{tag}.whl"),
             node::package_file_name(platform),
             archives::archive_file_name("blockdb-sql", platform),
@@ -203,7 +206,7 @@ mod tests {
 
     #[test]
     fn each_missing_file_stops_the_release_or_is_named_in_its_notes() {
-        let required = &files_of(ReleaseTarget::LinuxX64)[..3];
+        let required = &files_of(ReleaseTarget::LinuxX64)[..4];
         for missing in all_files() {
             let mut files = all_files();
             files.remove(&missing);
@@ -223,7 +226,7 @@ mod tests {
     #[test]
     fn the_notes_name_the_platforms_that_have_failed() {
         let mut files = BTreeSet::from_iter(files_of(ReleaseTarget::LinuxX64));
-        files.extend(files_of(ReleaseTarget::MacosArm64).into_iter().take(2));
+        files.extend(files_of(ReleaseTarget::MacosArm64).into_iter().take(3));
         let inventory = Inventory::new(files).unwrap();
         let list = "- linux-arm64\n- windows-x64\n- macos-x64\n- node, sql for macos-arm64\n- Android\n- iOS\n";
         assert!(inventory.release_notes().ends_with(list), "{}", inventory.release_notes());

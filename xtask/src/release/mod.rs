@@ -66,7 +66,8 @@ pub fn complete(folder: &Path) -> anyhow::Result<()> {
         sbom::write_for_sql(folder, &sql_triples)?;
     }
     let triples = inventory.triples_with(&PackageKind::REQUIRED);
-    write_release_metadata(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &triples)?;
+    let roots = ["blockdb-cli", "blockdb-node", "blockdb-python", "blockdb-server-program"];
+    write_release_metadata(folder, &roots, &triples)?;
     for omission in inventory.omissions() {
         terminal::print_skipped(&format!("left out of the release: {omission}"));
     }

@@ -50,7 +50,14 @@ pub struct Notices {
 /// The notices of all packages but those for SQL.
 pub const MAIN: Notices = Notices {
     manifest: "Cargo.toml",
-    roots: &["blockdb-cli", "blockdb-mobile", "blockdb-node", "blockdb-python", "blockdb-web"],
+    roots: &[
+        "blockdb-cli",
+        "blockdb-mobile",
+        "blockdb-node",
+        "blockdb-python",
+        "blockdb-server-program",
+        "blockdb-web",
+    ],
 };
 
 /// The notices of `blockdb-sql`.

@@ -29,13 +29,16 @@ pub fn run() -> anyhow::Result<()> {
 
     let stripped = tempfile::tempdir()?;
     let command = stripped.path().join(host.cli_file_name());
+    let small_server = stripped.path().join(host.small_server_file_name());
     let python_library = stripped.path().join("python");
     let node_library = stripped.path().join("node");
     artifacts::copy_stripped(&artifacts::cli_path(), &command)?;
+    artifacts::copy_stripped(&artifacts::small_server_path(), &small_server)?;
     artifacts::copy_stripped(&artifacts::library_path("debug", "blockdb-python"), &python_library)?;
     artifacts::copy_stripped(&artifacts::library_path("debug", "blockdb-node"), &node_library)?;
 
     archives::pack(archives::CLI_NAME, host, &command, notices::MAIN, &folder)?;
+    archives::pack(archives::SMALL_SERVER_NAME, host, &small_server, notices::MAIN, &folder)?;
     python::pack_linux_wheel(&host.local_wheel_tag(), &python_library, &command, &folder)?;
     node::pack_platform(host, &node_library, &command, &folder)?;
     ensure_packages_have_notices(&folder)?;

@@ -126,6 +126,17 @@ impl ReleaseTarget {
         Ok(self.output_folder().join(self.cli_file_name()))
     }
 
+    /// Builds `blockdb-server` for a release, and returns its path.
+    pub fn build_small_server(self) -> anyhow::Result<PathBuf> {
+        self.build_cli_and_node_crates("small server", "--bins")?;
+        Ok(self.output_folder().join(self.small_server_file_name()))
+    }
+
+    /// The file name of `blockdb-server`.
+    pub fn small_server_file_name(self) -> String {
+        self.cli_file_name().replace("blockdb", "blockdb-server")
+    }
+
     /// Builds `blockdb-sql` for a release, and returns its path.
     pub fn build_sql_program(self) -> anyhow::Result<PathBuf> {
         let folder = format!("--target-dir={}", path_arg(&workspace::target_dir()));
@@ -170,10 +181,11 @@ impl ReleaseTarget {
         workspace::target_dir().join(self.triple()).join(workspace::PACKAGES_PROFILE)
     }
 
-    /// Builds the command or the library, as `cargo_target_flag` says. Both crates are named each time, so that their dependencies
+    /// Builds the programs or the library, as `cargo_target_flag` says. All crates are named each time, so that their dependencies
     /// have the same features and are compiled once.
     fn build_cli_and_node_crates(self, name: &str, cargo_target_flag: &str) -> anyhow::Result<()> {
-        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
+        let crates = ["-p", "blockdb-cli", "-p", "blockdb-server-program", "-p", "blockdb-node"]
+            .map(str::to_owned);
         self.release_build_step(name)?.arg(cargo_target_flag).args(crates).run()
     }
 
@@ -210,8 +222,6 @@ impl ReleaseTarget {
 
     /// Sets the variables that every release build for the platform needs, also that of maturin.
     pub fn with_build_env(self, step: TaskStep) -> anyhow::Result<TaskStep> {
-        // The linker removes symbols, because `strip` only knows files of its own system.
-        let step = step.env("CARGO_PROFILE_PACKAGES_STRIP", "symbols");
         if self.is_linux() {
             return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", path_arg(&install_zig()?)));
         }

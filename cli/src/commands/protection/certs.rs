@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::hosting::system::{FileReadPermission, Host};
 use blockdb::{Error, Result, Timestamp};
+use blockdb_command::server_folder::refuse_root_for_foreign_folder;
 use blockdb_server::authority::{
     CA_VALIDITY_DAYS, CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority,
     CertificateSubject, with_localhost_names,
@@ -15,7 +16,6 @@ use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::files;
 use crate::output::{Output, print_note};
-use crate::server_folder::refuse_root_for_foreign_folder;
 
 const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
 

@@ -213,7 +213,7 @@ pub(super) fn cluster_urls(cli: &Cli) -> Result<String> {
         return Ok(urls.to_owned());
     }
     if cli.lacks_master_key()? && cli.is_node_folder()? {
-        return super::health::folder_server_url(cli);
+        return blockdb_command::health::folder_server_url(cli);
     }
     let dir = cli.folder()?;
     let options = cli.options()?;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use blockdb::Error;
+use blockdb_command::serve::environment_variables;
 use blockdb_server::ConfigSources;
 use blockdb_server::setup::{self, RecoveryFolder};
 use clap::Args;
 
-use super::serve::environment_variables;
 use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, escape_control_chars};

@@ -3,11 +3,8 @@
 pub mod cluster;
 pub mod dev;
 pub mod groups;
-pub mod health;
-pub mod init;
 mod invite;
 mod recover_group;
 mod recover_node;
 pub mod renew_recovery;
-pub mod serve;
 pub mod ui;

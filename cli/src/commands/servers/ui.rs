@@ -76,7 +76,7 @@ pub fn serve_demo(cli: &Cli, should_open_browser: bool, output: &mut Output) -> 
              Can you find out how?"
         ),
     );
-    let db = crate::open::options().create(false).read_only(true).open(&dir)?;
+    let db = blockdb_command::open::options().create(false).read_only(true).open(&dir)?;
     // The first line is the key for checkpoints.
     let keys = db.verifier_key()?;
     let key = keys.lines().next().unwrap_or_default();
@@ -100,7 +100,7 @@ fn serve_console(db: Db, should_open_browser: bool, output: &mut Output) -> Resu
     };
     let on_next_address =
         move |address: &str| print_note(format, &format!("for another tab, open {address}"));
-    blockdb_server::serve_read_only_console(db, on_ready, on_next_address)
+    blockdb_server_add_ons::serve_read_only_console(db, on_ready, on_next_address)
 }
 
 /// Writes a private file that leads a browser to `address`. The address contains a single-use secret, so it

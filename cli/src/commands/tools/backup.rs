@@ -105,7 +105,7 @@ impl BackupCommand {
         let sources = RestoreSources::new(&recovery, settings)?;
         let store_options = sources.store_options(location);
         let (_, report) = sources.with_master_key(|key| {
-            let options = crate::open::options().master_key(key);
+            let options = blockdb_command::open::options().master_key(key);
             blockdb_storage::verify_backup(&options, location, &store_options)
         });
         let report = report?;

@@ -6,8 +6,8 @@ use blockdb::hosting::collections::Filter;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record, Records, Result};
 
 use super::ExportOptions;
-use crate::Observer;
 use crate::period::{COMMIT_TIME_FIELD, Period, parse_filter_for};
+use crate::{Caller, Observer};
 
 /// Chosen records. They can be read several times.
 pub struct RecordSelection {
@@ -33,6 +33,9 @@ impl RecordSelection {
         let mut filter = options.filter.clone();
         Filter::parse(&filter)?;
         let mut period = Period::new(options.since, options.until, options.time_zone.clone());
+        if Caller::current() != Caller::Command {
+            period = period.without_flags();
+        }
         if let Some(field) = options.time.as_deref().filter(|field| *field != COMMIT_TIME_FIELD) {
             filter = std::mem::take(&mut period)
                 .for_collection(&collection, Some(field))?

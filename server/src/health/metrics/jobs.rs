@@ -10,11 +10,11 @@ use prometheus_client::metrics::MetricType::{Counter, Gauge};
 use tokio::time::Instant;
 
 use super::engine::MetricWriter;
+use crate::add_ons::AddOns;
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::backups::BackupScheduler;
 use crate::jobs::cdc::CdcStatusCell;
 use crate::jobs::cosigning::{WitnessList, WitnessStatus};
-use crate::jobs::forward::ForwardJob;
 use crate::jobs::publishing::PublishProgress;
 use crate::jobs::status::ExternalServiceStatus;
 
@@ -27,8 +27,8 @@ pub struct JobsCollector {
     pub backups: Arc<BackupScheduler>,
     /// The status of the followed PostgreSQL database.
     pub cdc_status: Arc<CdcStatusCell>,
-    /// The status of forwarding.
-    pub forward_job: Arc<ForwardJob>,
+    /// The add-ons, which have the status of forwarding.
+    pub add_ons: AddOns,
 }
 
 impl Collector for JobsCollector {
@@ -37,7 +37,7 @@ impl Collector for JobsCollector {
         write_witnesses(&mut writer, &self.attestation_jobs.witnesses)?;
         write_publishing(&mut writer, &self.attestation_jobs.publishing)?;
         write_backups(&mut writer, &self.backups)?;
-        write_forwarding(&mut writer, &self.forward_job)?;
+        write_forwarding(&mut writer, &self.add_ons)?;
         write_cdc_source(&mut writer, &self.cdc_status)
     }
 }
@@ -100,8 +100,8 @@ fn write_backups(writer: &mut MetricWriter<'_>, backups: &BackupScheduler) -> fm
     )
 }
 
-fn write_forwarding(writer: &mut MetricWriter<'_>, job: &ForwardJob) -> fmt::Result {
-    let Some(status) = job.status() else { return Ok(()) };
+fn write_forwarding(writer: &mut MetricWriter<'_>, add_ons: &AddOns) -> fmt::Result {
+    let Some(status) = add_ons.forward_status() else { return Ok(()) };
     let help = "1 on the node that forwards, 0 on those that stand by";
     writer.write_gauge("forward_active", help, status.is_active.into())?;
     if let Some(lag) = status.lag {

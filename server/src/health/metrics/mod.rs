@@ -136,14 +136,14 @@ impl ServerMetrics {
         let attestation_jobs = attestation_jobs.clone();
         let backups = app.backups.clone();
         let cdc_status = cdc_status.clone();
-        let forward_job = app.forward_job.clone();
+        let add_ons = app.add_ons.clone();
         let engine = engine::EngineCollector { app, config, replicas: replicas.clone() };
         registry.register_collector(Box::new(engine));
         registry.register_collector(Box::new(jobs::JobsCollector {
             attestation_jobs,
             backups,
             cdc_status,
-            forward_job,
+            add_ons,
         }));
         if let Some(cluster) = cluster {
             let collector =

@@ -321,17 +321,19 @@ impl AlertInputs {
             cdc_warning: server
                 .cdc_status
                 .load_full()
-                .and_then(|source| source.alert_message(thresholds)),
+                .and_then(|source| source.alert_message(thresholds))
+                .or_else(|| super::missing_add_ons::source_message(server)),
             forward_warning: server
                 .app
-                .forward_job
-                .status()
-                .and_then(|status| status.alert_message(thresholds)),
+                .add_ons
+                .forward_status()
+                .and_then(|status| status.alert_message(thresholds))
+                .or_else(|| super::missing_add_ons::forward_message(server)),
             leaderless_for: cluster
                 .map_or(Duration::ZERO, |cluster| cluster.leader_contact().time_without_leader()),
             unresponsive_voters: unresponsive_voter_ids.collect(),
             cluster_problems: problems_outside_election(status),
-            anomaly_message: server.anomaly_job.alert_message(),
+            anomaly_message: server.app.add_ons.iter().find_map(|it| it.unusual_activity()),
             recent_totals: ServerTotals {
                 requests: end_totals.requests - start_totals.requests,
                 failed_requests: end_totals.failed_requests - start_totals.failed_requests,

@@ -89,16 +89,10 @@ impl Scrubber {
                 server.metrics.record_sample(&sample, self.oldest_verification.as_ref());
                 // A pass is one complete verification of a collection. `passes` has those that began or ended in the sample.
                 self.faults.add(&sample.faults, &sample.passes, &server.databases());
-                #[cfg(feature = "console")]
-                for &(id, size) in &sample.passes.verified_leaf_counts {
-                    let verified_at_us = server.database().wall_us();
-                    server.app.verifications.record(
-                        id,
-                        blockdb_console::trust::CoveredPrefix {
-                            at_us: verified_at_us,
-                            leaf_count: size,
-                        },
-                    );
+                for add_on in server.app.add_ons.iter() {
+                    for &(id, leaf_count) in &sample.passes.verified_leaf_counts {
+                        add_on.on_verified_prefix(server.database(), id, leaf_count);
+                    }
                 }
                 self.last_sample = sample;
                 None

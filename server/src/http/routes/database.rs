@@ -150,9 +150,8 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
         // `verify_as_given` trusts only the keys in `options`, and not those of the server's own handle.
         let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
         // With the caller's own keys or claims, a fault need not be one of the database.
-        #[cfg(feature = "console")]
         if body.is_empty() || body.trim() == "{}" {
-            app.verifications.record_report(&app.unchecked_engine, &report);
+            app.add_ons.iter().for_each(|it| it.on_verify_report(&app.unchecked_engine, &report));
         }
         // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
         Ok(report.into_claim())

@@ -3,20 +3,15 @@
 pub mod access;
 mod changes;
 mod collections;
-#[cfg(feature = "console")]
-mod console;
 mod database;
 pub mod etags;
 pub mod event_stream;
-#[cfg(feature = "console")]
-mod evidence;
-mod field_list;
-#[cfg(feature = "console")]
-mod file_download;
+pub mod field_list;
+pub mod file_download;
 mod get_many;
 mod import;
 pub mod operations;
-mod period;
+pub mod period;
 mod proofs;
 pub mod queries;
 mod records;
@@ -27,9 +22,10 @@ pub mod warning_header;
 
 use super::formats::route_and_variants;
 use super::route::Route;
+use crate::add_ons::AddOns;
 
 /// All routes of the OpenAPI document.
-pub fn all() -> Vec<Route> {
+pub fn all(add_ons: &AddOns) -> Vec<Route> {
     let mut routes: Vec<Route> = [
         collections::routes(),
         records::routes(),
@@ -38,16 +34,13 @@ pub fn all() -> Vec<Route> {
         changes::routes(),
         transactions::routes(),
         proofs::routes(),
-        #[cfg(feature = "console")]
-        evidence::routes(),
         tlog::routes(),
         database::routes(),
         access::routes(),
-        #[cfg(feature = "console")]
-        console::routes(),
     ]
     .into_iter()
     .flatten()
+    .chain(add_ons.iter().flat_map(|add_on| add_on.routes()))
     .flat_map(route_and_variants)
     .collect();
     routes.extend(operations::routes(&routes));

@@ -1,11 +1,8 @@
 //! The fields `since`, `until`, `time` and `time_zone`, which mean the same in queries, exports, evidence and periods.
 
 use blockdb::hosting::system::Host;
-#[cfg(feature = "console")]
-use blockdb::{Collection, Warning};
-use blockdb::{Error, Object, QueryWarnings, Result, Timestamp};
-#[cfg(feature = "console")]
-use blockdb_transfer::period::{COMMIT_TIME_FIELD, Period};
+use blockdb::{Collection, Error, Object, QueryWarnings, Result, Timestamp, Warning};
+use blockdb_arguments::period::{COMMIT_TIME_FIELD, Period};
 use serde_json::Value;
 
 use super::warning_header::HeaderWarnings;
@@ -19,19 +16,21 @@ const FIELD_NAMES: [&str; 4] = ["since", "until", "time", "time_zone"];
 
 /// The period of a request.
 #[derive(Clone, Debug, Default)]
-#[cfg_attr(not(feature = "console"), allow(dead_code, reason = "such a build refuses periods"))]
-pub(super) struct RequestedPeriod {
+pub struct RequestedPeriod {
+    /// The inclusive beginning.
     pub since: Option<String>,
+    /// The inclusive end.
     pub until: Option<String>,
     /// The field with the times. The default is the commit time, so that no late event is missed.
     pub time: Option<String>,
+    /// The zone in which days begin. The default is UTC.
     pub time_zone: Option<String>,
     /// The moment to which `7d` and `today` refer. The default is the time of the request.
     pub present: Option<Timestamp>,
 }
 
 /// The schema of a body with `fields` and a period.
-pub(super) fn body_schema_with_period(mut fields: Value) -> Value {
+pub fn body_schema_with_period(mut fields: Value) -> Value {
     for name in FIELD_NAMES {
         fields[format!("{name}?")] = nullable_text_schema();
     }
@@ -111,7 +110,6 @@ impl RequestedPeriod {
     }
 
     /// [`RequestedPeriod::add_to_filter`] on a thread that may block.
-    #[cfg(feature = "console")]
     pub fn restrict(
         &self,
         collection: &Collection,
@@ -139,24 +137,9 @@ impl RequestedPeriod {
         let warnings = event_time_field.map(commit_time_warning).into_iter().collect();
         Ok((period.add_to_filter(filter)?, HeaderWarnings(warnings)))
     }
-
-    /// Refuses a period, because the library that reads it is missing.
-    #[cfg(not(feature = "console"))]
-    pub fn restrict(
-        &self,
-        _: &blockdb::Collection,
-        filter: Object,
-    ) -> Result<(Object, HeaderWarnings)> {
-        if self.is_unbounded() {
-            return Ok((filter, HeaderWarnings::default()));
-        }
-        let detail = "this build of the server has no periods; give a filter on $time instead";
-        Err(Error::new(blockdb::Code::Unsupported, detail))
-    }
 }
 
 /// For a period of commit times in a collection whose records have their own time in `field`.
-#[cfg(feature = "console")]
 fn commit_time_warning(field: String) -> Warning {
     let message = format!(
         "the period is that of the commit time; \"time\": {field:?} uses the event time, and \"time\": \"{COMMIT_TIME_FIELD}\" ends this warning"

@@ -93,7 +93,8 @@ pub fn routes() -> Vec<Route> {
 /// The body of `find`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct FindRequestBody {
+#[allow(missing_docs, reason = "the OpenAPI document describes the fields")]
+pub struct FindRequestBody {
     pub filter: Option<Box<RawValue>>,
     pub sort: Option<SortFields>,
     pub fields: Option<ShownFields>,

@@ -11,7 +11,7 @@ const WARNINGS_HEADER: HeaderName = HeaderName::from_static("blockdb-warnings");
 
 /// The warnings of one response.
 #[derive(Default)]
-pub(super) struct HeaderWarnings(pub Vec<blockdb::Warning>);
+pub struct HeaderWarnings(pub Vec<blockdb::Warning>);
 
 impl HeaderWarnings {
     /// Warns if the captured history of a PostgreSQL table does not cover `as_of`. This must precede the read.

@@ -50,7 +50,7 @@ use status::partial_warning;
 /// How often the schedule is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `backup --now` \
+const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `blockdb backup --now` \
                            renews only the backup of the node that gets the call";
 
 /// The backups of a running server.

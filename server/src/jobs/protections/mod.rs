@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use self::inheritance::{InheritedSettings, ProtectionCheck, ProtectionVerdict, effective_config};
-#[cfg(feature = "authority")]
 pub use self::required::rebase_paths;
 use self::required::{DeploymentSite, ProtectionDeclaration, RequiredProtections};
 use crate::config::Config;
@@ -182,7 +181,6 @@ pub fn requires_tokens(database: &Database, local: &Config) -> Result<bool> {
 }
 
 /// Records the protections of the new, encrypted `database` of the server in `folder`.
-#[cfg(feature = "authority")]
 pub fn record_initial_protections(
     database: &Arc<Database>,
     folder: &std::path::Path,

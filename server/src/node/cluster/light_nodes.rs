@@ -20,7 +20,7 @@ const VOTERS_MIN: usize = 3;
 /// How often a light node looks at its role.
 const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-const FEW_VOTERS_ADVICE: &str = "wait until a light node has taken a vote, or add a node with `cluster invite` or \
+const FEW_VOTERS_ADVICE: &str = "wait until a light node has taken a vote, or add a node with `blockdb cluster invite` or \
                                  `blockdb --db FOLDER serve --join ADDRESS`";
 
 /// Asks for a copy of all data when the cluster wants this light node to vote.

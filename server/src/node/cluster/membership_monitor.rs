@@ -205,7 +205,7 @@ fn superseded_problem(node: NodeId, address: &str) -> String {
          This cluster still has a leader, so both accept writes, and each lacks the writes of the other. To keep this \
          cluster, stop all nodes of the newer one, and run `blockdb cluster remove {node}`. To keep the newer cluster, stop \
          all nodes of this one. Keep a copy of a stopped node's folder if you need its writes. Then delete the folders of \
-         the stopped nodes, and let them join with `cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`"
+         the stopped nodes, and let them join with `blockdb cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`"
     )
 }
 

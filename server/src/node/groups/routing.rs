@@ -116,10 +116,9 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> RequestRoute
             return Ok(cluster::serve_on_leader(root, self.protocol, request, &self.handler).await);
         }
         self.check_tokens_fresh().await?;
-        #[cfg(feature = "otlp")]
-        if let Some(name) =
-            crate::requests::otlp::destination_collection(&app.authenticator, &request)
-        {
+        let destination =
+            app.add_ons.iter().find_map(|it| it.destination_collection(app, &request));
+        if let Some(name) = destination {
             let (_, peeked) = PeekedRequest::read(self.protocol, request).await?;
             return self.route_to_collection(&name, peeked).await;
         }

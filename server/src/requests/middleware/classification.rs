@@ -143,9 +143,7 @@ impl RequestClass {
             false => (Endpoint::for_http(method, path), Protocol::Http),
         };
         // An export of logs or traces over OpenTelemetry writes records.
-        // A signal is a kind of data in OpenTelemetry, such as logs or traces.
-        #[cfg(feature = "otlp")]
-        if crate::requests::otlp::signal_for_path(path).flatten().is_some() {
+        if crate::requests::otlp::is_otlp_write(path) {
             return RequestClass { kind: RequestKind::Write, protocol };
         }
         RequestClass {

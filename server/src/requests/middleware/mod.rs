@@ -130,8 +130,8 @@ impl RequestHandler for Middleware {
             .map(|time_limit| started_at + time_limit);
         let client_guard = ClientGuard::default();
         request.extensions_mut().insert(client_guard.0.clone());
-        #[cfg(feature = "otlp")]
-        let otlp_export = crate::requests::otlp::OtlpExport::from_request(&request);
+        let add_ons = &self.server.app.add_ons;
+        let converter = add_ons.iter().find_map(|add_on| add_on.response_converter(&request));
         let (request, body_tracker) = BodyReadTracker::track(request);
         let handler = self.check_and_route(request, &class).instrument(span.clone());
         let handler = async {
@@ -161,9 +161,8 @@ impl RequestHandler for Middleware {
         {
             response = error_response(class.protocol, &error);
         }
-        #[cfg(feature = "otlp")]
-        if let Some(export) = otlp_export {
-            response = export.convert_refusal(response).await;
+        if let Some(convert) = converter {
+            response = convert(response).await;
         }
         // Complete the headers.
         let outcome = RequestOutcome::from_response(class.protocol, &response);

@@ -1,7 +1,6 @@
 //! TLS for clients and between nodes. Certificates are PEM files. They are read again while the server runs, so that
 //! new connections use renewed certificates.
 
-#[cfg(feature = "authority")]
 pub mod authority;
 mod expiry;
 mod listener_config;

@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use blockdb::{Code, Error};
+use blockdb_command::server_folder::check_folder_owner;
 use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, RestoreSources, ServerReplacement};
 
 use super::{RestoreCommand, print_drill_warnings};
 use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, escape_control_chars, print_note};
-use crate::server_folder::check_folder_owner;
 
 impl RestoreCommand {
     pub(super) fn restore_as_trial(
@@ -29,7 +29,7 @@ impl RestoreCommand {
         let store_options = sources.store_options(&self.dir);
         let (_, report) = sources.with_master_key(|key| {
             // A trial gets no signing keys, also if the environment names some.
-            self.restore(&crate::open::options().master_key(key), &store_options, dir)
+            self.restore(&blockdb_command::open::options().master_key(key), &store_options, dir)
         });
         let report = report?;
         self.print_report(&report, cli, output)?;
