@@ -168,6 +168,7 @@ impl Period {
         Ok(Period {
             field: field.filter(|field| *field != COMMIT_TIME_FIELD).map(str::to_owned),
             time_zone: zone.map(str::to_owned),
+            option_prefix: "--",
             ..self.clone()
         })
     }
@@ -349,6 +350,7 @@ mod tests {
             since: Some(PeriodBound::parse(since)?),
             until: Some(PeriodBound::parse(until)?),
             time_zone: zone.map(str::to_owned),
+            option_prefix: "--",
             field: None,
             now_us: Timestamp::parse(NOW)?.micros().into(),
         })
