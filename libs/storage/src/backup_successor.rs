@@ -40,8 +40,10 @@ impl Link {
     /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
     fn missing_backup_error(&self) -> Error {
         let advice = match &self.restored {
-            Some(time) => format!("`restore --at {time}` gives the state with which it began"),
-            None => "use `restore --at` with a time before the replacement".to_owned(),
+            Some(time) => {
+                format!("`blockdb restore --at {time}` gives the state with which it began")
+            }
+            None => "use `blockdb restore --at` with a time before the replacement".to_owned(),
         };
         let detail = format!(
             "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {advice}",

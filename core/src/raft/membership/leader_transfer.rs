@@ -33,7 +33,7 @@ pub async fn transfer_leadership(
         |voter: &NodeId| *voter != initial_metrics.id && (node_id == 0 || *voter == node_id);
     let candidates: Vec<NodeId> = membership.voter_ids().filter(is_candidate).collect();
     if candidates.is_empty() {
-        let sole_voter_message = "no other node can lead, because this one is the only voter: add another one with `cluster invite` or \
+        let sole_voter_message = "no other node can lead, because this one is the only voter: add another one with `blockdb cluster invite` or \
                                   `blockdb --db FOLDER serve --join ADDRESS`";
         return Err(Error::invalid(match membership.get_node(&node_id) {
             _ if node_id == 0 => sole_voter_message.to_owned(),

@@ -311,7 +311,7 @@ fn incomplete_copy_error(dir: &Path, old_node: Option<&member::MemberState>) -> 
     Ok(Error::invalid(format!(
         "{dir} has incomplete data, because the process of its node ended while it copied the data of another one. Run \
          `blockdb cluster recover` with the folder of another node that is left.{others} {KEEP_FOLDER_ADVICE}. Otherwise delete \
-         {dir} when that node runs, and join with `cluster invite` or `blockdb --db {dir} serve --join ADDRESS`. If no other node is left, restore \
+         {dir} when that node runs, and join with `blockdb cluster invite` or `blockdb --db {dir} serve --join ADDRESS`. If no other node is left, restore \
          a backup"
     )))
 }

@@ -15,7 +15,7 @@ const FILE_BYTES_MAX: usize = 64;
 
 /// The advice for the folder of a remaining node after a recovery.
 pub const KEEP_FOLDER_ADVICE: &str = "If the cluster has shards, this folder may have the best replica of one, so keep it, and run \
-                               `cluster recover --rejoin` on it when the recovered node runs";
+                               `blockdb cluster recover --rejoin` on it when the recovered node runs";
 
 /// Why a node must not run any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl RetirementReason {
     pub fn to_error(self, node: NodeId, dir: &Path) -> Error {
         let dir = dir.display();
         let rejoin_advice = format!(
-            "delete the folder {dir}. To use the machine again, let it join with `cluster invite` or `blockdb --db {dir} serve --join ADDRESS`"
+            "delete the folder {dir}. To use the machine again, let it join with `blockdb cluster invite` or `blockdb --db {dir} serve --join ADDRESS`"
         );
         match self {
             RetirementReason::Removed => Error::new(

@@ -124,7 +124,7 @@ impl AppendHandler {
         let error = Error::invalid(format!(
             "the folder of node {node_id} is an older copy, from before the other nodes have joined, and node {leader} leads the \
              cluster now: remove this node with `blockdb cluster remove {node_id}`, delete the folder {dir}, and let it join \
-             again with `cluster invite` or `blockdb --db {dir} serve --join ADDRESS`"
+             again with `blockdb cluster invite` or `blockdb --db {dir} serve --join ADDRESS`"
         ));
         env.poison(&error);
         Status::unavailable(error.detail())

@@ -53,7 +53,7 @@ pub fn send_replica_files(
     if members.get_node(&node).is_none() {
         let detail = format!(
             "this node knows no member {node} of the cluster. If node {node} was removed, delete its folder and join again \
-             with `cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`"
+             with `blockdb cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`"
         );
         return Err(Error::new(Code::Unavailable, detail));
     }

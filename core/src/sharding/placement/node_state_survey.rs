@@ -271,7 +271,7 @@ impl ClusterSurvey {
                 && self.plan(false).all(|(step_group_id, _)| step_group_id != *group_id)
             {
                 problems.push(format!(
-                    "group {group_id} has {} of {} replicas: add a node with `cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`",
+                    "group {group_id} has {} of {} replicas: add a node with `blockdb cluster invite` or `blockdb --db FOLDER serve --join ADDRESS`",
                     group.replicas.len(),
                     group.wanted
                 ));
