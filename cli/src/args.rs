@@ -5,7 +5,9 @@ use std::ops::{Deref, DerefMut};
 
 use blockdb::LogBound;
 use blockdb::hosting::collections::is_reserved_name;
-pub use blockdb_command::options::{DB_DEFAULT, option_parser};
+#[cfg(feature = "server")]
+pub use blockdb_command::options::DB_DEFAULT;
+pub use blockdb_command::options::option_parser;
 use blockdb_command::options::{GlobalOptions, without_empty_env_vars};
 pub use blockdb_command::output::shell_quote;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
