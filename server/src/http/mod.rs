@@ -14,24 +14,20 @@
 //! makes no progress for `limits.idle_ms`.
 
 mod body_text;
-mod call;
-#[cfg(feature = "console")]
-mod console;
+pub mod call;
 mod content_encoding;
 mod content_length;
-mod formats;
+pub mod formats;
 mod gzip;
 mod index_page;
 mod openapi;
-#[cfg(feature = "otlp")]
-mod otlp;
 mod pagination;
 mod portable_schema;
 mod progress;
-mod response;
-mod route;
-mod routes;
-mod schema;
+pub mod response;
+pub mod route;
+pub mod routes;
+pub mod schema;
 mod spool;
 mod stream;
 mod validation;
@@ -44,10 +40,12 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, get, on};
+use axum::routing::{MethodFilter, any, get, on};
 use blockdb::{Code, Error};
 
+use crate::add_ons::AddOnKind;
 use crate::app::App;
+use crate::requests::middleware::{RequestClass, error_response};
 use crate::requests::problem::HttpProblem;
 
 use self::call::HttpCall;
@@ -60,7 +58,8 @@ use self::routes::etags::ReadConditions;
 /// requests are enforced earlier, by `requests`.
 pub fn router(app: App) -> Router {
     let state = Arc::new(app);
-    let routes = routes::all();
+    let routes = routes::all(&state.add_ons);
+    let has_console = state.add_ons.has(AddOnKind::Console);
     let json_type = HeaderValue::from_static("application/json");
     let page_type = HeaderValue::from_static("text/html; charset=utf-8");
     let mut router = Router::new()
@@ -68,10 +67,9 @@ pub fn router(app: App) -> Router {
             "/openapi.json",
             get(static_handler(json_type, openapi::build_document(&routes).to_string())),
         )
-        .route("/", get(static_handler(page_type, index_page::render(&routes))));
-    #[cfg(feature = "console")]
-    {
-        router = router.merge(console::router());
+        .route("/", get(static_handler(page_type, index_page::render(&routes, has_console))));
+    for add_on in state.add_ons.iter() {
+        router = router.merge(add_on.pages());
     }
     // Each request clones all layers of its route. So only the pages have one, and the routes below call `respond`.
     router = router.layer(from_fn(|request, next: Next| respond(request, |it| next.run(it))));
@@ -83,12 +81,18 @@ pub fn router(app: App) -> Router {
         let serve = move |request| async move { respond(request, |it| served.serve(it)).await };
         router = router.route(&path, on(filter, serve));
     }
-    let router = router
+    let mut router = router
         .fallback(|request| respond(request, handle_unknown_route))
         .method_not_allowed_fallback(|request| respond(request, handle_wrong_method));
     // These routes decompress their bodies themselves, because gRPC has other rules.
-    #[cfg(feature = "otlp")]
-    let router = router.merge(otlp::router(&state));
+    for add_on in state.add_ons.iter() {
+        router = router.merge(add_on.protocol_routes(&state));
+    }
+    for kind in state.add_ons.missing() {
+        for path in kind.paths() {
+            router = router.route(path, any(move |request| handle_missing_add_on(kind, request)));
+        }
+    }
     // Without this call, the router would build a service from the handler for each request.
     router.with_state(())
 }
@@ -150,6 +154,12 @@ async fn handle_unknown_route(request: Request) -> Response {
     HttpProblem::from(Error::new(Code::NotFound, detail)).into_response()
 }
 
+async fn handle_missing_add_on(kind: AddOnKind, request: Request) -> Response {
+    let path = request.uri().path();
+    let class = RequestClass::classify(request.method(), path, request.headers());
+    error_response(class.protocol, &Error::new(Code::Unsupported, kind.missing_message(path)))
+}
+
 async fn handle_wrong_method(request: Request) -> Response {
     let method = request.method();
     let path = request.uri().path();
@@ -163,10 +173,11 @@ mod tests {
     use blockdb::api::catalogue::OPERATIONS;
 
     use super::*;
+    use crate::add_ons::AddOns;
 
     #[test]
     fn every_operation_of_the_catalogue_has_its_route() {
-        let served: Vec<String> = routes::all()
+        let served: Vec<String> = routes::all(&AddOns::of_program())
             .iter()
             .map(|route| format!("{} {}", route.method, openapi::path_template(&route.path)))
             .collect();
@@ -181,7 +192,7 @@ mod tests {
 
     #[test]
     fn every_link_names_an_existing_operation_and_one_of_its_parameters() {
-        let routes = routes::all();
+        let routes = routes::all(&AddOns::of_program());
         for link in routes.iter().flat_map(|route| &route.links) {
             let linked_route = routes.iter().find(|route| route.name == link.operation);
             let linked_route =
@@ -192,7 +203,7 @@ mod tests {
 
     #[test]
     fn no_operation_has_the_name_of_another() {
-        let routes = routes::all();
+        let routes = routes::all(&AddOns::of_program());
         let mut names: Vec<&str> = routes.iter().map(|route| &*route.name).collect();
         let count = names.len();
         names.sort_unstable();

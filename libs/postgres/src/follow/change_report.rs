@@ -79,7 +79,8 @@ impl ChangeReport {
                 "the table {name} continues the history of {before} in {collection}"
             ));
         }
-        let is_new = |it: &&String| earlier.is_none_or(|own| !own.previous_collections.contains(*it));
+        let is_new =
+            |it: &&String| earlier.is_none_or(|own| !own.previous_collections.contains(*it));
         self.notes.extend(followed.previous_collections.iter().filter(is_new).map(|predecessor| {
             format!(
                 "the collection {predecessor} keeps earlier revisions of rows of {name}. An erasure in {collection} does \

@@ -85,7 +85,7 @@ fn the_last_stripe_is_made_again_when_queries_have_lost_as_much_time() {
     let events = create_filled_collection(&db, "kind");
     // The first records pass a multiple of 16 leaves, which makes the last stripe again. The others do not.
     insert_events(&events, RECORD_COUNT..RECORD_COUNT + 6).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     insert_events(&events, RECORD_COUNT + 6..RECORD_COUNT + 16).unwrap();
     let settle_and_count_reads = || {
         db.wait_until_idle()

@@ -160,7 +160,7 @@ impl Life {
             }
             _ => {
                 // Only the records from before this step become old enough for the archive.
-                self.db.settle().unwrap();
+                self.db.wait_until_idle().unwrap();
                 self.clock.advance_us(2 * 86_400_000_000);
                 self.insert_batch(2 * STRIPE_ROWS + count);
                 self.db.database().archive().move_due_segments(&mut || {}).unwrap();
@@ -171,7 +171,7 @@ impl Life {
     fn crash_during_background_work(&mut self, count: u64) {
         self.insert_batch(count);
         self.disk.crash_at_op(self.disk.op_count() + self.random.random_range(0..60));
-        let is_crashed = self.db.settle().is_err();
+        let is_crashed = self.db.wait_until_idle().is_err();
         let modes = CrashMode::WITH_RELIABLE_SYNC;
         let image = self.disk.crash_image(modes[count as usize % modes.len()], count);
         if !is_crashed {
@@ -211,7 +211,7 @@ impl Life {
     fn check(&self) {
         self.db.database().shard.seal_all().unwrap();
         let read_bytes = self.stores.state().read_bytes;
-        self.db.settle().unwrap();
+        self.db.wait_until_idle().unwrap();
         assert_eq!(self.stores.state().read_bytes, read_bytes, "the archive was read");
         let damages = self.db.database().shard.env.file_pool.damage_registry().list();
         assert!(damages.is_empty(), "{damages:?}");

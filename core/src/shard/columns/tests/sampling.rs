@@ -80,14 +80,14 @@ fn closing_completes_the_columns_of_new_records_within_half_of_the_ledger() {
 #[test]
 fn a_restart_writes_no_column_although_a_common_field_does_not_fit() {
     let disk = disk_without_columns();
-    open_db(&disk).settle().unwrap();
+    open_db(&disk).wait_until_idle().unwrap();
     assert_eq!(uncovered_count(&disk, "kind"), 0);
     disk.set_observer(Some(Arc::new(|_: &SimDisk, op: &DiskOp| {
         let is_column = op.path.parent().is_some_and(|dir| dir.ends_with(COLUMNS_FOLDER));
         assert!(!is_column || op.path.extension().is_some_and(|it| it == "col"), "{op:?}");
     })));
     let files = column_files(&disk);
-    open_db(&disk).settle().unwrap();
+    open_db(&disk).wait_until_idle().unwrap();
     assert_eq!(column_files(&disk), files);
 }
 
@@ -97,12 +97,12 @@ fn closing_commands_and_phones_do_not_catch_up() {
     open_db(&disk).close().unwrap();
     assert_eq!(column_files(&disk).len(), 0);
     for options in [command(&disk), program(&disk).for_app()] {
-        options.open("/db").unwrap().settle().unwrap();
+        options.open("/db").unwrap().wait_until_idle().unwrap();
         assert_eq!(column_files(&disk).len(), 0);
     }
     let db = program(&disk).for_app().open("/db").unwrap();
     insert(&db, LARGE..LARGE + STRIPE, event);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
     assert_eq!(uncovered_count(&disk, "kind"), LARGE_LEAVES_MIN as i64);
 }
@@ -124,7 +124,7 @@ fn commands_that_each_write_a_few_records_keep_the_columns_current() {
 #[test]
 fn an_erasure_and_a_repair_replace_the_files_that_they_delete() {
     let disk = disk_without_columns();
-    open_db(&disk).settle().unwrap();
+    open_db(&disk).wait_until_idle().unwrap();
     let db = command(&disk).open("/db").unwrap();
     let keys = Vec::from_iter((0..LARGE).step_by(100).map(|n| format!("k{n}")));
     erase(&db.collection("e"), &Vec::from_iter(keys.iter().map(String::as_str))).unwrap();
@@ -147,9 +147,9 @@ fn vanished_fields_lose_their_columns_to_new_ones() {
     let disk = SimDisk::new();
     let db = create(&program(&disk));
     insert(&db, 0..LARGE, wide("old"));
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     insert(&db, LARGE..LARGE + 2 * STRIPE, wide("new"));
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
     let count_columns = |prefix: &str| {
         (0..20).filter(|at| uncovered_count(&disk, &format!("in.{prefix}{at}")) == 0).count()
@@ -167,13 +167,13 @@ fn archived_stripes_keep_their_columns_until_the_disk_is_nearly_full() {
     let options = test_options(&disk, &clock).archive_stores(Arc::new(MemoryStores::default()));
     let db = create(&options.archive(archive));
     insert(&db, 0..LARGE, event);
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     let first_file = column_files(&disk).remove(0);
     clock.advance_us(2 * 86_400_000_000);
     db.database().archive().move_due_segments(&mut || {}).unwrap();
     let write_and_check_file = |numbers: Range<i64>| {
         insert(&db, numbers, event);
-        db.settle().map(|()| column_files(&disk).contains(&first_file)).unwrap()
+        db.wait_until_idle().map(|()| column_files(&disk).contains(&first_file)).unwrap()
     };
     assert!(write_and_check_file(LARGE..LARGE + 50));
     disk.set_free_bytes(Some(7 << 20));

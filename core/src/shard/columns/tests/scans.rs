@@ -101,7 +101,7 @@ fn compare_scans(options: CollectionOptions) {
     let mut matched_count = 0;
     for round in 0..3 {
         // The documents of the earlier erasures are removed. Those of this one are only hidden.
-        db.settle().unwrap();
+        db.wait_until_idle().unwrap();
         let records = collection.find(doc! { "word": "ab" }).unwrap().limit(10).all().unwrap();
         let keys: Vec<&str> = records.iter().map(|record| &*record.key).collect();
         let reason = "a test".into();
@@ -142,7 +142,7 @@ fn a_scan_fails_at_a_damaged_document_in_the_middle_of_a_block() {
         doc! { "n": n, "text": text }
     };
     collection.unwrap().insert_many((0..200).map(document)).unwrap();
-    db.settle().unwrap();
+    db.wait_until_idle().unwrap();
     db.close().unwrap();
     for file in disk.files().into_iter().filter(|file| file.starts_with("/db/collections")) {
         let position =
