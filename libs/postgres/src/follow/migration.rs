@@ -131,7 +131,7 @@ fn may_have_labels<'c>(
 ) -> bool {
     stream_column.type_oid >= FIRST_USER_TYPE_OID
         && known_columns
-            .find(|it| it.type_oid == stream_column.type_oid && it.changed_by.is_some())
+            .find(|it| it.type_oid == stream_column.type_oid && it.last_change_xid.is_some())
             .is_none_or(|it| it.labels.is_some())
 }
 

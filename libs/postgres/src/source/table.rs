@@ -145,10 +145,13 @@ impl Table {
     /// Whether PostgreSQL can have rewritten the rows before the later definition `new`. A partitioned table has no file,
     /// so only a partition that both definitions have can show that it has not.
     pub fn may_be_rewritten_in(&self, new: &Table) -> bool {
-        self.file != new.file
+        self.relfilenode != new.relfilenode
             || self.has_rewritten_partition(new)
             || self.is_partitioned
-                && !self.partitions.iter().any(|it| it.file != 0 && new.has_partition(it.oid))
+                && !self
+                    .partitions
+                    .iter()
+                    .any(|it| it.relfilenode != 0 && new.has_partition(it.oid))
     }
 
     /// Whether a partition has another file in `new`, and no change of a column explains it. It can have been unlogged for a while.
@@ -242,7 +245,7 @@ impl Column {
     /// Whether a statement has changed the column before its later definition `new`. The catalog does not show how.
     pub fn is_altered_in(&self, new: &Column) -> bool {
         self.type_name != new.type_name
-            || self.changed_by.is_some() && self.changed_by != new.changed_by
+            || self.last_change_xid.is_some() && self.last_change_xid != new.last_change_xid
     }
 
     /// Whether a stored value can have another text in the later definition `new` of its enum or composite type.
