@@ -76,7 +76,6 @@ pub fn sample_field_stats(collection: &Collection) -> Result<FieldStatsReport> {
 }
 
 fn type_of(value: &Value) -> &'static str {
-    // A `Coercion` converts a text to a number or a time, and gives null if the text is none.
     match value {
         Value::String(_) if !Coercion::Number.coerce(value).is_null() => "decimal",
         Value::String(_) if Coercion::Time.coerce(value).is_null() => "text",

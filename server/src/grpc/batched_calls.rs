@@ -182,7 +182,7 @@ pub async fn get_each(
         // A read in a transaction can wait for a lock, and one that is recorded in the audit log can wait for the
         // disk.
         let is_non_blocking = get.transaction.is_none() && app.is_read_unaudited(&get.collection);
-        // `Get` returns the error to the client.
+        // After an error, the client repeats this read alone, and gets the error there.
         let fetch = || {
             validation::check_fields("get", get)
                 .and_then(|()| records::read_record(app, encoding, get))
@@ -205,7 +205,7 @@ pub async fn prove_each(
 ) -> GrpcResult<v1::ProveEachResponse> {
     let GrpcRequest { app, request, .. } = grpc_request;
     admit_batch(&app, request.proofs.len())?;
-    // `Prove` returns the error to the client.
+    // After an error, the client repeats this request alone, and gets the error there.
     let read = |app: &App, proof: &v1::ProveRequest| v1::ProveEachResult {
         found: prove_non_blocking(app, proof).ok().flatten(),
     };

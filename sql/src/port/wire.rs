@@ -75,7 +75,7 @@ fn check_statement_utf8(message: &[u8]) -> SqlResult<()> {
     if texts.all(|text| std::str::from_utf8(text).is_ok()) {
         Ok(())
     } else {
-            Err(SqlError::new(sqlstate::INVALID_CHARACTER, "the statement is not valid UTF-8"))
+        Err(SqlError::new(sqlstate::INVALID_CHARACTER, "the statement is not valid UTF-8"))
     }
 }
 

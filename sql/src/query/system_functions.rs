@@ -140,7 +140,7 @@ fn format_as_concatenation(pattern: &Expr, values: &[&Expr]) -> SqlResult<Expr> 
                 text.push(next);
                 continue;
             }
-            // `concat` returns the text of any value, and an empty one for null.
+            // Any value becomes its text, and null an empty one.
             Some('s') => "concat",
             Some('I') => "quote_ident",
             Some(_) => return Err(unsupported()),

@@ -107,7 +107,7 @@ fn each_insert_of_a_call_has_its_own_result() {
         Some(Err(Code::SchemaViolation)),
         Some(Ok(Some(doc! { "n": 2, "kind": "plain" }))),
         Some(Err(Code::InvalidArgument)),
-        // `Insert` returns the error of a whole collection.
+        // An error of the whole collection is left to a single insert.
         None,
     ];
     assert_eq!(outcomes.collect::<Vec<_>>(), expected);

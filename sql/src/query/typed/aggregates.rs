@@ -95,7 +95,7 @@ impl Binder {
     pub fn bind_aggregate(
         &self,
         name: &str,
-        // `clauses` is a placeholder call of `array_agg` that carries `DISTINCT`, `ORDER BY`, `FILTER` and `OVER`.
+        // This is a placeholder call of `array_agg` that carries `DISTINCT`, `ORDER BY`, `FILTER` and `OVER`.
         clauses: Expr,
         operands: Vec<Operand>,
         schema: &DFSchema,

@@ -128,9 +128,8 @@ impl InsertLoad<'_> {
         if system.has_slow_disk {
             slow_disk::check(&usage)?;
         }
-        // `syncs` is the number of syncs of the log per insert.
-        let syncs = usage.iter().map(|node| node.log_sync_count).fold(0.0, f64::max);
-        Ok(InsertRates { inserts_per_second: per_second, inserts_per_sync: 1.0 / syncs })
+        let syncs_per_insert = usage.iter().map(|node| node.log_sync_count).fold(0.0, f64::max);
+        Ok(InsertRates { inserts_per_second: per_second, inserts_per_sync: 1.0 / syncs_per_insert })
     }
 }
 
