@@ -3,7 +3,8 @@
 //! a *guess*.
 //!
 //! Only the files outlast a restart. So a column that exists is never replaced by a guess, unless its field has
-//! vanished from the recent records.
+//! vanished from the recent records, or the guess is a *new* field. The replaced field is not new, so it cannot return
+//! in the same way.
 
 use std::cmp::Reverse;
 
@@ -43,6 +44,13 @@ pub(super) struct ColumnSize {
     pub end_seq: u64,
 }
 
+/// A field that a sample has found.
+pub(super) struct CommonField {
+    pub target: Target,
+    /// Whether it first appears among the recent records, and all later ones have it.
+    pub is_new: bool,
+}
+
 /// A field that has files.
 pub(super) struct ExistingColumn {
     pub target: Target,
@@ -77,6 +85,7 @@ struct FieldUsage {
     had_files: bool,
     has_vanished: bool,
     is_common: bool,
+    is_new: bool,
     /// Whether a sample has found it while it had no files.
     was_sampled: bool,
 }
@@ -156,11 +165,15 @@ impl ColumnDemand {
     }
 
     /// Replaces the common fields.
-    pub fn set_common_fields(&mut self, targets: &[Target]) {
-        self.fields.iter_mut().for_each(|usage| usage.is_common = targets.contains(&usage.target));
-        for target in targets {
-            let usage = self.get_or_insert_usage(target);
+    pub fn set_common_fields(&mut self, fields: &[CommonField]) {
+        for usage in &mut self.fields {
+            usage.is_common = fields.iter().any(|field| field.target == usage.target);
+            usage.is_new = false;
+        }
+        for field in fields {
+            let usage = self.get_or_insert_usage(&field.target);
             usage.is_common = true;
+            usage.is_new = field.is_new;
             usage.was_sampled |= !usage.has_files;
         }
     }
@@ -207,10 +220,17 @@ impl ColumnDemand {
             total_bytes += bytes;
             unrequested_bytes += if usage.was_requested() { 0.0 } else { bytes };
             has_guess |= is_guess && usage.size.is_some();
-            chosen.push(usage.target.clone());
+            chosen.push((priority, usage));
         }
-        chosen.truncate(COLUMN_FIELDS_MAX);
-        chosen
+        // If too many fit, new fields replace unused columns, other than that of the commit time.
+        chosen.size_optimized_sort_by_key(|(priority, usage)| {
+            let is_time_column = usage.has_files && usage.target == Target::Time;
+            *priority >= Priority::Idle && !usage.is_new && !is_time_column
+        });
+        // A new field may prove too large, so it replaces nothing until its size is known.
+        let unmeasured = chosen.iter().filter(|(_, usage)| usage.is_new && usage.size.is_none());
+        chosen.truncate(COLUMN_FIELDS_MAX + unmeasured.count());
+        chosen.into_iter().map(|(_, usage)| usage.target.clone()).collect()
     }
 
     fn get_or_insert_usage(&mut self, target: &Target) -> &mut FieldUsage {
@@ -245,6 +265,7 @@ impl FieldUsage {
             had_files: false,
             has_vanished: false,
             is_common: false,
+            is_new: false,
             was_sampled: false,
         }
     }

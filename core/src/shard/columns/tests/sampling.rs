@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{
     STRIPE_ROWS, column_bytes, column_files, erase, open_db, test_options,
     used_columns_and_read_count,
@@ -12,7 +14,11 @@ use crate::database::local_clients::ProcessKind;
 use crate::disk::Vfs;
 use crate::disk::simulated::{DiskOp, SimDisk};
 use crate::host::simulated::SimClock;
-use crate::shard::columns::{COLUMNS_FOLDER, LARGE_LEAVES_MIN};
+use crate::query::Target;
+use crate::shard::columns::demand::{
+    AverageRecordSize, ColumnDemand, ColumnSize, CommonField, ExistingColumn,
+};
+use crate::shard::columns::{COLUMNS_FOLDER, LARGE_LEAVES_MIN, field_id};
 use crate::{ArchiveSettings, CollectionOptions, Db, Document, Object, Options, doc};
 
 const LARGE: i64 = LARGE_LEAVES_MIN as i64 + 100;
@@ -24,6 +30,22 @@ const ODD_FACTOR: i64 = 0x2545_f491_4f6c_dd1d;
 fn event(n: i64) -> Document {
     let text = format!("{:x}", n.wrapping_mul(ODD_FACTOR)).repeat(4);
     doc! { "n": n, "kind": n % 50, "text": text }
+}
+
+/// 16 digits that look random.
+fn random_id(n: i64) -> String {
+    format!("{:016x}", xxh3_64(&n.to_le_bytes()))
+}
+
+/// This text gets no column, and leaves space for the columns of other fields.
+fn long_text(n: i64) -> String {
+    (0..16).map(|at| random_id(n * 16 + at)).collect()
+}
+
+/// With `$time`, these fields have the maximum number of columns.
+fn wide_event(n: i64, extra_fields: Object) -> Document {
+    let fields = Object::from_iter((0..31).map(|at| (format!("a{at}"), n % 2)));
+    doc! { "in": fields, "text": long_text(n), "with": extra_fields }
 }
 
 fn insert(db: &Db, numbers: Range<i64>, document: impl Fn(i64) -> Document) {
@@ -139,9 +161,7 @@ fn vanished_fields_lose_their_columns_to_new_ones() {
     let wide = |prefix: &'static str| {
         move |n: i64| {
             let fields = Object::from_iter((0..20).map(|at| (format!("{prefix}{at}"), n % 2)));
-            // This text gets no column. It leaves space for all others, so that only their number is limited.
-            let text = (0..16).map(|at| format!("{:x}", (n * 16 + at).wrapping_mul(ODD_FACTOR)));
-            doc! { "in": fields, "text": text.collect::<String>() }
+            doc! { "in": fields, "text": long_text(n) }
         }
     };
     let disk = SimDisk::new();
@@ -156,6 +176,78 @@ fn vanished_fields_lose_their_columns_to_new_ones() {
     };
     // `$time` is the 32nd.
     assert_eq!([count_columns("new"), count_columns("old")], [20, 11]);
+}
+
+#[test]
+fn of_many_equally_common_fields_the_small_ones_get_columns() {
+    let disk = SimDisk::new();
+    let db = create(&program(&disk));
+    insert(&db, 0..LARGE, |n| {
+        let ids = Object::from_iter((0..32).map(|at| (format!("a{at}"), random_id(n * 32 + at))));
+        // A user is longer than an id, but repeats.
+        doc! { "ids": ids, "status": n % 400, "user": random_id(n % 20).repeat(2) }
+    });
+    db.wait_until_idle().unwrap();
+    db.close().unwrap();
+    assert_eq!([uncovered_count(&disk, "status"), uncovered_count(&disk, "user")], [0, 0]);
+}
+
+#[test]
+fn a_new_field_replaces_an_unused_column_once() {
+    let disk = SimDisk::new();
+    let mut db = create(&program(&disk));
+    insert(&db, 0..LARGE, |n| wide_event(n, Object::default()));
+    db.wait_until_idle().unwrap();
+    // In the second round, all recent records have the field.
+    for numbers in [LARGE..LARGE + STRIPE / 2, LARGE + STRIPE / 2..LARGE + 2 * STRIPE] {
+        insert(&db, numbers, |n| wide_event(n, Object::from_iter([("new", n)])));
+        db.wait_until_idle().unwrap();
+        db.close().unwrap();
+        assert_eq!(uncovered_count(&disk, "with.new"), 0);
+        let old_fields = (0..31).filter(|at| uncovered_count(&disk, &format!("in.a{at}")) == 0);
+        assert_eq!(old_fields.count(), 30);
+        let files = column_files(&disk);
+        db = open_db(&disk);
+        db.wait_until_idle().unwrap();
+        assert_eq!(column_files(&disk), files);
+    }
+}
+
+#[test]
+fn a_new_field_replaces_no_column_until_it_is_known_to_fit() {
+    let field = |name: &str| Target::parse(name).unwrap();
+    let size = |bytes_per_row| ColumnSize { bytes_per_row, end_seq: 1 };
+    let column = |target, bytes_per_row| ExistingColumn {
+        target,
+        size: Some(size(bytes_per_row)),
+        has_vanished: false,
+    };
+    let mut columns = Vec::from_iter((0..31).map(|at| column(field(&format!("a{at}")), 1.0)));
+    columns.push(column(Target::Time, 4.0));
+    let record_size = AverageRecordSize { stored_bytes: 100.0, document_bytes: 100.0 };
+    for (new_bytes_per_row, omitted) in [(2.0, "a30"), (60.0, "new")] {
+        let mut demand = ColumnDemand::default();
+        demand.set_existing_columns(&columns, 1);
+        demand.set_common_fields(&[CommonField { target: field("new"), is_new: true }]);
+        assert_eq!(demand.choose_fields(|_| true, record_size, 0).len(), 33);
+        demand.record_first_size(field_id("new"), size(new_bytes_per_row));
+        let chosen = demand.choose_fields(|_| true, record_size, 0);
+        assert!(chosen.len() == 32 && !chosen.contains(&field(omitted)), "{chosen:?}");
+    }
+}
+
+#[test]
+fn sentences_get_a_column_only_if_they_repeat() {
+    let disk = SimDisk::new();
+    let db = create(&program(&disk));
+    insert(&db, 0..LARGE, |n| {
+        let agent = format!("Mozilla/5.0 (X11; Linux) {}", xxh3_64(&n.to_le_bytes()) % 1500);
+        doc! { "agent": agent, "message": format!("job {n} has ended"), "text": long_text(n) }
+    });
+    db.wait_until_idle().unwrap();
+    db.close().unwrap();
+    assert_eq!(uncovered_count(&disk, "agent"), 0);
+    assert!(uncovered_count(&disk, "message") > LARGE);
 }
 
 #[test]
