@@ -65,7 +65,7 @@ fn the_other_messages_keep_the_phrases_that_earlier_builds_decide_by() {
             "\"the checkpoint of the answer given\"";
         "verify/signatures.rs": "\"{description} of {size} leaves is newer",
             "\"{description} of {size} leaves, because";
-        "verify/maps.rs": "\"the answer given of {} leaves\"", "\"{} was not audited";
+        "verify/maps.rs": "\"the answer given of {covered_leaf_count} leaves\"", "\"{} was not audited";
         "erasure/subjects/search.rs": "\"{name} ({} damaged leaves)\"";
     }
 }

@@ -17,7 +17,6 @@ pub mod otlp;
 mod parts;
 pub mod plan;
 pub mod prerequisites;
-mod programs;
 pub mod quick_tests;
 pub mod reduced_builds;
 pub mod schema;

@@ -3,8 +3,7 @@
 use clap::ValueEnum;
 
 use super::{
-    bugs, clients, foreign, network, nextest, openapi, otlp, programs, sql, storage, type_checks,
-    upgrade,
+    bugs, clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks, upgrade,
 };
 use crate::languages::{console, kotlin, node, python, verifier};
 use crate::promises::{self, PromisesArgs};
@@ -207,7 +206,7 @@ impl CiPart {
             CiPart::Defects => bugs::run(&[], None, None),
             CiPart::Promises => promises::run(&PromisesArgs::default()),
             CiPart::Benchmarks => bench::build_with_all_engines(),
-            CiPart::Programs => programs::run(),
+            CiPart::Programs => crate::release::programs::run(),
         }
     }
 }

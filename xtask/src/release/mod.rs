@@ -6,6 +6,7 @@ mod checksums;
 mod inventory;
 mod linked_crates;
 pub mod notices;
+pub mod programs;
 pub mod rehearsal;
 mod sbom;
 pub mod sql_package;
