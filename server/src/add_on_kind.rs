@@ -3,6 +3,10 @@
 use crate::config::{Config, FollowSettings, ForwardSettings};
 use crate::requests::otlp::OTLP_PATHS;
 
+/// Names the download and not the command, because the small server is named `blockdb` in its image.
+pub(crate) const FULL_PROGRAM_ADVICE: &str =
+    "replace this program with the full one, from the archive or image `blockdb`";
+
 /// An add-on of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddOnKind {
@@ -77,7 +81,6 @@ impl AddOnKind {
             AddOnKind::Forwarding if config.forward != ForwardSettings::default() => {
                 Some("[forward]")
             }
-            AddOnKind::OpenTelemetry if !config.log.traces.is_empty() => Some("log.traces"),
             _ => None,
         }
     }
@@ -85,7 +88,7 @@ impl AddOnKind {
     /// The message for a setting or a path whose add-on is missing.
     pub(crate) fn missing_message(self, subject: &str) -> String {
         format!(
-            "{subject} needs the add-on \"{}\", which this server lacks; run it with the full program, `blockdb serve`",
+            "{subject} needs the add-on \"{}\", which this server lacks; {FULL_PROGRAM_ADVICE}",
             self.name()
         )
     }

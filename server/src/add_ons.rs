@@ -11,7 +11,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use blockdb::unstable::{CollectionId, Database};
-use blockdb::{Db, Document, Error, Result, VerifyReport};
+use blockdb::{Db, Error, Result, VerifyReport};
 use futures_util::future::BoxFuture;
 
 pub use crate::add_on_kind::AddOnKind;
@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::context::ServerContext;
 use crate::http::route::Route;
 use crate::jobs::forward::ForwardStatus;
+use crate::requests::forwarded_copies::Recipient;
 
 /// Creates the add-ons of one server, each with a new state.
 pub type AddOnFactory = fn() -> Vec<Arc<dyn AddOn>>;
@@ -77,9 +78,9 @@ pub trait AddOn: Any + Debug + Send + Sync {
         None
     }
 
-    /// Adds to the JSON `response` of the operation with this name.
-    fn extend_response(&self, operation: &str, arguments: &Document, response: String) -> String {
-        response
+    /// The destinations of forwarding, which the report of an erasure names.
+    fn recipients(&self) -> Option<Vec<Recipient>> {
+        None
     }
 
     /// Its background job, which must end soon after the server begins to stop.
@@ -142,14 +143,26 @@ impl AddOns {
         self.iter().find_map(|add_on| add_on.forward_status())
     }
 
-    /// Refuses the settings of missing add-ons, and lets the others check theirs.
-    pub(crate) fn check_settings(&self, config: &Config) -> Result<()> {
+    /// Refuses the settings that need something which this program lacks.
+    pub(crate) fn check_supported(&self, config: &Config) -> Result<()> {
+        if !config.log.traces.is_empty() && !cfg!(feature = "otel") {
+            return Err(Error::invalid(
+                "log.traces needs a build with the feature otel; delete this setting, or build the program with \
+                 `cargo build --release -p blockdb-cli --features otel`",
+            ));
+        }
         for kind in self.missing() {
             if let Some(setting) = kind.used_setting(config) {
                 let detail = format!("{}, or delete this setting", kind.missing_message(setting));
                 return Err(Error::invalid(detail));
             }
         }
+        Ok(())
+    }
+
+    /// Refuses unsupported settings, and lets each add-on check its own.
+    pub(crate) fn check_settings(&self, config: &Config) -> Result<()> {
+        self.check_supported(config)?;
         self.iter().try_for_each(|add_on| add_on.check_settings(config))
     }
 }

@@ -21,12 +21,14 @@ use crate::add_ons::AddOns;
 use crate::config::{AuthSettings, Limits};
 use crate::jobs::attestation::AttestationJobs;
 use crate::jobs::backups::BackupScheduler;
+use crate::jobs::missing_add_ons::StoredAddOnState;
 use crate::node::cluster::LeaderContact;
 use crate::requests::access::{Authenticator, Caller, FeedPermit};
 use crate::requests::admission::PermitPools;
 use crate::requests::admission::memory::{MemoryGrant, REPLICATION_BYTES};
 use crate::requests::cancelled_writes::CancelledWrites;
 use crate::requests::commit_notifier::CommitNotifier;
+use crate::requests::forwarded_copies::add_destinations;
 use crate::requests::insert_queue::InsertQueue;
 use crate::requests::middleware::RequestClient;
 use crate::requests::traffic::TrafficCounters;
@@ -70,6 +72,8 @@ pub struct ServerState {
     pub backups: Arc<BackupScheduler>,
     /// The add-ons with their state.
     pub add_ons: AddOns,
+    /// What the add-ons that this server lacks have stored in the database.
+    pub(crate) stored_add_on_state: Arc<StoredAddOnState>,
     /// The jobs that get the logs of `unchecked_engine` cosigned, published and time-stamped. The server sets this once.
     attestation_jobs: OnceLock<Weak<AttestationJobs>>,
     /// Number of requests that ended in a panic.
@@ -127,6 +131,7 @@ impl App {
             cluster_contact,
             backups: Arc::default(),
             add_ons: AddOns::of_program(),
+            stored_add_on_state: Arc::default(),
             attestation_jobs: OnceLock::new(),
             panic_count: Arc::default(),
             skipped_record_count: Arc::default(),
@@ -188,6 +193,7 @@ impl App {
             cluster_contact,
             backups: self.backups.clone(),
             add_ons: self.add_ons.clone(),
+            stored_add_on_state: self.stored_add_on_state.clone(),
             attestation_jobs: OnceLock::new(),
             panic_count: self.panic_count.clone(),
             skipped_record_count: self.skipped_record_count.clone(),
@@ -440,9 +446,7 @@ impl App {
             self.require_authentication_enabled()?;
         }
         let response = operation.perform(&self.db, arguments, control)?;
-        Ok(self.add_ons.iter().fold(response, |response, add_on| {
-            add_on.extend_response(operation.facts.name, arguments, response)
-        }))
+        Ok(add_destinations(self, operation.facts.name, arguments, response))
     }
 
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local

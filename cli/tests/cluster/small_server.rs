@@ -13,11 +13,20 @@ use crate::conformance::scenarios;
 use crate::play::ScenarioRunner;
 use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
+use crate::shell::protected_server::ProtectedServer;
+
+/// The small server is named `blockdb` in its image, so the name of the command would be no advice.
+const ADVICE: &str = "the full one, from the archive or image `blockdb`";
 
 /// Serves `data` in the folder of `shell`.
 fn start_small(shell: &Shell) -> ServerProcess {
     let variables = [("BLOCKDB_HEALTH_INTERVAL_MS", "50")];
     ServerProcess::start_program(process::small_server_command(), &shell.path(""), &[], &variables)
+}
+
+/// A URL on this machine at which nothing listens.
+fn unused_url() -> String {
+    format!("http://{}", ports::reserve_address())
 }
 
 /// Returns the response with its head.
@@ -90,23 +99,24 @@ fn both_programs_lead_and_follow_in_one_cluster_and_take_over_the_folders_of_eac
 #[ignore = "needs blockdb-server"]
 fn the_small_server_refuses_the_settings_and_routes_of_add_ons_and_names_the_full_program() {
     let shell = Shell::new();
-    for (variable, value, setting) in [
-        ("BLOCKDB_FOLLOW_TABLES", "orders", "[follow]"),
-        ("BLOCKDB_FORWARD_COLLECTIONS", "orders", "[forward]"),
+    for (variable, value, setting, advice) in [
+        ("BLOCKDB_FOLLOW_TABLES", "orders", "[follow]", ADVICE),
+        ("BLOCKDB_FORWARD_COLLECTIONS", "orders", "[forward]", ADVICE),
+        ("BLOCKDB_LOG_TRACES", &*unused_url(), "log.traces", "--features otel"),
     ] {
         let mut command = shell.with_folder_and_env(process::small_server_command());
         let output =
             command.args(["serve", "--print-config"]).env(variable, value).output().unwrap();
         let message = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{message}");
-        assert!(message.contains(setting) && message.contains("`blockdb serve`"), "{message}");
+        assert!(message.contains(setting) && message.contains(advice), "{message}");
     }
     let server = start_small(&shell);
     for kind in AddOnKind::ALL {
         for path in kind.paths() {
             let path = path.replace("{collection}", "default").replace("{*page}", "app.js");
             let response = request(&server.url, "POST", &path, "");
-            let is_clear = response.contains(kind.name()) && response.contains("`blockdb serve`");
+            let is_clear = response.contains(kind.name()) && response.contains(ADVICE);
             assert!(is_clear && response.contains("unsupported"), "{response}");
         }
     }
@@ -119,17 +129,57 @@ fn the_small_server_refuses_the_settings_and_routes_of_add_ons_and_names_the_ful
 
 #[test]
 #[ignore = "needs blockdb-server"]
-fn the_small_server_raises_alerts_for_a_database_that_follows_and_forwards() {
+fn the_small_server_names_forwarded_copies_and_raises_an_alert_until_the_cursors_are_dropped() {
     let shell = Shell::new();
+    shell.run_ok("blockdb create events --key-field id");
+    let destination = unused_url();
+    let variables =
+        [("BLOCKDB_FORWARD_URL", &*destination), ("BLOCKDB_FORWARD_COLLECTIONS", "ev*")];
+    let full = ServerProcess::start_with_env(&shell.path(""), &[], &variables);
+    let db = ConnectOptions::new().connect(&full.url).unwrap();
+    wait::until("the destination is stored", || {
+        !blockdb_forward::recipients(&db).unwrap().is_empty()
+    });
+    drop(db);
+    assert!(full.terminate().success());
+
     let mut server = start_small(&shell);
-    assert!(!server.startup_log.contains("cannot follow"), "{}", server.startup_log);
-    shell.run_ok(&format!("blockdb create {}", blockdb_forward::STATE_COLLECTION));
-    assert!(server.await_log_line("neither forwards").contains(r#""alert":"forward""#));
+    let mut key = 0;
+    wait::until("the erasure names the destination", || {
+        key += 1;
+        shell.run_ok(&format!(r#"blockdb insert events '{{"id": "k{key}"}}'"#));
+        let erase =
+            format!("blockdb --db {} erase events k{key} --reason test --yes 2>&1", server.url);
+        shell.run_ok(&erase).contains(&format!("events was forwarded to {destination}"))
+    });
+    let health = request(&server.url, "GET", "/health/ready", "");
+    assert!(health.contains("drop the collection blockdb-forward"), "{health}");
     let db = ConnectOptions::new().connect(&server.url).unwrap();
-    shell
-        .run_ok("blockdb create postgres.shop && blockdb insert postgres.shop --key position '{}'");
-    db.collection("postgres.shop").claim_for_follower("postgres.shop").unwrap();
-    assert!(server.await_log_line("cannot follow").contains(r#""alert":"source""#));
+    db.drop_collection(blockdb_forward::STATE_COLLECTION, false).unwrap();
+    assert!(server.await_log_line("the alert is cleared").contains(r#""alert":"forward""#));
+}
+
+#[test]
+#[ignore = "needs blockdb-server"]
+fn a_refused_join_writes_nothing_and_the_full_program_then_gets_the_true_settings() {
+    let server = ProtectedServer::run_init(Shell::new(), "");
+    let shell = &server.shell;
+    let address = format!("postgres://audit:secret@{}/shop", ports::reserve_address());
+    server.append_settings(
+        "shop",
+        &format!("[follow]\naddress = {address:?}\ntables = [\"orders\"]\n"),
+    );
+    let _first = server.serve("shop");
+    let port = ports::reserve_with_offsets(&[0, 1]);
+    shell.run_ok(&format!("blockdb --db shop cluster invite 127.0.0.1:{port} --recovery safe"));
+    let arguments = format!("two --join shop/127.0.0.1-{port}.invitation");
+    let mut small = shell.with_folder_and_env(process::small_server_command());
+    let output = small.arg("serve").args(arguments.split(' ')).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("[follow]"), "{output:?}");
+    assert!(!shell.path("two").exists());
+    let _second = server.serve(&arguments);
+    assert!(shell.run_ok("cat two/blockdb.toml").contains(&address));
+    assert!(!shell.run_ok("blockdb serve two --print-config").contains(":secret@"));
 }
 
 #[test]

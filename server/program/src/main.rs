@@ -12,7 +12,7 @@ use blockdb_command::options::{GlobalOptions, without_empty_env_vars};
 use blockdb_command::serve::ServeCommand;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-const FULL_PROGRAM_NOTE: &str = "The full program `blockdb` has all other commands, and the add-ons. Both programs use the same folders.";
+const FULL_PROGRAM_NOTE: &str = "The full program, in the archive or image `blockdb`, has all other commands, and the add-ons. Both programs use the same folders.";
 
 /// The server of BlockDB, without add-ons
 #[derive(Parser, Debug)]

@@ -533,15 +533,12 @@ impl Config {
                 return Err(Error::invalid(detail));
             }
         }
-        // Check the audited patterns, the features of this build and the address.
+        // Check the audited patterns and the address.
         for pattern in &self.auth.audited_reads {
             // A `CollectionPattern` selects collections by name, such as `acme.*`.
             CollectionPattern::parse(pattern).map_err(|error| {
                 Error::invalid(format!("auth.audited_reads: {}", error.detail()))
             })?;
-        }
-        if !self.log.traces.is_empty() && !cfg!(feature = "otel") {
-            return Err(Error::invalid("log.traces needs a build with the feature otel"));
         }
         self.listen_address().map(drop)
     }
@@ -587,13 +584,8 @@ impl Config {
         }
     }
 
-    /// The configuration as a TOML file, with a description of each setting. An address with a password is left out.
+    /// The configuration as TOML for display, with a description of each setting. An address with a password is left out.
     pub fn to_documented_toml(&self) -> String {
-        self.to_toml(SETTINGS)
-    }
-
-    /// Like [`Config::to_documented_toml`], with only these settings.
-    pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
         let mut redacted = self.clone();
         let address = &self.follow.address;
         let is_printable = address.is_empty()
@@ -601,6 +593,11 @@ impl Config {
         if !is_printable {
             "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
         }
+        redacted.to_toml(SETTINGS)
+    }
+
+    /// These settings with their descriptions and their true values, for a file of settings.
+    pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
         let mut text = String::new();
         let mut section = "";
         for setting in settings {
@@ -610,7 +607,7 @@ impl Config {
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
             setting.description_lines.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, redacted.setting_value(setting)));
+            text.push_str(&format!("{} = {}\n", setting.name, self.setting_value(setting)));
         }
         text
     }

@@ -6,6 +6,8 @@ use crate::config::Thresholds;
 
 /// The collection in which the forwarder stores its cursors.
 pub const STATE_COLLECTION: &str = "blockdb-forward";
+/// The key in it whose record lists the destinations.
+pub(crate) const FORWARDER_KEY: &str = "forwarder";
 /// For how long a loss of events raises the alert.
 const LOSS_ALERT_DURATION: Duration = Duration::from_secs(3600);
 

@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::config::{AuthSettings, Config};
 use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::health::monitor::{self, HealthMonitor};
-use crate::jobs::{backups, protections};
+use crate::jobs::{backups, missing_add_ons, protections};
 use crate::node::cluster::ClusterNode;
 use crate::node::groups::GroupManager;
 use crate::process::routing::ServerRouter;
@@ -41,7 +41,7 @@ pub struct Server {
     context: Arc<ServerContext>,
     accept_task: Task<()>,
     /// Background tasks that run as long as the server.
-    background_tasks: [Task<()>; 5],
+    background_tasks: [Task<()>; 6],
     /// The jobs of the add-ons, which end by themselves when the server stops.
     add_on_tasks: Vec<(AddOnKind, Task<()>)>,
     /// The further groups of a node of a cluster.
@@ -134,13 +134,16 @@ impl Server {
         // Run the first health checks, and start the background jobs.
         let mut monitor = HealthMonitor::default();
         monitor.run_round(&context).await;
-        let add_on_tasks = start_add_on_jobs(&context, groups.clone());
+        let own_groups = groups.clone();
+        let all_groups_db: AllGroupsDb = Arc::new(move || own_groups.as_ref()?.cluster_db());
+        let add_on_tasks = start_add_on_jobs(&context, &all_groups_db);
         let background_tasks = [
             spawn(monitor.run(context.clone())),
             spawn(monitor::roll_back_abandoned_transactions(context.clone())),
             spawn(context.attestation_jobs.clone().run()),
             spawn(backups::run_schedule(context.clone())),
             spawn(protections::run(context.clone())),
+            spawn(missing_add_ons::run(context.clone(), all_groups_db)),
         ];
         // Accept clients only now, when all parts are running.
         let middleware =
@@ -270,9 +273,8 @@ impl Server {
 
 fn start_add_on_jobs(
     context: &Arc<ServerContext>,
-    groups: Option<Arc<GroupManager>>,
+    all_groups_db: &AllGroupsDb,
 ) -> Vec<(AddOnKind, Task<()>)> {
-    let all_groups_db: AllGroupsDb = Arc::new(move || groups.as_ref()?.cluster_db());
     let tasks = context.app.add_ons.iter().filter_map(|add_on| {
         let job = add_on.clone().job(context.clone(), all_groups_db.clone())?;
         Some((add_on.kind(), spawn(job)))

@@ -5,7 +5,7 @@
 //! and `cursors` have the state that outlasts one call of the engine. `write_tracking` and `forwarded` have the data that
 //! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
 //! items of a stream. `call_streams` unpacks the calls that share a stream. `memory` reserves what a request needs
-//! outside of the engine.
+//! outside of the engine. `forwarded_copies` adds the destinations of forwarding to the report of an erasure.
 
 pub mod access;
 pub(crate) mod admission;
@@ -17,6 +17,7 @@ pub mod console;
 pub(crate) mod cursors;
 pub(crate) mod database_id;
 pub(crate) mod forwarded;
+pub mod forwarded_copies;
 pub(crate) mod import;
 pub(crate) mod insert_queue;
 mod memory;

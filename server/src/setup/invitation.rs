@@ -15,6 +15,7 @@ use super::{
     NAMED_FILES_FOLDER, OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files,
     set_certificate_paths, settings_text,
 };
+use crate::add_ons::AddOns;
 use crate::config::Config;
 use crate::config::protection::Protection;
 use crate::process::bootstrap::NodeAddresses;
@@ -183,6 +184,7 @@ impl Invitation {
                 error.message()
             ))
         })?;
+        AddOns::of_program().check_supported(&config)?;
         set_certificate_paths(&mut config, root)?;
         for (name, path) in [
             (MASTER_KEY_FILE, &mut config.encryption.master_key),

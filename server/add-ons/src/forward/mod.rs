@@ -1,7 +1,5 @@
 //! Starts and stops the forwarder when the settings or the Raft leader change. In a cluster the leader of group 0 sends, and
-//! the other nodes watch its stored cursors. `reports.rs` adds the destinations to the reports of erasures.
-
-mod reports;
+//! the other nodes watch its stored cursors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use blockdb::unstable::system::Clock;
-use blockdb::{Code, Db, Document, Error, Result, Timestamp};
+use blockdb::{Code, Db, Error, Result, Timestamp};
 use blockdb_forward::{
     Format, Forwarder, HttpDestination, HttpSettings, NoteLevel, Problem, Progress, Recipient,
     Selection, Settings, Source, oldest_overdue_event, recipients,
@@ -18,6 +16,7 @@ use blockdb_server::add_ons::{AddOn, AddOnKind, AllGroupsDb};
 use blockdb_server::config::{Config, ForwardSettings};
 use blockdb_server::context::{ServerContext, ServerPhase, duration_from_ms};
 use blockdb_server::jobs::forward::ForwardStatus;
+use blockdb_server::requests::forwarded_copies;
 use blockdb_server::tasks::run_blocking;
 use blockdb_server::timer_alignment::time_until_next_tick;
 use futures_util::future::BoxFuture;
@@ -89,8 +88,12 @@ impl AddOn for ForwardJob {
         plan.http.check_files().map_err(|error| setting_error("[forward]", &error))
     }
 
-    fn extend_response(&self, operation: &str, arguments: &Document, response: String) -> String {
-        self.add_destinations(operation, arguments, response)
+    fn recipients(&self) -> Option<Vec<forwarded_copies::Recipient>> {
+        let convert = |Recipient { address, collections }| forwarded_copies::Recipient {
+            address,
+            collections,
+        };
+        Some(self.recipients.load().iter().cloned().map(convert).collect())
     }
 
     fn job(

@@ -140,7 +140,8 @@ pub enum Alert {
     /// The change data capture from PostgreSQL has stopped, is not capturing one of its tables, lags behind, or makes
     /// PostgreSQL keep too much of its write-ahead log (WAL).
     ///
-    /// See its state in `GET /health/sources`.
+    /// See its state in `GET /health/sources`. The small server cannot follow: run `blockdb follow`, or end the following with
+    /// `blockdb follow --remove`.
     Source,
     /// A tenant has used 90 % of its limit of records or bytes, or tokens of a removed tenant are valid for a later
     /// one.
@@ -149,7 +150,8 @@ pub enum Alert {
     Tenant,
     /// Events have waited for more than a minute to be forwarded, or some were refused or dropped within the last hour.
     ///
-    /// Remove the cause that the alert names. The log lists the events that were not delivered.
+    /// Remove the cause that the alert names. The log lists the events that were not delivered. The small server cannot
+    /// forward, and raises this alert until you drop the collection `blockdb-forward`.
     Forward,
     /// The cluster has no leader, so it cannot write.
     ///
@@ -392,13 +394,13 @@ impl AlertInputs {
                 .cdc_status
                 .load_full()
                 .and_then(|source| source.alert_message(thresholds))
-                .or_else(|| super::missing_add_ons::source_message(server)),
+                .or_else(|| crate::jobs::missing_add_ons::source_message(server)),
             forward_warning: server
                 .app
                 .add_ons
                 .forward_status()
                 .and_then(|status| status.alert_message(thresholds))
-                .or_else(|| super::missing_add_ons::forward_message(server)),
+                .or_else(|| crate::jobs::missing_add_ons::forward_message(server)),
             leaderless_for: cluster
                 .map_or(Duration::ZERO, |cluster| cluster.leader_contact().time_without_leader()),
             unresponsive_voters: unresponsive_voter_ids.collect(),

@@ -11,7 +11,6 @@
 mod alerts;
 mod checks;
 mod faults;
-mod missing_add_ons;
 pub(crate) mod pending_erasures;
 mod report;
 mod scrubbing;

@@ -7,22 +7,52 @@ use blockdb::Document;
 use blockdb::api::operation::Operation;
 use blockdb::api::operation::collections::DropCollection;
 use blockdb::api::operation::erasure::{EraseRecords, EraseSubject};
-use blockdb_forward::Recipient;
+use blockdb::unstable::access::{AUDIT_COLLECTION_NAME, CollectionPattern};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::ForwardJob;
+use crate::app::App;
+use crate::jobs::forward::STATE_COLLECTION;
 
-impl ForwardJob {
-    /// Returns the `response` of the operation with this name. If that is an erasure in forwarded collections, the result
-    /// names their destinations. This reads nothing from the database.
-    pub fn add_destinations(&self, name: &str, arguments: &Document, response: String) -> String {
-        if ![EraseRecords::FACTS.name, EraseSubject::FACTS.name, DropCollection::FACTS.name]
-            .contains(&name)
-        {
-            return response;
+/// A destination that may have copies of records.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Recipient {
+    /// Its scheme, host and port.
+    pub address: String,
+    /// The names and prefixes of all collections that were selected for it.
+    pub collections: Vec<String>,
+}
+
+impl Recipient {
+    /// Whether it may have records of the collection `name`.
+    fn has_received(&self, name: &str) -> bool {
+        let mut patterns = self.collections.iter();
+        match name {
+            // No prefix selects these.
+            AUDIT_COLLECTION_NAME | STATE_COLLECTION => patterns.any(|text| text == name),
+            _ => patterns
+                .any(|text| CollectionPattern::parse(text).is_ok_and(|it| it.matches_name(name))),
         }
-        extended_report(&self.recipients.load(), arguments, &response).unwrap_or(response)
     }
+}
+
+/// Returns the `response` of the operation with this name. If that is an erasure in forwarded collections, the result
+/// names their destinations. This reads nothing from the database.
+pub(crate) fn add_destinations(
+    app: &App,
+    name: &str,
+    arguments: &Document,
+    response: String,
+) -> String {
+    if ![EraseRecords::FACTS.name, EraseSubject::FACTS.name, DropCollection::FACTS.name]
+        .contains(&name)
+    {
+        return response;
+    }
+    let recipients = app.add_ons.iter().find_map(|add_on| add_on.recipients());
+    let recipients =
+        recipients.unwrap_or_else(|| app.stored_add_on_state.recipients.load().to_vec());
+    extended_report(&recipients, arguments, &response).unwrap_or(response)
 }
 
 /// Returns `None` if the report concerns no destination.
