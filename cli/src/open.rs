@@ -66,7 +66,7 @@ impl Cli {
         self.run_write_with_options(self.write_options()?.create(false), action)
     }
 
-    /// Like [`Cli::run_with_write_access`], with options that are built from [`Cli::write_options`]. They can create the database.
+    /// Like [`Cli::run_with_write_access`], with options that are built from those of `write_options`. They can create the database.
     pub fn run_write_with_options<T>(
         &self,
         options: Options,
