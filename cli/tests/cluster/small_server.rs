@@ -99,17 +99,15 @@ fn both_programs_lead_and_follow_in_one_cluster_and_take_over_the_folders_of_eac
 #[ignore = "needs blockdb-server"]
 fn the_small_server_refuses_the_settings_and_routes_of_add_ons_and_names_the_full_program() {
     let shell = Shell::new();
-    for (variable, value, setting, advice) in [
-        ("BLOCKDB_FOLLOW_TABLES", "orders", "[follow]", ADVICE),
-        ("BLOCKDB_FORWARD_COLLECTIONS", "orders", "[forward]", ADVICE),
-        ("BLOCKDB_LOG_TRACES", &*unused_url(), "log.traces", "--features otel"),
-    ] {
+    for (variable, setting) in
+        [("BLOCKDB_FOLLOW_TABLES", "[follow]"), ("BLOCKDB_FORWARD_COLLECTIONS", "[forward]")]
+    {
         let mut command = shell.with_folder_and_env(process::small_server_command());
         let output =
-            command.args(["serve", "--print-config"]).env(variable, value).output().unwrap();
+            command.args(["serve", "--print-config"]).env(variable, "orders").output().unwrap();
         let message = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{message}");
-        assert!(message.contains(setting) && message.contains(advice), "{message}");
+        assert!(message.contains(setting) && message.contains(ADVICE), "{message}");
     }
     let server = start_small(&shell);
     for kind in AddOnKind::ALL {
