@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::config::Thresholds;
 
-/// The collection in which the forwarder stores its cursors.
-pub const STATE_COLLECTION: &str = "blockdb-forward";
+pub use crate::requests::forwarded_copies::STATE_COLLECTION;
+
 /// The key in it whose record lists the destinations.
 pub(crate) const FORWARDER_KEY: &str = "forwarder";
 /// For how long a loss of events raises the alert.

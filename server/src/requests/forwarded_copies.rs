@@ -12,7 +12,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::jobs::forward::STATE_COLLECTION;
+
+/// The collection in which the forwarder stores its cursors.
+pub const STATE_COLLECTION: &str = "blockdb-forward";
 
 /// A destination that may have copies of records.
 #[derive(Clone, Debug, Deserialize)]
