@@ -32,10 +32,27 @@ const CLOSE_PATIENCE_MS = 1000
 const QUICK_MS_MAX = 1
 /**
  * After this many quick calls in a row, the event loop itself waits for the response to a lone call, because another
- * thread would take longer than a near server. The call is pending until the next turn, so each turn waits at most once.
+ * thread would take longer than a near server.
  */
 const QUICK_CALLS_MIN = 4
+/**
+ * Node delivers such a response in the same turn, so the next call follows before any timer or socket. Therefore calls
+ * wait only for this time after the first wait of a turn.
+ */
+const WAITING_MS_PER_TURN_MAX = 1
 let quickCalls = 0
+let firstWaitOfTurnMs: number | undefined
+
+/** Whether the current turn of the event loop has time left for a wait that begins at `nowMs`. */
+function admitWait(nowMs: number): boolean {
+  if (firstWaitOfTurnMs === undefined) {
+    firstWaitOfTurnMs = nowMs
+    setImmediate(() => {
+      firstWaitOfTurnMs = undefined
+    })
+  }
+  return nowMs - firstWaitOfTurnMs < WAITING_MS_PER_TURN_MAX
+}
 
 /** A timer that only keeps the process alive. It is referenced while calls are pending. */
 const alive = setInterval(() => {}, 2 ** 30).unref()
@@ -75,8 +92,8 @@ export function send(handle: Handle, request: Written, conditions: Conditions, i
     if (signal?.aborted) throw new AbortError(signal)
     if (limit?.interruption !== undefined) throw limit.interruption()
     const id = (lastId = (lastId + 1) >>> 0)
-    const mayWait = calls.size === 0 && quickCalls >= QUICK_CALLS_MIN
     const begunMs = performance.now()
+    const mayWait = calls.size === 0 && quickCalls >= QUICK_CALLS_MIN && admitWait(begunMs)
     handle.send(port, id, request.bytes, request.length, inside(), mayWait)
     let timer: NodeJS.Timeout | undefined
     let stopListening: (() => void) | undefined

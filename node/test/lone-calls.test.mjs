@@ -29,18 +29,26 @@ async function readInARow(t, notes) {
   clock.restore()
 }
 
-test('the event loop turns between two calls', async t => {
+test('a loop of quick calls lets the event loop turn', async t => {
   const { notes } = await connect(t)
-  let turns = 0
+  let clockMs = 0
+  t.mock.method(performance, 'now', () => (clockMs += 0.1))
+  let callsInTurn = 0
+  let callsInTurnMax = 0
   let next
-  const countTurn = () => {
-    turns++
-    next = setImmediate(countTurn)
+  const endTurn = () => {
+    callsInTurn = 0
+    next = setImmediate(endTurn)
   }
-  countTurn()
-  for (let round = 0; round < 10; round++) await readInARow(t, notes)
+  endTurn()
+  for (let count = 0; count < 3000; count++) {
+    await notes.get('a')
+    callsInTurn++
+    callsInTurnMax = Math.max(callsInTurnMax, callsInTurn)
+  }
   clearImmediate(next)
-  assert.ok(turns > 1)
+  // Node itself ends a turn only after 1,000 responses.
+  assert.ok(callsInTurnMax < 200, `${callsInTurnMax} calls in one turn`)
 })
 
 test('a write that waits for a lock leaves the event loop to its holder, and can be aborted', async t => {
