@@ -10,8 +10,11 @@ fn a_folder_with_columns_goes_back_to_an_earlier_build_and_forward_again() {
     let order = |n: u32| {
         let timestamp = format!("2026-03-{:02}T10:00:00+01:00", 1 + n % 28);
         let price = n % 900;
+        // A sentence gets no column. It enlarges the ledger, so that the column of the names fits into its disk limit.
+        let remark =
+            format!("ask for {:x} at the door", u64::from(n).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         format!(
-            r#"{{"id":"k{n}","name":"name-{n:05}","at":"{timestamp}","lines":[{{"price":"{price}.50"}}]}}"#
+            r#"{{"id":"k{n}","name":"name-{n:05}","remark":"{remark}","at":"{timestamp}","lines":[{{"price":"{price}.50"}}]}}"#
         )
     };
     let lines: Vec<String> = (0..20_000).map(order).collect();
