@@ -44,6 +44,22 @@ fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
 }
 
 #[test]
+fn a_password_reaches_neither_the_recovery_folder_nor_an_invitation() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb init shop");
+    let read = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap();
+    let section = "[follow]\naddress = 'postgres://audit:s3cret@127.0.0.1:1/shop'\ntables = ['orders']";
+    shell.write("shop/blockdb.toml", format!("{}\n{section}\n", read("shop/blockdb.toml")));
+    shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
+    shell.run_ok("blockdb --db shop cluster invite 127.0.0.1:7430");
+    for name in ["shop/recovery/blockdb.toml", "shop/127.0.0.1-7430.invitation"] {
+        let text = read(name);
+        assert!(text.contains("not shown") && !text.contains("s3cret"), "{name}");
+    }
+    assert!(read("shop/blockdb.toml").contains("s3cret"));
+}
+
+#[test]
 #[ignore = "needs PostgreSQL"]
 fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() {
     let postgres = Postgres::start();

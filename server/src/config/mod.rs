@@ -282,7 +282,7 @@ settings! {
     /// A PostgreSQL database whose tables the server follows. See `docs/guides/postgres.md`.
     follow: FollowSettings {
         /// Its address, as `postgres://audit@db.example.com/shop`. Empty to follow none. The password is in
-        /// `PGPASSWORD` or `~/.pgpass`, as for psql.
+        /// `PGPASSWORD` or `~/.pgpass`, as for psql. Invitations and the recovery folder omit an address with a password.
         live address: String = String::new();
         /// The tables, as `["orders", "sales.payments"]`.
         live tables: Vec<String> = Vec::new();
@@ -584,8 +584,13 @@ impl Config {
         }
     }
 
-    /// The configuration as TOML for display, with a description of each setting. An address with a password is left out.
+    /// The configuration as a TOML file, with a description of each setting.
     pub fn to_documented_toml(&self) -> String {
+        self.to_toml(SETTINGS)
+    }
+
+    /// A copy that may leave this server. It lacks `follow.address`, unless that is known to have no password.
+    pub(crate) fn redacted(&self) -> Config {
         let mut redacted = self.clone();
         let address = &self.follow.address;
         let is_printable = address.is_empty()
@@ -593,11 +598,12 @@ impl Config {
         if !is_printable {
             "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
         }
-        redacted.to_toml(SETTINGS)
+        redacted
     }
 
-    /// These settings with their descriptions and their true values, for a file of settings.
+    /// These settings with their descriptions and their [redacted](Config::redacted) values.
     pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
+        let redacted = self.redacted();
         let mut text = String::new();
         let mut section = "";
         for setting in settings {
@@ -607,7 +613,7 @@ impl Config {
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
             setting.description_lines.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, self.setting_value(setting)));
+            text.push_str(&format!("{} = {}\n", setting.name, redacted.setting_value(setting)));
         }
         text
     }
