@@ -7,6 +7,21 @@ use crate::shell::Shell;
 use crate::shell::cluster::Cluster;
 
 #[test]
+fn a_follower_does_not_report_the_folder_of_the_leader_as_its_own() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::create(&shell.path(""), |_| {});
+    let folder = shell.path("backup");
+    cluster.env_variables.push(("BLOCKDB_BACKUP_PLACE", folder.display().to_string()));
+    cluster.start_all();
+    let follower = cluster.leader() % 3 + 1;
+    let command = format!("blockdb --db {} backup --now", cluster.url(follower));
+    wait::until("the follower makes a backup", || shell.run(&command).status == 0);
+    let notes = shell.run(&command).stderr;
+    assert!(notes.contains("`backup.place` of the server that got this command"), "{notes}");
+    assert!(!notes.contains("the backup is in /"), "{notes}");
+}
+
+#[test]
 fn one_node_makes_a_scheduled_backup() {
     let shell = Shell::new();
     let mut cluster = Cluster::create(&shell.path(""), |db| {

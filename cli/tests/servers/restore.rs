@@ -326,10 +326,7 @@ fn a_backup_on_request_uses_the_settings_that_were_just_edited_and_names_its_pla
     Db::connect(&server.url).unwrap().collection("default").insert(("kept", doc! {})).unwrap();
     let backup_location = configure("second");
     let (is_success, messages) = run(&shell, &format!("--db {} backup --now", server.url), &[]);
-    assert!(
-        is_success && messages.contains(&format!("the backup is in {backup_location}")),
-        "{messages}"
-    );
+    assert!(is_success && messages.contains(&format!("that is {backup_location}")), "{messages}");
     shell.run_ok("blockdb --db again restore second; blockdb --db again get default kept");
 }
 

@@ -187,12 +187,20 @@ fn print_verification_report(
 }
 
 /// Returns notes with the destination of the scheduled backup that was just made, and its risk. A token may have the
-/// right to make a backup, but not to read the statistics.
+/// right to make a backup, but not to read the statistics. In a cluster, the called node makes the backup, but the
+/// statistics are those of the leader, which can have another folder.
 fn destination_notes(db: &Db) -> Vec<String> {
     const GENERIC_LOCATION_NOTE: &str = "the backup is in the `backup.place` of the server";
     match db.stats().map(|stats| stats.backup) {
         Ok(Some(ScheduledBackups { place: Some(location), warning, .. })) => {
-            [format!("the backup is in {location}")].into_iter().chain(warning).collect()
+            let note = if location.contains("://") {
+                format!("the backup is in {location}")
+            } else {
+                format!(
+                    "{GENERIC_LOCATION_NOTE} that got this command; on a single server or the leader of a cluster, that is {location}"
+                )
+            };
+            [note].into_iter().chain(warning).collect()
         }
         Ok(_) => vec![GENERIC_LOCATION_NOTE.to_owned()],
         Err(error) => {
