@@ -148,10 +148,7 @@ impl CheckCommand {
         let Some(assessment) = Assessment::from_other_query_error(error) else { return result };
         verdict::print_assessment(output, &assessment, Vec::new())?;
         if self.period_start().is_some() {
-            print_note(
-                output.format(),
-                "if the file was made with --time-zone or --time, give the same here; with --time, also give the time_zone of the collection",
-            );
+            print_note(output.format(), self.answer_requirements.other_period_advice());
         }
         verdict::exit_outcome(output, &assessment)
     }

@@ -92,6 +92,16 @@ impl AnswerRequirements {
         }
     }
 
+    /// What to try if a file is not for the required period.
+    pub fn other_period_advice(&self) -> &'static str {
+        if self.time.is_some() {
+            "--time requires a file that was made with the same --time; also give its --time-zone, or the time_zone of the collection"
+        } else {
+            "without --time, the required period is that of the commit time. If the filter of the file has $time(FIELD), repeat \
+             this command with --time FIELD. If the file was made with --time-zone, give the same here"
+        }
+    }
+
     /// The time of `--complete-until`.
     pub fn complete_until_us(&self) -> blockdb::Result<Option<i64>> {
         let (_, until) = Period::new(None, self.complete_until, self.time_zone.clone()).bounds()?;
