@@ -5,25 +5,24 @@
 mod buckets;
 mod file;
 pub mod hosts;
+mod listen_address;
 mod log_level;
 pub mod paths;
+mod printing;
 pub mod protection;
 pub(crate) mod proxies;
 mod sources;
+mod validation;
 pub(crate) mod wildcard_address;
 
 use std::io::Read;
-use std::net::{SocketAddr, ToSocketAddrs};
 
-use blockdb::unstable::access::CollectionPattern;
-use blockdb::{ArchiveSettings, Durability, Error, Result};
+use blockdb::{ArchiveSettings, Error, Result};
 use serde::{Deserialize, Serialize};
 use toml::Value;
 use tracing_subscriber::EnvFilter;
 
 use self::protection::Protection;
-use crate::add_ons::AddOns;
-use crate::jobs::{backups, cosigning, publishing, timestamping};
 
 pub use sources::ConfigSources;
 
@@ -449,174 +448,6 @@ impl Config {
             .filter(|setting| self.setting_value(setting) != other.setting_value(setting))
             .collect()
     }
-
-    /// Describes settings that do not act as written. The server runs with them, as earlier versions did.
-    pub fn warnings(&self) -> Vec<String> {
-        let configured_bytes = self.limits.body_bytes_max;
-        let effective_bytes = self.limits.effective_body_bytes_max();
-        let warning = || {
-            format!(
-                "limits.body_bytes_max is {configured_bytes}, but a body has at most {effective_bytes} bytes"
-            )
-        };
-        (u64::from(configured_bytes) > effective_bytes).then(warning).into_iter().collect()
-    }
-
-    /// Refuses settings with which no server can run. The error names the setting.
-    pub fn validate(&self) -> Result<()> {
-        // Check that numbers are positive, unless 0 has a meaning.
-        for setting in SETTINGS {
-            let is_allowed = match self.setting_value(setting) {
-                // 0 means no limit.
-                _ if matches!(
-                    setting.name,
-                    "retain_days" | "verified_days_max" | "replace_after_s" | "local_mb"
-                ) =>
-                {
-                    true
-                }
-                // 0 means that no such states are kept.
-                _ if setting.section == "backup" => true,
-                Value::Integer(number) => number > 0,
-                Value::Float(number) => number > 0.0,
-                _ => true,
-            };
-            if !is_allowed {
-                let section = setting.section;
-                let name = setting.name;
-                return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
-            }
-        }
-        // Let each part of the server check its own settings.
-        Durability::parse(&self.server.durability)
-            .map_err(|error| Error::invalid(format!("server.durability: {}", error.detail())))?;
-        self.log.filter()?;
-        hosts::check(&self.server.hosts)?;
-        hosts::check_origins(&self.server.origins)?;
-        proxies::check(&self.server.proxies)?;
-        cosigning::settings::parse_witness_settings(&self.witness)?;
-        publishing::open_object_store(&self.publish)?;
-        backups::check(&self.backup)?;
-        if let Some(archive) = self.archive.to_engine_settings() {
-            blockdb_storage::check_archive_with(&archive, &self.archive.place_options())?;
-        }
-        timestamping::check(&self.timestamp)?;
-        AddOns::of_program().check_settings(self)?;
-        protection::check_no_conflicting_give_up(self)?;
-        // Check the settings that depend on each other.
-        let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
-        let needs_authority = self.tls.client_certificates || !node_certificate.is_empty();
-        for (is_invalid, detail) in [
-            (
-                self.cluster.election_ms < self.cluster.heartbeat_ms.saturating_mul(5),
-                "cluster.election_ms must be at least five times cluster.heartbeat_ms",
-            ),
-            (
-                certificate.is_empty() != key.is_empty(),
-                "tls.certificate and tls.key must be set together",
-            ),
-            (
-                node_certificate.is_empty() != node_key.is_empty(),
-                "tls.node_certificate and tls.node_key must be set together",
-            ),
-            (
-                needs_authority && authority.is_empty(),
-                "tls.authority is missing: it signs the certificates of clients and nodes",
-            ),
-            (
-                !self.encryption.master_key.is_empty()
-                    && !self.encryption.master_key_command.is_empty(),
-                "set either encryption.master_key or encryption.master_key_command, not both",
-            ),
-        ] {
-            if is_invalid {
-                return Err(Error::invalid(detail));
-            }
-        }
-        // Check the audited patterns and the address.
-        for pattern in &self.auth.audited_reads {
-            // A `CollectionPattern` selects collections by name, such as `acme.*`.
-            CollectionPattern::parse(pattern).map_err(|error| {
-                Error::invalid(format!("auth.audited_reads: {}", error.detail()))
-            })?;
-        }
-        self.listen_address().map(drop)
-    }
-
-    /// The address to listen on. An address that other machines can reach needs TLS and authentication.
-    pub fn listen_address(&self) -> Result<SocketAddr> {
-        let listen = &self.server.listen;
-        let address_error =
-            |reason: &str| Error::invalid(format!("the address {listen:?} {reason}"));
-        let address =
-            listen.to_socket_addrs().ok().and_then(|mut addresses| addresses.next()).ok_or_else(
-                || address_error("is invalid; use host and port, such as 127.0.0.1:7420"),
-            )?;
-        match address.ip().is_loopback() || self.can_listen_publicly() {
-            true => Ok(address),
-            false if !self.tls.certificate.is_empty() => Err(address_error(
-                "can be reached by other machines, so it needs TLS and authentication; set auth.required = true, or use --auth. \
-                 --insecure serves all clients without tokens",
-            )),
-            false => Err(address_error(
-                "can be reached by other machines, so it needs TLS and authentication. `blockdb certs ./certs \
-                 --host NAME` creates certificates, and `blockdb serve --certs ./certs --auth` uses them. \
-                 --insecure serves all clients without either",
-            )),
-        }
-    }
-
-    /// Whether the server may listen on addresses that other machines can reach.
-    fn can_listen_publicly(&self) -> bool {
-        self.insecure || (!self.tls.certificate.is_empty() && self.auth.required)
-    }
-
-    /// The address on which a node of a cluster listens for clients. A host name is the public name of its machine, which
-    /// can be a loopback address there, or belong to a router. So the node listens on all addresses, if it may.
-    pub fn node_listen_address(&self) -> Result<SocketAddr> {
-        let address = self.listen_address()?;
-        let listen = &self.server.listen;
-        let is_host_name =
-            listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost:");
-        match is_host_name && self.can_listen_publicly() {
-            true => wildcard_address::unspecified_socket_addr_for_host(listen),
-            false => Ok(address),
-        }
-    }
-
-    /// The configuration as a TOML file, with a description of each setting.
-    pub fn to_documented_toml(&self) -> String {
-        self.to_toml(SETTINGS)
-    }
-
-    /// A copy that may leave this server. It lacks `follow.address`, unless that is known to have no password.
-    pub(crate) fn redacted(&self) -> Config {
-        let mut redacted = self.clone();
-        let address = &self.follow.address;
-        let is_printable = address.is_empty()
-            || AddOns::of_program().iter().any(|it| it.is_address_without_password(address));
-        if !is_printable {
-            "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
-        }
-        redacted
-    }
-
-    /// These settings with their descriptions and their [redacted](Config::redacted) values.
-    pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
-        let redacted = self.redacted();
-        let mut text = String::new();
-        let mut section = "";
-        for setting in settings {
-            if setting.section != section {
-                section = setting.section;
-                let gap = if text.is_empty() { "" } else { "\n" };
-                text.push_str(&format!("{gap}[{section}]\n"));
-            }
-            setting.description_lines.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, redacted.setting_value(setting)));
-        }
-        text
-    }
 }
 
 /// Reads the file at `path`, the value of the setting `name`.
@@ -672,28 +503,5 @@ mod tests {
             page.contains(&table),
             "docs/reference/configuration.md needs this table:\n{table}"
         );
-    }
-
-    #[test]
-    fn the_age_limit_of_verification_can_be_0_but_the_health_interval_cannot() {
-        let mut config = Config::default();
-        config.health.verified_days_max = 0;
-        config.validate().unwrap();
-        config.health.interval_ms = 0;
-        assert!(config.validate().is_err());
-    }
-
-    #[test]
-    fn a_node_with_a_host_name_listens_on_all_addresses_only_with_certificates_and_tokens() {
-        let mut config = Config::default();
-        // Another way to write a name that every machine knows.
-        config.server.listen = "LOCALHOST:7420".to_owned();
-        assert!(config.node_listen_address().unwrap().ip().is_loopback());
-        config.tls.certificate = "server.crt".to_owned();
-        assert!(config.node_listen_address().unwrap().ip().is_loopback());
-        config.auth.required = true;
-        assert_eq!(config.node_listen_address().unwrap().to_string(), "0.0.0.0:7420");
-        config.server.listen = "127.0.0.1:7420".to_owned();
-        assert!(config.node_listen_address().unwrap().ip().is_loopback());
     }
 }
