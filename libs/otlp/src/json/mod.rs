@@ -12,7 +12,7 @@ use prost::encoding::{WireType, encode_key};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use self::messages::{MessageType, ProtoField, ProtoType};
+use self::messages::{MessageType, ProtoType};
 use self::scalars::{put_bytes, unquote};
 use crate::Signal;
 use crate::batch::check_record_count;
@@ -94,7 +94,7 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
                 field_type
             else {
                 let json = map.next_value::<&RawValue>()?.get();
-                self.convert_scalar((name, field_number, field_type), json)
+                self.convert_scalar(name, field_number, field_type, json)
                     .map_err(de::Error::custom)?;
                 continue;
             };
@@ -117,7 +117,9 @@ impl MessageVisitor<'_> {
     /// Converts a field that is not a message. A malformed value is kept as text, so that it costs no record.
     fn convert_scalar(
         &mut self,
-        (name, field_number, field_type): ProtoField,
+        name: &str,
+        field_number: u32,
+        field_type: ProtoType,
         json: &str,
     ) -> Result<(), String> {
         let out = &mut self.out.message;
