@@ -106,7 +106,9 @@ impl ObservedProof {
         if is_right && proof.count == newest.len() as u64 && proof.covered >= *known_leaf_count {
             Ok(())
         } else {
-            Err(format!("after {known_leaf_count} leaves, {proof:?} stands for {newest:?}"))
+            Err(format!(
+                "after {known_leaf_count} leaves, {proof:?} does not match the records {newest:?}"
+            ))
         }
     }
 }
