@@ -56,10 +56,10 @@ pub struct App {
 /// count.
 #[derive(Debug)]
 pub struct ServerState {
-    /// The engine without any checks. Operations of a caller get it from [`App::authorized_engine`].
-    pub unchecked_engine: Arc<Database>,
-    /// The database without any checks, from which that of a caller is made.
-    unchecked_db: Db,
+    /// The engine without checks of permissions. Operations of a caller get it from [`App::authorized_engine`].
+    pub unrestricted_engine: Arc<Database>,
+    /// The database without checks of permissions, from which that of a caller is made.
+    unrestricted_db: Db,
     /// Authentication.
     pub authenticator: Arc<Authenticator>,
     /// Wakes feeds.
@@ -74,7 +74,7 @@ pub struct ServerState {
     pub add_ons: AddOns,
     /// What the add-ons that this server lacks have stored in the database.
     pub(crate) stored_add_on_state: Arc<StoredAddOnState>,
-    /// The jobs that get the logs of `unchecked_engine` cosigned, published and time-stamped. The server sets this once.
+    /// The jobs that get the logs of `unrestricted_engine` cosigned, published and time-stamped. The server sets this once.
     attestation_jobs: OnceLock<Weak<AttestationJobs>>,
     /// Number of requests that ended in a panic.
     pub panic_count: Arc<AtomicU64>,
@@ -86,7 +86,7 @@ pub struct ServerState {
     pub(crate) cancelled_writes: Arc<CancelledWrites>,
     /// The permits to run calls. A reload of the configuration can replace the pools atomically.
     pub(crate) permit_pools: Arc<ArcSwap<PermitPools>>,
-    /// The groups of the cluster, if [`App::db`] is the whole database and `unchecked_engine` only its group 0.
+    /// The groups of the cluster, if [`App::db`] is the whole database and `unrestricted_engine` only its group 0.
     group_router: Option<Arc<GroupRouter>>,
 }
 
@@ -123,8 +123,8 @@ impl App {
     ) -> Self {
         let replication_bytes = if cluster_contact.is_some() { REPLICATION_BYTES } else { 0 };
         let state = ServerState {
-            unchecked_engine: db.database().clone(),
-            unchecked_db: db.clone(),
+            unrestricted_engine: db.database().clone(),
+            unrestricted_db: db.clone(),
             authenticator,
             commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
@@ -185,8 +185,8 @@ impl App {
 
     fn state_for(&self, db: &Db, cluster_contact: Option<LeaderContact>) -> ServerState {
         ServerState {
-            unchecked_engine: db.database().clone(),
-            unchecked_db: db.clone(),
+            unrestricted_engine: db.database().clone(),
+            unrestricted_db: db.clone(),
             authenticator: self.authenticator.clone(),
             commit_notifier: CommitNotifier::new(db.database().commit_signal()),
             insert_queue: InsertQueue::default(),
@@ -252,7 +252,7 @@ impl App {
         let access_guard =
             Arc::new(self.run_blocking(move |_| guard.begin_download(operation, &name)).await?);
         Ok(App {
-            db: self.unchecked_db.with_access_guard(&access_guard),
+            db: self.unrestricted_db.with_access_guard(&access_guard),
             caller: Some(Caller { access_guard }),
             ..self.clone()
         })
@@ -279,7 +279,7 @@ impl App {
             collection,
             None,
         )?;
-        Ok(&self.unchecked_engine)
+        Ok(&self.unrestricted_engine)
     }
 
     /// Fails if the caller may not execute an operation on a collection, or on the record with the key `key`.
@@ -307,9 +307,9 @@ impl App {
     ) -> Result<&Arc<Database>> {
         self.check_permission(operation, requirement, collection, None)?;
         if let Some(caller) = &self.caller {
-            caller.access_guard.check_tenant_not_full(&self.unchecked_engine, collection)?;
+            caller.access_guard.check_tenant_not_full(&self.unrestricted_engine, collection)?;
         }
-        Ok(&self.unchecked_engine)
+        Ok(&self.unrestricted_engine)
     }
 
     /// Removes keys and values of stored records from the error of a write, unless the caller may read them.
@@ -334,7 +334,7 @@ impl App {
             collection,
             Some(key),
         )?;
-        Revisions::of_key(&self.unchecked_engine, collection, key, cursor)
+        Revisions::of_key(&self.unrestricted_engine, collection, key, cursor)
     }
 
     /// Fails if this node has lost contact with its cluster, because its feeds would get no new records. With
@@ -372,7 +372,7 @@ impl App {
 
     /// The commit time of the latest visible commit. Later commits get later times.
     pub fn last_commit_time(&self) -> Timestamp {
-        Timestamp::from_micros(self.unchecked_engine.status().last_time_us)
+        Timestamp::from_micros(self.unrestricted_engine.status().last_time_us)
     }
 
     /// Like [`App::last_commit_time`], for the collections whose names begin with `prefix`. They can be in several groups.
@@ -397,7 +397,7 @@ impl App {
                 &group_router.cluster_db()?,
                 result,
             ),
-            None => pagination::reload_released_document(&self.unchecked_engine, result),
+            None => pagination::reload_released_document(&self.unrestricted_engine, result),
         }
     }
 
@@ -410,7 +410,7 @@ impl App {
             Err(error) if error.code() == Code::NotFound => return Ok(None),
             receipt => receipt?,
         };
-        let collection_view = || self.unchecked_engine.collection(&record.collection);
+        let collection_view = || self.unrestricted_engine.collection(&record.collection);
         if self.spans_groups() || collection_view().is_ok_and(|view| view.has_personal_keys) {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;

@@ -78,7 +78,7 @@ impl ServerContext {
         tls: Arc<TlsConfigs>,
         cluster: Option<Arc<ClusterNode>>,
     ) -> Self {
-        app.backups.configure(&config.backup, app.unchecked_engine.wall_us());
+        app.backups.configure(&config.backup, app.unrestricted_engine.wall_us());
         let config = Arc::new(ArcSwap::from_pointee(config));
         let attestation_jobs = AttestationJobs::new(app.db.clone(), config.clone());
         app.set_attestation_jobs(&attestation_jobs);
@@ -110,7 +110,7 @@ impl ServerContext {
 
     /// The engine without access checks, for work of the server itself.
     pub fn database(&self) -> &Arc<Database> {
-        &self.app.unchecked_engine
+        &self.app.unrestricted_engine
     }
 
     /// The databases of all groups on this node, beginning with group 0. They do not check access.

@@ -38,7 +38,7 @@ impl<T: 'static> Future for Task<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.poll_unpin(context).map_ok(restore)
+        self.0.poll_unpin(context).map_ok(downcast_result)
     }
 }
 
@@ -48,7 +48,7 @@ pub fn erase_type<T: Send + 'static>(result: T) -> TypeErasedResult {
 }
 
 /// The opposite of [`erase_type`].
-pub fn restore<T: 'static>(result: TypeErasedResult) -> T {
+pub fn downcast_result<T: 'static>(result: TypeErasedResult) -> T {
     *result.downcast().expect("a result is restored to the type that it had")
 }
 

@@ -48,7 +48,8 @@ fn a_password_reaches_neither_the_recovery_folder_nor_an_invitation() {
     let shell = Shell::new();
     shell.run_ok("blockdb init shop");
     let read = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap();
-    let section = "[follow]\naddress = 'postgres://audit:s3cret@127.0.0.1:1/shop'\ntables = ['orders']";
+    let section =
+        "[follow]\naddress = 'postgres://audit:s3cret@127.0.0.1:1/shop'\ntables = ['orders']";
     shell.write("shop/blockdb.toml", format!("{}\n{section}\n", read("shop/blockdb.toml")));
     shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
     shell.run_ok("blockdb --db shop cluster invite 127.0.0.1:7430");

@@ -180,7 +180,7 @@ impl<'a> AccessManager<'a> {
             id: String::new(),
             hash: String::new(),
             roles: new_token.roles.clone(),
-            on: patterns,
+            collections: patterns,
             tenant: new_token.tenant.clone(),
             created_at: Timestamp::from_micros(self.database.shard.env.commit_clock.now_us()),
             expires_at,

@@ -24,7 +24,8 @@ pub(super) struct StoredToken {
     pub hash: String,
     pub roles: Vec<String>,
     /// The collections in which the roles apply.
-    pub on: Vec<CollectionPattern>,
+    #[serde(rename = "on")]
+    pub collections: Vec<CollectionPattern>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     pub created_at: Timestamp,

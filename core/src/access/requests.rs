@@ -206,7 +206,7 @@ impl TokenInfo {
         TokenInfo {
             name: token.name.clone(),
             roles: token.roles.clone(),
-            on: token.on.clone(),
+            on: token.collections.clone(),
             tenant: token.tenant.clone(),
             created_at: token.created_at.to_string(),
             expires_at: token.expires_at.map(|end| end.to_string()),

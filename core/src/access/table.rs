@@ -25,7 +25,7 @@ use crate::shard::state::CollectionView;
 /// A token.
 pub(super) struct TokenEntry {
     pub stored: StoredToken,
-    /// Its rights, and the [`AccessTable::rules_seq`] for which they were computed.
+    /// Its rights, and the [`AccessTable::roles_and_tenants_seq`] for which they were computed.
     cached_principal: ArcSwapOption<(u64, Arc<Principal>)>,
 }
 
@@ -35,7 +35,7 @@ pub struct AccessTable {
     /// The end of the system collection when this table was read, to detect later changes.
     pub(super) end_seq: Option<u64>,
     /// The position of the newest record of a role or a tenant.
-    rules_seq: u64,
+    roles_and_tenants_seq: u64,
     /// The tokens, including expired and revoked ones.
     pub(super) tokens_by_name: OrdMap<String, Arc<TokenEntry>>,
     pub(super) tokens_by_id: OrdMap<String, Arc<TokenEntry>>,
@@ -91,10 +91,10 @@ impl AccessTable {
         if key.starts_with(TOKEN_KEY_PREFIX) {
             self.set_token(decode(&leaf)?);
         } else if let Some(name) = key.strip_prefix(ROLE_KEY_PREFIX) {
-            self.rules_seq = self.rules_seq.max(leaf.seq);
+            self.roles_and_tenants_seq = self.roles_and_tenants_seq.max(leaf.seq);
             self.set_role(name, decode(&leaf)?);
         } else if let Some(name) = key.strip_prefix(TENANT_KEY_PREFIX) {
-            self.rules_seq = self.rules_seq.max(leaf.seq);
+            self.roles_and_tenants_seq = self.roles_and_tenants_seq.max(leaf.seq);
             let earlier_removal_at = last_removal_time(system_collection, leaf.clone())?;
             self.set_tenant(name, StoredTenant { earlier_removal_at, ..decode(&leaf)? })?;
         }
@@ -136,20 +136,22 @@ impl AccessTable {
 
     /// The caller that has this token.
     pub(super) fn principal_of(&self, entry: &TokenEntry) -> Arc<Principal> {
-        if let Some((rules_seq, principal)) = entry.cached_principal.load().as_deref()
-            && *rules_seq == self.rules_seq
+        if let Some((roles_and_tenants_seq, principal)) = entry.cached_principal.load().as_deref()
+            && *roles_and_tenants_seq == self.roles_and_tenants_seq
         {
             return principal.clone();
         }
         let token = &entry.stored;
         let roles: Vec<(&str, &[CollectionPattern])> =
-            token.roles.iter().map(|role| (role.as_str(), &token.on[..])).collect();
+            token.roles.iter().map(|role| (role.as_str(), &token.collections[..])).collect();
         let principal = Arc::new(Principal {
             token_id: Some(token.id.as_str().into()),
             expires_at_us: token.expires_at.map(Timestamp::micros),
             ..self.build_principal(&token.name, &roles, token.tenant.as_deref())
         });
-        entry.cached_principal.store(Some(Arc::new((self.rules_seq, principal.clone()))));
+        entry
+            .cached_principal
+            .store(Some(Arc::new((self.roles_and_tenants_seq, principal.clone()))));
         principal
     }
 
@@ -175,7 +177,6 @@ impl AccessTable {
         for (role, patterns) in roles {
             for grant in self.grants_of_role(role) {
                 for pattern in *patterns {
-                    // A grant gives the permissions `may` in the collections that match `on`.
                     let effective_pattern = tenant_pattern.as_ref().and_then(|tenant_pattern| {
                         grant.on.intersect(pattern)?.intersect(tenant_pattern)
                     });

@@ -46,7 +46,7 @@ pub async fn with_content_length(app: &App, response: Response) -> Response {
 async fn spool_response(app: &App, response: Response) -> Result<Response> {
     let (mut parts, body) = response.into_parts();
     let mut chunks = body.into_data_stream();
-    let mut spool = SpooledText::without_memory_buffer(&app.unchecked_engine);
+    let mut spool = SpooledText::without_memory_buffer(&app.unrestricted_engine);
     let mut buffer = Vec::new();
     let mut length = 0;
     while let Some(chunk) = chunks.next().await {

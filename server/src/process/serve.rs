@@ -257,7 +257,7 @@ impl Server {
         self.background_tasks.iter().for_each(Task::abort);
         self.context.app.authenticator.clone().audit_repeated_refusals(true).await;
         let app = self.context.app.clone();
-        let save = move || app.add_ons.iter().for_each(|it| it.save(&app.unchecked_engine));
+        let save = move || app.add_ons.iter().for_each(|it| it.save(&app.unrestricted_engine));
         // This fails only by a panic, which is logged.
         let _ = spawn_blocking(save).await;
         if let Some(groups) = &self.groups {

@@ -14,7 +14,7 @@ use crate::app::App;
 use crate::requests::admission::{AdmissionPermit, CallSupervisor, CallerPermits, PermitKind};
 use crate::requests::middleware::deadline;
 use crate::requests::write_tracking::{LastWrite, track_blocking_writes};
-use crate::tasks::{Task, TypeErasedResult, erase_type, restore, spawn_blocking};
+use crate::tasks::{Task, TypeErasedResult, downcast_result, erase_type, spawn_blocking};
 
 /// A call without its type, so that the code around it is compiled once and not for each operation.
 type BoxedCall = Box<dyn FnOnce(&App) -> Result<TypeErasedResult> + Send>;
@@ -41,7 +41,7 @@ impl App {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call_boxed(box_call(work)).await.map(restore)
+        self.call_boxed(box_call(work)).await.map(downcast_result)
     }
 
     async fn call_boxed(&self, work: BoxedCall) -> Result<TypeErasedResult> {
@@ -55,7 +55,7 @@ impl App {
         &self,
         work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call_as_admin_boxed(box_call(work)).await.map(restore)
+        self.call_as_admin_boxed(box_call(work)).await.map(downcast_result)
     }
 
     async fn call_as_admin_boxed(&self, work: BoxedCall) -> Result<TypeErasedResult> {
@@ -94,7 +94,7 @@ impl App {
             };
             supervisor.supervise(call_permit, work).map_err(|error| match error.code() {
                 // The replica has moved to another node, where clients can continue.
-                Code::Closed if app.unchecked_engine.status().is_secondary_group => {
+                Code::Closed if app.unrestricted_engine.status().is_secondary_group => {
                     Error::new(Code::Unavailable, error.detail())
                 }
                 _ => error,
@@ -224,7 +224,7 @@ impl App {
         let (permits, slot) = self.reserve_queue_slots(1)?;
         let back_up = move |app: &App| {
             let report = app.db.backup(&folder)?;
-            app.backups.describe_server_in(&app.unchecked_engine, Path::new(&folder))?;
+            app.backups.describe_server_in(&app.unrestricted_engine, Path::new(&folder))?;
             Ok(report)
         };
         self.join_call(self.spawn_call(permits, slot, None, false, back_up)).await
@@ -240,9 +240,10 @@ impl App {
                     None,
                 )?;
             }
-            Handle::current().block_on(app.backups.await_inherited_plan(&app.unchecked_engine));
+            Handle::current().block_on(app.backups.await_inherited_plan(&app.unrestricted_engine));
             let destination = app.backups.destination()?;
-            let run = || Handle::current().block_on(app.backups.back_up_now(&app.unchecked_engine));
+            let run =
+                || Handle::current().block_on(app.backups.back_up_now(&app.unrestricted_engine));
             match &app.caller {
                 Some(caller) => caller.access_guard.run_audited("backup", Some(&destination), run),
                 None => run(),
@@ -332,7 +333,7 @@ mod tests {
         for _ in 0..2 {
             app.backup(destination.clone()).await.unwrap();
         }
-        assert_eq!(app.unchecked_engine.backups().backup_times(&folder).unwrap().len(), 1);
+        assert_eq!(app.unrestricted_engine.backups().backup_times(&folder).unwrap().len(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -153,7 +153,7 @@ mod tests {
             + Duration::from_millis(TransactionOptions::default().lock_timeout_ms - 1);
         let waiting_task = tokio::spawn(async move { waiting_app.run_blocking(insert).await });
         wait::until("the insert waits for the lock", || {
-            app.unchecked_engine.locks.stats().waiting_owner_count > 0
+            app.unrestricted_engine.locks.stats().waiting_owner_count > 0
         });
 
         app.record_cancelled_writes(1, vec![0, 4]);
@@ -171,7 +171,8 @@ mod tests {
         assert_eq!(notes.count().unwrap(), 0);
         // This begins after the first check of an operation, like one that has waited for another operation.
         let changes = [("revisions".to_owned(), Value::from(true))];
-        let configure = move |app: &App| app.unchecked_engine.configure("notes", &changes, &None);
+        let configure =
+            move |app: &App| app.unrestricted_engine.configure("notes", &changes, &None);
         let configure_result = configuring_app.run_blocking(configure).await;
         assert_eq!(configure_result.unwrap_err().code(), Code::PreconditionFailed);
     }

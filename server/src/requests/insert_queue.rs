@@ -248,7 +248,7 @@ impl App {
         if bytes > QUEUED_BYTES_MAX {
             let insert = move |app: &App| {
                 supervision::begin_json_conversion(bytes)?;
-                Ok(insert_groups(&app.unchecked_engine, app.validate_inserts(encoded), &|_| {
+                Ok(insert_groups(&app.unrestricted_engine, app.validate_inserts(encoded), &|_| {
                     supervision::check_caller_connected()
                 }))
             };
@@ -272,7 +272,7 @@ impl App {
             queue_permit,
         }) {
             let app = self.clone();
-            spawn_blocking(move || app.insert_queue.run_worker(&app.unchecked_engine));
+            spawn_blocking(move || app.insert_queue.run_worker(&app.unrestricted_engine));
         }
         let CallResults { results, write_permit } =
             receiver.await.map_err(|_| self.count_panic_and_make_error())?;
@@ -286,7 +286,7 @@ impl App {
     fn validate_inserts(&self, encoded: Vec<EncodedInserts>) -> Vec<InsertGroup> {
         let actor = self.caller.as_ref().map(|caller| &caller.access_guard.principal.name);
         let to_group = |EncodedInserts { collection, decode, .. }| {
-            InsertGroup::new(&self.unchecked_engine, collection, actor.cloned(), decode())
+            InsertGroup::new(&self.unrestricted_engine, collection, actor.cloned(), decode())
         };
         encoded.into_iter().map(to_group).collect()
     }

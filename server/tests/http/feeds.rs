@@ -177,7 +177,7 @@ fn head_makes_no_receipts() {
     events.insert(("e-1", doc! {})).unwrap();
     let leaf_count = || events.stats().unwrap().leaves;
     let before = leaf_count();
-    let handle_count = || Arc::strong_count(&server.app.unchecked_engine);
+    let handle_count = || Arc::strong_count(&server.app.unrestricted_engine);
     let handles_without_feed = handle_count();
     let watch = events.watch(None).unwrap();
     assert!(handle_count() > handles_without_feed, "a feed holds a handle of the database");

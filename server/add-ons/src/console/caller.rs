@@ -40,7 +40,7 @@ async fn get_caller(call: HttpCall) -> HttpResult {
 
 fn describe_caller(app: &App) -> Result<Value> {
     let principal: Option<&Principal> = app.caller.as_ref().map(|it| &*it.access_guard.principal);
-    let read_only = app.unchecked_engine.status().is_read_only;
+    let read_only = app.unrestricted_engine.status().is_read_only;
     let permissions = |collection: Option<&str>| -> Vec<&str> {
         let is_granted = |permission: &&Permission| match (principal, collection) {
             (Some(principal), Some(name)) => principal.has_permission(**permission, name),

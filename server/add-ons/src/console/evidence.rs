@@ -107,8 +107,7 @@ struct EvidenceRequest {
     period: RequestedPeriod,
     /// The field `verifier_key`, with the text of the reader's file.
     keys: Option<VerifierKeys>,
-    /// All other fields, as JSON.
-    query: String,
+    other_fields_json: String,
 }
 
 impl EvidenceRequest {
@@ -127,14 +126,15 @@ impl EvidenceRequest {
         };
         let keys = take_field("verifier_key")?
             .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())));
-        let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
-        Ok(EvidenceRequest { period, keys: keys.transpose()?, query })
+        let other_fields_json =
+            serde_json::to_string(&fields).expect("the fields were read from JSON");
+        Ok(EvidenceRequest { period, keys: keys.transpose()?, other_fields_json })
     }
 }
 
 /// The filter for all records of a period. Unless the request chooses the time, a captured PostgreSQL table is filtered by
 /// the commit times of its source.
-async fn whole_period_filter(
+async fn period_filter_with_source_times(
     call: &HttpCall,
     period: RequestedPeriod,
     filter: Object,
@@ -159,15 +159,16 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
     let name = call.path_param("collection");
     let (mut selection, period, keys) = call
         .run_json_conversion(body.len(), move || {
-            let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
-            Ok::<_, Error>((parse_selection(&query)?, period, keys))
+            let EvidenceRequest { period, keys, other_fields_json } =
+                EvidenceRequest::parse(&body)?;
+            Ok::<_, Error>((parse_selection(&other_fields_json)?, period, keys))
         })
         .await?;
     call.app = call.app.begin_download("evidence", &name).await?;
     let period_warnings;
     (selection.filter, period_warnings) =
         if selection.filter.is_empty() && !period.is_unbounded() && !period.is_by_field() {
-            whole_period_filter(&call, period, Object::new()).await?
+            period_filter_with_source_times(&call, period, Object::new()).await?
         } else {
             period.add_to_download_filter(&call, selection.filter).await?
         };
@@ -177,7 +178,7 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
     let evidence = call
         .run(move |app: &App| {
             collect_for_recipient(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
-                .map_err(with_http_status)
+                .map_err(unverified_to_precondition_failed)
         })
         .await
         .map_err(|error| warnings.add_to_error(error))?;
@@ -208,14 +209,14 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
     let body = call.body_text().await?;
     let name = call.path_param("collection");
     let parsed = call.run_json_conversion(body.len(), move || {
-        let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
-        let fields: PeriodRequestFields<'_> = parse_json_body(&query)?;
+        let EvidenceRequest { period, keys, other_fields_json } = EvidenceRequest::parse(&body)?;
+        let fields: PeriodRequestFields<'_> = parse_json_body(&other_fields_json)?;
         Ok::<_, Error>((parse_filter(fields.filter)?, period, keys))
     });
     let (filter, period, keys) = parsed.await?;
     call.app = call.app.begin_download("period", &name).await?;
     let is_by_field = period.is_by_field();
-    let (range, warnings) = whole_period_filter(&call, period, filter).await?;
+    let (range, warnings) = period_filter_with_source_times(&call, period, filter).await?;
     let range = Document::from_value(&range)?;
     if !is_by_field && period_time_range(&range).is_none() {
         let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
@@ -225,7 +226,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
     let disposition = format!("attachment; filename=\"{name}.period\"");
     let writer_future = call.run(move |app: &App| {
         PeriodWriter::begin(&app.db, &name, &range, recipient(app, keys.as_ref()))
-            .map_err(with_http_status)
+            .map_err(unverified_to_precondition_failed)
     });
     let writer = writer_future.await?.on_one_thread();
     let file = file_download::stream_body(&call, move |_, out| {
@@ -248,7 +249,7 @@ fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a
 }
 
 /// The code `unverified` has no HTTP status. Here it means that the keys in the request would not accept the file.
-fn with_http_status(error: Error) -> Error {
+fn unverified_to_precondition_failed(error: Error) -> Error {
     match error.code() {
         Code::Unverified => Error::new(Code::PreconditionFailed, error.detail()),
         _ => error,

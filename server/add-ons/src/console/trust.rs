@@ -134,7 +134,7 @@ async fn get_trust(call: HttpCall) -> HttpResult {
 
 fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
     app.check_permission("trust", AccessRequirement::AnyPermission, name, None)?;
-    let id = app.unchecked_engine.collection(name)?.id;
+    let id = app.unrestricted_engine.collection(name)?.id;
     // A failure can name storage locations, and the collections of other users.
     let principal = app.caller.as_ref().map(|caller| &caller.access_guard.principal);
     let is_operator = principal.is_none_or(|it| it.has_permission_everywhere(Permission::Operate));
@@ -144,7 +144,7 @@ fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
         )
     };
     let is_on_database_device =
-        |destination: &str| is_on_same_device(destination, app.unchecked_engine.dir());
+        |destination: &str| is_on_same_device(destination, app.unrestricted_engine.dir());
     let backups = app.backups.state().map(|state| ProtectionJob {
         last_success: state.last_backup_us,
         failure: redact(state.failure_or_partial_warning()),
@@ -169,5 +169,5 @@ fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
         });
     }
     let console = app.add_ons.get::<Console>().expect("only the console has this route");
-    trust::build_report(&app.unchecked_engine, name, jobs, &console.verifications)
+    trust::build_report(&app.unrestricted_engine, name, jobs, &console.verifications)
 }

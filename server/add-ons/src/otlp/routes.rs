@@ -253,9 +253,10 @@ fn authorize_and_store(
         .as_ref()
         .is_none_or(|it| it.access_guard.principal.has_permission(Permission::Create, name));
     if may_create && !batch.is_empty() {
-        blockdb_otlp::prepare_collection(&app.db, &app.unchecked_engine, name)?;
+        blockdb_otlp::prepare_collection(&app.db, &app.unrestricted_engine, name)?;
     }
-    let outcome = blockdb_otlp::store_batch(&app.db.collection(name), &app.unchecked_engine, batch);
+    let outcome =
+        blockdb_otlp::store_batch(&app.db.collection(name), &app.unrestricted_engine, batch);
     outcome.map_err(|error| match error.code() {
         Code::CollectionNotFound if may_create => Error::new(
             Code::Unavailable,

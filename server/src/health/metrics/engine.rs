@@ -42,7 +42,7 @@ impl Collector for EngineCollector {
             "Records of imports over HTTP and of OTLP that were refused in a successful request";
         writer.write_counter("skipped_records", help, skipped)?;
         // A closed database has no statistics.
-        let Ok(mut total) = self.app.unchecked_engine.stats() else { return Ok(()) };
+        let Ok(mut total) = self.app.unrestricted_engine.stats() else { return Ok(()) };
         let databases = groups::all_databases(&self.app.db, &self.replicas);
         let mut stats_by_group = vec![("0".to_owned(), total.clone())];
         for db in &databases[1..] {
@@ -99,7 +99,7 @@ impl EngineCollector {
             stats.waiting_for_locks,
         )?;
         writer.write_gauge("transactions_open", "Open transactions", stats.transactions.active)?;
-        if let Ok(Some(free)) = self.app.unchecked_engine.free_bytes() {
+        if let Ok(Some(free)) = self.app.unrestricted_engine.free_bytes() {
             writer.write_gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())
@@ -107,7 +107,7 @@ impl EngineCollector {
 
     fn write_tenants(&self, writer: &mut MetricWriter<'_>) -> fmt::Result {
         let authenticator = &self.app.authenticator;
-        let database = &self.app.unchecked_engine;
+        let database = &self.app.unrestricted_engine;
         // If the registry cannot be read, every request fails with that error.
         let Ok(access_table) = authenticator.registry().table() else { return Ok(()) };
         let tenants: Vec<_> = access_table

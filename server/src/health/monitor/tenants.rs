@@ -19,7 +19,7 @@ pub async fn alert_message(server: &ServerContext) -> Option<String> {
         Err(error) => return Some(format!("the tenants cannot be read: {error}")),
     };
     table.tenants().next()?;
-    let database = server.app.unchecked_engine.clone();
+    let database = server.app.unrestricted_engine.clone();
     let counting = spawn_blocking(move || table.tenant_warnings(&database));
     let Ok(Ok(mut warnings)) = timeout(COUNTING_TIME_MAX, counting).await else {
         return Some("the usage of the tenants could not be counted".to_owned());

@@ -221,7 +221,8 @@ impl ChangesQuery {
     /// Identifies the query and the log for which a cursor is valid. After a restore the log is a different one.
     fn cursor_scope(&self, app: &App, collection_id: &str) -> Result<String> {
         let log =
-            match app.unchecked_engine.collection(&self.collection)?.descriptor.log_generation() {
+            match app.unrestricted_engine.collection(&self.collection)?.descriptor.log_generation()
+            {
                 1 => collection_id.to_owned(),
                 generation => format!("{collection_id}~{generation}"),
             };

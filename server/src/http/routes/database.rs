@@ -152,7 +152,9 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
         let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
         // With the caller's own keys or claims, a fault need not be one of the database.
         if body.is_empty() || body.trim() == "{}" {
-            app.add_ons.iter().for_each(|it| it.on_verify_report(&app.unchecked_engine, &report));
+            app.add_ons
+                .iter()
+                .for_each(|it| it.on_verify_report(&app.unrestricted_engine, &report));
         }
         // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
         Ok(report.into_claim())

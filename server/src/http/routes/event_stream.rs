@@ -60,7 +60,7 @@ pub enum FeedScope {
 impl FeedScope {
     /// A number that changes when there are new events. `None` if this node cannot know it.
     fn change_counter(&self, app: &App) -> Option<u64> {
-        let database = &app.unchecked_engine;
+        let database = &app.unrestricted_engine;
         match self {
             FeedScope::Collection(name) => database.collection(name).ok().map(|view| view.end_seq),
             FeedScope::Prefix(_) => (!app.spans_groups()).then(|| database.status().applied_index),

@@ -111,7 +111,7 @@ pub async fn get_receipt(call: HttpCall) -> HttpResult {
 /// placeholder, because only the root counts: the client compares it with its own.
 fn placeholder_checkpoint(app: &App, name: &str, size: u64) -> Result<String> {
     let origin = app.db.collection(name).origin()?;
-    let (tiles, sealed_size) = app.unchecked_engine.collection(name)?.tiles_and_sealed_size();
+    let (tiles, sealed_size) = app.unrestricted_engine.collection(name)?.tiles_and_sealed_size();
     if size == 0 || size > sealed_size {
         let detail = format!("since_size must be 1 to {sealed_size}, found {size}");
         return Err(Error::invalid(detail));

@@ -197,8 +197,8 @@ async fn get_record(call: HttpCall) -> HttpResult {
             Some(&key),
         )?;
         let found = match as_of {
-            LogBound::Open => version::get(&app.unchecked_engine, &name, &key, revision)?,
-            as_of => version::get_as_of(&app.unchecked_engine, &name, &key, as_of)?,
+            LogBound::Open => version::get(&app.unrestricted_engine, &name, &key, revision)?,
+            as_of => version::get_as_of(&app.unrestricted_engine, &name, &key, as_of)?,
         };
         let (record, version) = found.ok_or_else(|| key_not_found_error(&key, revision))?;
         supervision::begin_json_conversion(record.document.len_bytes())?;
@@ -348,7 +348,7 @@ async fn scan_records(call: HttpCall) -> HttpResult {
 
 /// The response to a write: 201 with a location for a new key, otherwise 200.
 async fn write_response(call: &HttpCall, record: Record) -> HttpResult {
-    let engine = call.app.unchecked_engine.clone();
+    let engine = call.app.unrestricted_engine.clone();
     let document_bytes = record.document.len_bytes();
     let encode = move || {
         let response =

@@ -107,7 +107,7 @@ fn resolve_log<'a>(app: &App, log_name: &'a str) -> Result<(&'a str, bool)> {
         return Ok((log_name, false));
     };
     app.authorized_engine("export_tlog", name)?;
-    let generation = app.unchecked_engine.collection(name)?.descriptor.log_generation();
+    let generation = app.unrestricted_engine.collection(name)?.descriptor.log_generation();
     match generation_text.parse() == Ok(generation) {
         true => Ok((name, true)),
         false => Err(Error::new(

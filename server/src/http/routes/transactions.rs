@@ -280,7 +280,7 @@ async fn execute_operations(mut call: HttpCall) -> HttpResult {
         });
         let steps = steps.collect::<Result<Vec<_>>>()?;
         let transaction = app.transactions.acquire(&id)?;
-        let mut results = SpooledText::new(&app.unchecked_engine);
+        let mut results = SpooledText::new(&app.unrestricted_engine);
         results.push("{\"results\":[")?;
         for (index, step) in steps.into_iter().enumerate() {
             let outcome = step.execute(&transaction);

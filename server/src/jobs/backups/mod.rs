@@ -93,7 +93,7 @@ impl BackupScheduler {
     /// Applies the settings, if they have changed.
     pub fn configure(&self, settings: &BackupSettings, now_us: i64) {
         let mut state = self.lock_state();
-        if state.configured_us > 0 && state.settings == *settings {
+        if state.settings_applied_us > 0 && state.settings == *settings {
             return;
         }
         let plan = match BackupPlan::new(settings) {
@@ -106,11 +106,11 @@ impl BackupScheduler {
         let settings = settings.clone();
         let success_count = state.success_count;
         let failure_count = state.failure_count;
-        let configured_us = now_us.max(1);
+        let settings_applied_us = now_us.max(1);
         let due_us = now_us;
         *state = BackupStatus {
             settings,
-            configured_us,
+            settings_applied_us,
             due_us,
             success_count,
             failure_count,
@@ -261,9 +261,9 @@ impl BackupScheduler {
     /// Notes that another node has a backup of this time. It may have its own folder, so this is only a hint.
     pub fn note_backup_of_peer(&self, time_us: i64) {
         let mut state = self.lock_state();
-        if Some(time_us) > state.reported_us.max(state.last_backup_us) {
-            state.reported_us = Some(time_us);
-            state.has_unread_report = true;
+        if Some(time_us) > state.peer_backup_us.max(state.last_backup_us) {
+            state.peer_backup_us = Some(time_us);
+            state.must_reread_destination = true;
         }
     }
 
@@ -358,13 +358,14 @@ impl BackupScheduler {
         state.is_on_database_disk = is_local.filter(|_| state.settings == settings);
     }
 
-    /// Makes a backup if it is due for this node. `nodes_before` is the number of nodes that try before this one.
-    async fn run_if_due(&self, database: &Arc<Database>, nodes_before: i64) {
+    /// Makes a backup if it is due for this node. `rank` is the number of nodes that try before this one.
+    async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
         let now_us = database.wall_us();
-        let has_unread_report = std::mem::take(&mut self.lock_state().has_unread_report);
-        if !has_unread_report && !self.lock_state().is_due(now_us, nodes_before) {
+        let must_reread_destination =
+            std::mem::take(&mut self.lock_state().must_reread_destination);
+        if !must_reread_destination && !self.lock_state().is_due(now_us, rank) {
             return;
         }
         let plan = match self.acquire_destination(&plan, database, &mut copy_cache).await {
@@ -393,7 +394,7 @@ impl BackupScheduler {
                 return self.record_failure(&plan, &error, now_us);
             }
         }
-        if self.lock_state().is_due(now_us, nodes_before) {
+        if self.lock_state().is_due(now_us, rank) {
             match self.run_locked(&plan, database, &mut copy_cache).await {
                 Ok(BackupReport { blocks, bytes, .. }) => {
                     match partial_warning(&plan.skipped_groups) {
@@ -441,13 +442,12 @@ pub async fn run_schedule(server: Arc<ServerContext>) {
     loop {
         sleep(POLL_INTERVAL).await;
         let database = server.database();
-        let nodes_before =
-            server.cluster.as_ref().map_or(0, |cluster| node_rank(&cluster.status()));
+        let rank = server.cluster.as_ref().map_or(0, |cluster| node_rank(&cluster.status()));
         if server.app.backups.lock_state().is_on_database_disk.is_none() {
             server.app.backups.warn_if_local(database).await;
         }
         server.app.backups.scrub_if_due(database).await;
-        server.app.backups.run_if_due(database, nodes_before).await;
+        server.app.backups.run_if_due(database, rank).await;
     }
 }
 

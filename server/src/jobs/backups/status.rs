@@ -24,15 +24,15 @@ pub struct BackupStatus {
     /// `failure_count`.
     pub(super) settings: BackupSettings,
     /// When these settings came into force.
-    pub(super) configured_us: i64,
+    pub(super) settings_applied_us: i64,
     /// The successor of the destination in the settings, if the backups continue in one.
     pub(super) successor: Option<String>,
     /// Why this database must not use the destination.
     pub(super) ownership_refusal: Option<String>,
     /// The newest backup that another node has reported. A newer one makes this node read the destination again.
-    pub(super) reported_us: Option<i64>,
-    /// Whether this has not happened yet.
-    pub(super) has_unread_report: bool,
+    pub(super) peer_backup_us: Option<i64>,
+    /// Set when `peer_backup_us` advances.
+    pub(super) must_reread_destination: bool,
     /// Whether the destination was read since the start.
     pub(super) has_read_destination: bool,
     /// Whether the destination is on the disk of the database. `None` until this is checked.
@@ -69,9 +69,9 @@ impl BackupStatus {
         self.successor.as_ref().unwrap_or(&self.settings.place)
     }
 
-    pub(super) fn is_due(&self, now_us: i64, nodes_before: i64) -> bool {
+    pub(super) fn is_due(&self, now_us: i64, rank: i64) -> bool {
         // The first check after a start has to find the last backup, so it does not wait.
-        let delay_us = if self.has_read_destination { nodes_before * NODE_STAGGER_US } else { 0 };
+        let delay_us = if self.has_read_destination { rank * NODE_STAGGER_US } else { 0 };
         let due_us = self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX));
         now_us >= due_us.saturating_add(delay_us).max(self.retry_at_us)
     }

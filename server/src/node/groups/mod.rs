@@ -123,7 +123,7 @@ impl GroupManager {
         let transport = Arc::new(GrpcGroupTransport::new(root.clone(), manager_cell.clone()));
         let router = GroupRouter::new(
             root.identity().node_id,
-            app.unchecked_engine.clone(),
+            app.unrestricted_engine.clone(),
             root.raft_group(&root),
             transport,
         );
@@ -156,7 +156,7 @@ impl GroupManager {
 
     /// Whether the cluster has further groups, as far as this node knows.
     pub fn has_secondary_groups(&self) -> bool {
-        self.group_zero_app.unchecked_engine.status().has_groups
+        self.group_zero_app.unrestricted_engine.status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.

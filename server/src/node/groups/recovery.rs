@@ -15,7 +15,7 @@ impl GroupManager {
         request: RecoverGroupRequest,
     ) -> Result<RecoverGroupResponse> {
         let RecoverGroupRequest { group, confirmed, gives_up: accepts_loss, erasures } = request;
-        let group_zero_database = self.group_zero_app.unchecked_engine.clone();
+        let group_zero_database = self.group_zero_app.unrestricted_engine.clone();
         let task = self.run_blocking(move |router| {
             erasures
                 .iter()

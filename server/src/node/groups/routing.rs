@@ -250,7 +250,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> RequestRoute
         let handler = |request| async move {
             // A stream would report this too late, after its response has begun.
             if let Some(error) =
-                app.unchecked_engine.collection(name).err().filter(is_other_group_error)
+                app.unrestricted_engine.collection(name).err().filter(is_other_group_error)
             {
                 return RerouteReason::WrongGroup.refusal_response(protocol, &error);
             }
@@ -261,7 +261,7 @@ impl<A: Fn(Request<Body>) -> F, F: Future<Output = Response<Body>>> RequestRoute
             }
         };
         let request = peeked.take_request();
-        let has_data = !app.unchecked_engine.status().is_catalog_only;
+        let has_data = !app.unrestricted_engine.status().is_catalog_only;
         // With `false`, the staleness of a read is not limited for the sake of tokens, which were checked above.
         let mut response =
             match ReadConsistency::from_request(&request, false)?.filter(|_| has_data) {

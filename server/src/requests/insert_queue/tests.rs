@@ -210,7 +210,7 @@ fn one_sync_serves_all_writes_that_arrive_during_the_previous_one() {
         let expected_writers = names.len() + 2 + usize::from(!is_begun_by_queue);
         wait::until("all writes wait", || {
             app.insert_queue.0.lock().waiting_calls.len() == expected_queued
-                && app.unchecked_engine.shard.waiting_writer_count() == expected_writers
+                && app.unrestricted_engine.shard.waiting_writer_count() == expected_writers
         });
         drop(pause_guard);
         writes.into_iter().for_each(|write| runtime.block_on(write).unwrap());
@@ -276,7 +276,7 @@ fn inserts_that_wait_for_their_collection_leave_the_server_to_others() {
     let app = App::new(db, 1, 10);
     let runtime = Runtime::new().unwrap();
     let _entered = runtime.enter();
-    let state = app.unchecked_engine.shard.snapshot();
+    let state = app.unrestricted_engine.shard.snapshot();
     let collection_guard = state.by_name("closed").unwrap().collection.collection_lock.write();
     let post = |name: &str| {
         spawn_http_write(
@@ -288,7 +288,7 @@ fn inserts_that_wait_for_their_collection_leave_the_server_to_others() {
     };
     let blocked_inserts = [post("closed"), post("closed"), post("closed")];
     wait::until("they hold the locks of their keys", || {
-        app.unchecked_engine.locks.stats().locks == 3
+        app.unrestricted_engine.locks.stats().locks == 3
     });
 
     runtime.block_on(post("open")).unwrap();
@@ -309,7 +309,7 @@ fn the_insert_queue_is_bounded_even_if_clients_disconnect() {
     let _entered = runtime.enter();
     let insert =
         |key: &'static str| app.insert("events".to_owned(), 10, move || keyed_insert(key, doc! {}));
-    let blocking_committer = CommitTurn::new(&app.unchecked_engine);
+    let blocking_committer = CommitTurn::new(&app.unrestricted_engine);
     for key in ["a", "b", "c"] {
         assert!(insert(key).now_or_never().is_none(), "it waits, and is given up");
     }

@@ -62,13 +62,13 @@ impl FolderSnapshots {
     fn refresh(&self, last_version: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
         let old_snapshot = self.0.borrow().clone();
         let (check_folder_changed, new_version) =
-            old_snapshot.unchecked_engine.has_changed(last_version)?;
+            old_snapshot.unrestricted_engine.has_changed(last_version)?;
         if check_folder_changed {
             let new_snapshot = old_snapshot.for_snapshot(old_snapshot.db.refreshed()?);
             // Also without new records, the writer may have deleted tables that the old snapshot needs.
             self.0.send_if_modified(|current| {
-                let has_new_records = current.unchecked_engine.leaf_counts()
-                    != new_snapshot.unchecked_engine.leaf_counts();
+                let has_new_records = current.unrestricted_engine.leaf_counts()
+                    != new_snapshot.unrestricted_engine.leaf_counts();
                 *current = new_snapshot;
                 has_new_records
             });
