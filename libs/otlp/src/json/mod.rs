@@ -117,7 +117,7 @@ impl MessageVisitor<'_> {
     /// Converts a field that is not a message. A malformed value is kept as text, so that it costs no record.
     fn convert_scalar(
         &mut self,
-        name: &str,
+        name: &'static str,
         field_number: u32,
         field_type: ProtoType,
         json: &str,
