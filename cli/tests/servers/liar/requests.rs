@@ -229,6 +229,7 @@ fn a_period_of_a_field_is_required_with_the_options_that_have_made_it() {
     let march = "--since 2026-03-01 --until 2026-03-31";
     shell.run_ok(&format!("blockdb evidence pay {march} --time at -o a.html"));
     assert_check(&shell, &format!("a.html {march} --time at"), 0, "verdict\tproven\n");
+    assert_check(&shell, &format!("a.html {march}"), 1, "repeat this command with --time FIELD");
     shell.run_ok(&format!("blockdb evidence pay {march} --time '$time(at)' -o a.html"));
     assert_check(&shell, &format!("a.html {march} --time '$time(at)'"), 0, "verdict\tproven\n");
     assert_check(&shell, "a.html --since 2026-02-01 --time '$time(at)'", 1, "another query");
