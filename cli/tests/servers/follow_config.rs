@@ -44,7 +44,7 @@ fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
 }
 
 #[test]
-fn a_password_reaches_neither_the_recovery_folder_nor_an_invitation() {
+fn a_recovered_or_invited_node_gets_the_address_with_its_password() {
     let shell = Shell::new();
     shell.run_ok("blockdb init shop");
     let read = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap();
@@ -54,10 +54,8 @@ fn a_password_reaches_neither_the_recovery_folder_nor_an_invitation() {
     shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
     shell.run_ok("blockdb --db shop cluster invite 127.0.0.1:7430");
     for name in ["shop/recovery/blockdb.toml", "shop/127.0.0.1-7430.invitation"] {
-        let text = read(name);
-        assert!(text.contains("not shown") && !text.contains("s3cret"), "{name}");
+        assert!(read(name).contains("postgres://audit:s3cret@127.0.0.1:1/shop"), "{name}");
     }
-    assert!(read("shop/blockdb.toml").contains("s3cret"));
 }
 
 #[test]

@@ -281,7 +281,7 @@ settings! {
     /// A PostgreSQL database whose tables the server follows. See `docs/guides/postgres.md`.
     follow: FollowSettings {
         /// Its address, as `postgres://audit@db.example.com/shop`. Empty to follow none. The password is in
-        /// `PGPASSWORD` or `~/.pgpass`, as for psql. Invitations and the recovery folder omit an address with a password.
+        /// `PGPASSWORD` or `~/.pgpass`, as for psql.
         live address: String = String::new();
         /// The tables, as `["orders", "sales.payments"]`.
         live tables: Vec<String> = Vec::new();

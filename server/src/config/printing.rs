@@ -4,12 +4,12 @@ use super::{Config, SETTINGS, Setting};
 use crate::add_ons::AddOns;
 
 impl Config {
-    /// The configuration as a TOML file, with a description of each setting.
+    /// The configuration as TOML for display, with a description of each setting. An address with a password is left out.
     pub fn to_documented_toml(&self) -> String {
-        self.to_toml(SETTINGS)
+        self.redacted().to_toml(SETTINGS)
     }
 
-    /// A copy that may leave this server. It lacks `follow.address`, unless that is known to have no password.
+    /// A copy that others may see. It lacks `follow.address`, unless that is known to have no password.
     pub(crate) fn redacted(&self) -> Config {
         let mut redacted = self.clone();
         let address = &self.follow.address;
@@ -21,9 +21,8 @@ impl Config {
         redacted
     }
 
-    /// These settings with their descriptions and their [redacted](Config::redacted) values.
+    /// These settings with their descriptions and their true values, for a file that is as secret as the master key.
     pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
-        let redacted = self.redacted();
         let mut text = String::new();
         let mut section = "";
         for setting in settings {
@@ -33,7 +32,7 @@ impl Config {
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
             setting.description_lines.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, redacted.setting_value(setting)));
+            text.push_str(&format!("{} = {}\n", setting.name, self.setting_value(setting)));
         }
         text
     }
