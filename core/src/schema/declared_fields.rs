@@ -99,6 +99,6 @@ impl<'s> DeclaredFields<'s> {
 /// Whether the subschema decides which fields an object has. `{"type": "object"}` does, because it allows all.
 fn describes_fields(subschema: &Subschema<'_>) -> bool {
     let is_any_object = subschema.types_before_format == TypeSet::OBJECT
-        && subschema.same_value_subschemas().next().is_none();
+        && subschema.in_place_subschemas().next().is_none();
     !subschema.properties.is_empty() || subschema.additional_properties.is_some() || is_any_object
 }

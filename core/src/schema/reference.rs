@@ -80,14 +80,14 @@ impl CycleCheck {
             }
             let mut stack = vec![(
                 start,
-                subschemas.list[start].same_value_subschemas().collect::<Vec<SubschemaId>>(),
+                subschemas.list[start].in_place_subschemas().collect::<Vec<SubschemaId>>(),
             )];
             stack_index[start] = 0;
             while let Some((id, unvisited)) = stack.last_mut() {
                 let id = *id;
                 let Some(next) = unvisited.pop() else {
                     let chain_lengths = subschemas.list[id]
-                        .same_value_subschemas()
+                        .in_place_subschemas()
                         .map(|next| cycles.chain_length[next] + 1);
                     cycles.chain_length[id] = chain_lengths.max().unwrap_or(0);
                     stack_index[id] = usize::MAX;
@@ -102,7 +102,7 @@ impl CycleCheck {
                         .for_each(|(member, _)| cycles.is_on_cycle[*member] = true);
                 } else if !is_finished[next] {
                     stack_index[next] = stack.len();
-                    stack.push((next, subschemas.list[next].same_value_subschemas().collect()));
+                    stack.push((next, subschemas.list[next].in_place_subschemas().collect()));
                 }
             }
         }

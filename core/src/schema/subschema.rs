@@ -131,7 +131,7 @@ impl Subschema<'_> {
     }
 
     /// All subschemas that may apply to the same value as this one.
-    pub(super) fn same_value_subschemas(&self) -> impl Iterator<Item = SubschemaId> {
+    pub(super) fn in_place_subschemas(&self) -> impl Iterator<Item = SubschemaId> {
         let unions = self.any_of.iter().chain(&self.one_of).copied();
         self.always_applied_subschemas().chain(unions).chain(self.not)
     }

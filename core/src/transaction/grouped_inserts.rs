@@ -71,7 +71,7 @@ impl ValidatedInserts {
         mut items: Vec<WriteItem>,
         actor: Actor,
     ) -> Self {
-        assert_eq!(inserts.len(), items.len(), "each item has a candidate");
+        assert_eq!(inserts.len(), items.len(), "each item has an insert");
         let prepared = PreparedItems::prepare(shard, &view.collection, &mut items, actor);
         ValidatedInserts { inserts, items, prepared }
     }

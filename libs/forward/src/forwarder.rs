@@ -83,7 +83,7 @@ impl Forwarder {
             Some(stored) => ForwarderState { generation, ..stored.clone() },
             None => ForwarderState {
                 generation,
-                catalog: catalog::present(db)?,
+                system_collection_cursor: catalog::present(db)?,
                 recipients: Vec::new(),
             },
         };
@@ -190,12 +190,16 @@ impl Forwarder {
 
     fn try_list_collections(&mut self) -> Result<Vec<DroppedStream>> {
         // The list comes second. So a collection that it lacks was dropped, and is not just too new.
-        catalog::visit_created(&self.source.db, &mut self.state.catalog, |created| {
-            if self.settings.selection.contains(&created.name) {
-                self.streams.register(created.id.to_string(), created.name);
-                self.is_state_unsaved = true;
-            }
-        })?;
+        catalog::visit_created(
+            &self.source.db,
+            &mut self.state.system_collection_cursor,
+            |created| {
+                if self.settings.selection.contains(&created.name) {
+                    self.streams.register(created.id.to_string(), created.name);
+                    self.is_state_unsaved = true;
+                }
+            },
+        )?;
         let infos = self.settings.selection.list(&self.source.db)?;
         if !std::mem::replace(&mut self.has_listed, true) {
             for text in self.settings.selection.unmatched(&infos) {

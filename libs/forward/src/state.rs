@@ -25,9 +25,8 @@ const CURSORS_PER_COMMIT: usize = 1000;
 pub struct ForwarderState {
     /// The generation of the database that has forwarded last. Each restore gives a database another one.
     pub generation: u64,
-    /// The cursor in `_system`.
-    #[serde(with = "bound_as_text")]
-    pub catalog: LogBound,
+    #[serde(rename = "catalog", with = "bound_as_text")]
+    pub system_collection_cursor: LogBound,
     /// All destinations so far.
     pub recipients: Vec<Recipient>,
 }
@@ -43,7 +42,7 @@ pub struct Recipient {
 
 impl Recipient {
     /// Whether it may have records of the collection `name`.
-    pub fn has_received(&self, name: &str) -> bool {
+    pub fn may_have_received(&self, name: &str) -> bool {
         Selection::parse(&self.collections).is_ok_and(|selection| selection.contains(name))
     }
 

@@ -55,7 +55,7 @@ pub trait QueryContext {
     /// Whether this field is the event time of the collection.
     fn is_event_time(&self, path: &str) -> Result<bool>;
     /// Whether a record has this key, and a search for `words` would miss the record.
-    fn has_key_missed_by_words(&self, key: &str, words: &Object) -> Result<bool>;
+    fn needs_key_lookup(&self, key: &str, words: &Object) -> Result<bool>;
 }
 
 /// The meaning of a typed query.
@@ -80,7 +80,7 @@ pub fn parse(text: &str, context: &dyn QueryContext) -> Result<ParsedQuery> {
         context,
         term_count: 0,
         open_parens: 0,
-        follows_field: false,
+        last_term_had_field: false,
         hints,
         unknown_field_hints,
         warnings,
@@ -136,7 +136,7 @@ pub fn search_all_fields_filter(operand: &str, context: &dyn QueryContext) -> Re
         }
     }
     let words = join_filters("$or", alternatives);
-    Ok(match context.has_key_missed_by_words(key, &words)? {
+    Ok(match context.needs_key_lookup(key, &words)? {
         true => join_filters("$or", vec![words, single_field_object("$key", key)]),
         false => words,
     })
@@ -174,10 +174,9 @@ struct Parser<'t> {
     rest: &'t str,
     context: &'t dyn QueryContext,
     term_count: usize,
-    /// The number of open parentheses.
     open_parens: usize,
     /// Whether the last term has named a field. Then `or` and `and` are not meant as words.
-    follows_field: bool,
+    last_term_had_field: bool,
     hints: Vec<String>,
     /// The hints about names that are not fields. In a negation or an alternative, they move to `warnings`.
     unknown_field_hints: Vec<String>,
@@ -197,7 +196,7 @@ impl<'t> Parser<'t> {
 
     fn parse_and(&mut self, depth: usize) -> Result<Object> {
         let mut filters = vec![self.parse_unary(depth)?];
-        while self.take_keyword("AND") || !self.is_at_end() {
+        while self.take_keyword("AND") || !self.is_at_conjunction_end() {
             filters.push(self.parse_unary(depth)?);
         }
         Ok(join_filters("$and", filters))
@@ -205,16 +204,16 @@ impl<'t> Parser<'t> {
 
     fn parse_unary(&mut self, depth: usize) -> Result<Object> {
         check_limit("the nesting of a query", depth, DEPTH_MAX)?;
-        if self.is_at_end() || self.is_at_keyword("AND") {
+        if self.is_at_conjunction_end() || self.is_at_keyword("AND") {
             return Err(Error::invalid(
                 "the query is incomplete: a word is missing next to OR, AND, NOT or a parenthesis",
             ));
         }
         // `--force` is a word.
         let prevents_negation = |it: char| it == '-' || it.is_whitespace();
-        let negated =
+        let after_negation =
             self.rest.strip_prefix('-').filter(|rest| !rest.starts_with(prevents_negation));
-        if let Some(amount) = negated
+        if let Some(amount) = after_negation
             .and_then(|it| it.split(' ').next())
             .filter(|it| !value::possible_amounts(it).is_empty())
         {
@@ -222,9 +221,9 @@ impl<'t> Parser<'t> {
                 "-{amount} leaves out records with {amount}; to find the amount, omit the minus"
             ));
         }
-        let negated = negated.or(self.condition_after_not()?);
-        if negated.is_some() || self.take_keyword("NOT") {
-            self.rest = negated.unwrap_or(self.rest);
+        let after_negation = after_negation.or(self.condition_after_not()?);
+        if after_negation.is_some() || self.take_keyword("NOT") {
+            self.rest = after_negation.unwrap_or(self.rest);
             let hints_before = self.unknown_field_hints.len();
             let filter = self.parse_unary(depth + 1)?;
             self.warnings.extend(self.unknown_field_hints.drain(hints_before..));
@@ -247,7 +246,7 @@ impl<'t> Parser<'t> {
         Ok((is_possible_field_name(field) && self.context.has_field(field)?).then_some(rest))
     }
 
-    fn is_at_end(&mut self) -> bool {
+    fn is_at_conjunction_end(&mut self) -> bool {
         self.is_at_keyword("OR") || self.rest.is_empty() || self.rest.starts_with(')')
     }
 
@@ -256,7 +255,7 @@ impl<'t> Parser<'t> {
         self.rest = self.rest.trim_start();
         let Some((word, after)) = self.rest.split_at_checked(keyword.len()) else { return false };
         // In `level:error not found`, it is a word.
-        let ignores_case = self.follows_field && keyword != "NOT";
+        let ignores_case = self.last_term_had_field && keyword != "NOT";
         (word == keyword || ignores_case && word.eq_ignore_ascii_case(keyword))
             && after.chars().next().is_none_or(|it| it.is_whitespace() || it == '(')
     }
@@ -324,7 +323,7 @@ impl<'t> Parser<'t> {
             let is_record_attribute = Target::parse(field).is_ok_and(|it| it.field().is_none());
             if is_record_attribute || self.context.has_field(field)? {
                 self.rest = value.trim_start();
-                self.follows_field = true;
+                self.last_term_had_field = true;
                 return self.parse_condition(field, operator_symbol, operator);
             }
             let unknown_field_message = format!("no record has a field {field:?}");
@@ -343,8 +342,9 @@ impl<'t> Parser<'t> {
         }
         let separate_term_hint =
             || format!("{word} was searched in all fields, as a term of its own");
-        self.hints.extend(word_hint(&word).or_else(|| self.follows_field.then(separate_term_hint)));
-        self.follows_field = false;
+        self.hints
+            .extend(word_hint(&word).or_else(|| self.last_term_had_field.then(separate_term_hint)));
+        self.last_term_had_field = false;
         search_all_fields_filter(&word, self.context)
     }
 

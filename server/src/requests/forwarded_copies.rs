@@ -27,7 +27,7 @@ pub struct Recipient {
 
 impl Recipient {
     /// Whether it may have records of the collection `name`.
-    fn has_received(&self, name: &str) -> bool {
+    fn may_have_received(&self, name: &str) -> bool {
         let mut patterns = self.collections.iter();
         match name {
             // No prefix selects these.
@@ -69,7 +69,7 @@ fn extended_report(recipients: &[Recipient], arguments: &Document, text: &str) -
     let mut addresses = Vec::new();
     for recipient in recipients {
         let names = collections.iter().map(String::as_str);
-        let received: Vec<&str> = names.filter(|name| recipient.has_received(name)).collect();
+        let received: Vec<&str> = names.filter(|name| recipient.may_have_received(name)).collect();
         if received.is_empty() {
             continue;
         }

@@ -69,7 +69,7 @@ pub fn warn_if_forwarded(db: &Db, names: &[&str], cli: &Cli) {
         Vec::new()
     });
     for recipient in &recipients {
-        for name in names.iter().filter(|name| recipient.has_received(name)) {
+        for name in names.iter().filter(|name| recipient.may_have_received(name)) {
             print_copies_note(name, &recipient.address, cli);
         }
     }

@@ -119,7 +119,6 @@ impl Ledger {
             let listing = archive.back_off_on_outage(prefix.list())?;
             let is_erasure_complete = |it: &&StubObject| {
                 erased.overlaps(it.first_seq, it.end_seq)
-                    // Hidden records are erased, but their documents are still in the files.
                     && !files.hidden_records.overlaps(it.first_seq, it.end_seq)
             };
             let mut paths = stub

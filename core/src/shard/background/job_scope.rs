@@ -14,7 +14,7 @@ pub enum JobScope {
     All,
     /// Those that do not need the archive.
     WithoutArchive,
-    /// Those that can wait for the archive.
+    /// Those that may block on the archive.
     NeedsArchive,
 }
 
@@ -40,7 +40,7 @@ impl JobScope {
         self != JobScope::WithoutArchive && env.archive.backoff_deadline_us().is_some()
     }
 
-    /// Whether the thread does a step. `needs_archive` returns whether the step can wait for the archive.
+    /// Whether the thread does a step. `needs_archive` returns whether the step may block on the archive.
     pub fn should_run_step(self, needs_archive: impl FnOnce() -> bool) -> bool {
         self == JobScope::All || needs_archive() == (self == JobScope::NeedsArchive)
     }
@@ -59,7 +59,7 @@ impl JobPermits {
 }
 
 impl OpenCollection {
-    /// Whether a read of the ledger can wait for the archive. If the segments cannot be read, that read reports the
+    /// Whether a read of the ledger may block on the archive. If the segments cannot be read, that read reports the
     /// error.
     pub fn has_archived_segments(&self) -> bool {
         self.ledger.archived_end_seq().is_ok_and(|end_seq| end_seq > 0)

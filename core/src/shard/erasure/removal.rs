@@ -180,7 +180,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     let poll = || match remove_documents(shard, id, &cancel) {
         Ok(RemovalOutcome::Retry) => Ok(None),
         Ok(_) => Ok(Some(Ok(()))),
-        Err(error) if blocks_removal(shard, &error) => Ok(Some(Err(error))),
+        Err(error) if prevents_removal(shard, &error) => Ok(Some(Err(error))),
         Err(error) => Err(error),
     };
     let removal_result =
@@ -209,7 +209,7 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
 }
 
 /// Whether `error` says that a damaged file or the archive keeps documents.
-fn blocks_removal(shard: &Shard, error: &Error) -> bool {
+fn prevents_removal(shard: &Shard, error: &Error) -> bool {
     error.code() == Code::Corrupt || is_archive_error(shard, error)
 }
 
@@ -226,7 +226,7 @@ pub(in crate::shard) fn remove_documents(
 ) -> Result<RemovalOutcome> {
     let result = remove_from_files(shard, id, cancel);
     // Damaged files and an unreachable archive keep their documents, but the log must not.
-    if result.as_ref().is_err_and(|error| blocks_removal(shard, error)) {
+    if result.as_ref().is_err_and(|error| prevents_removal(shard, error)) {
         shard.log_cleaner.request_cleaning();
     }
     result
@@ -286,7 +286,7 @@ fn remove_from_files(
         collection.pending_removals.lock().drain(..erasures.len()).collect();
     debug_assert_eq!(
         completed_erasures, erasures,
-        "only the holder of the turn removes erasures from the list"
+        "only the holder of the removal lock removes erasures from the list"
     );
     shard.removal_queue.mark_done(&shard.env, collection);
     // Erasures that came during the wait were not part of it.

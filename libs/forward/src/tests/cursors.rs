@@ -152,8 +152,9 @@ fn a_destination_is_remembered_with_all_collections_that_it_has_got() {
         fixture.start();
     }
     let [recipient] = &recipients(&fixture.db).unwrap()[..] else { panic!() };
-    let has_received = ["acme.events", "_audit", "other"].map(|name| recipient.has_received(name));
-    assert_eq!(has_received, [true, true, false]);
+    let may_have_received =
+        ["acme.events", "_audit", "other"].map(|name| recipient.may_have_received(name));
+    assert_eq!(may_have_received, [true, true, false]);
 }
 
 #[test]

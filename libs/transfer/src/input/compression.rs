@@ -13,7 +13,7 @@ use super::{READ_BUFFER_BYTES, zip_archive};
 /// Number of bytes that identify each compression.
 const MAGIC_BYTES: usize = 6;
 /// Maximum memory for decompressing xz, in KiB. `xz -9` needs a quarter of it.
-const XZ_KIB_MAX: u32 = 256 << 10;
+const XZ_MEMORY_KIB_MAX: u32 = 256 << 10;
 
 /// Compression of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub fn decompress(mut raw: Box<dyn Read + Send>, name: &Path) -> Result<Box<dyn 
         CompressionKind::Zstd => {
             Box::new(zstd::stream::read::Decoder::with_buffer(source).map_err(read_error)?)
         }
-        CompressionKind::Xz => Box::new(XzReader::new_mem_limit(source, true, XZ_KIB_MAX)),
+        CompressionKind::Xz => Box::new(XzReader::new_mem_limit(source, true, XZ_MEMORY_KIB_MAX)),
         CompressionKind::Bzip2 => Box::new(MultiBzDecoder::new(source)),
         CompressionKind::Zip => zip_archive::open(source, name)?,
     };

@@ -41,7 +41,7 @@ impl QueryContext for Collection {
         Ok(crate::period::event_time(self)?.is_some_and(|time| time.field().as_str() == path))
     }
 
-    fn has_key_missed_by_words(&self, key: &str, words: &Object) -> Result<bool> {
+    fn needs_key_lookup(&self, key: &str, words: &Object) -> Result<bool> {
         Filter::parse(words)?;
         let filter = join_filters(
             "$and",

@@ -118,7 +118,7 @@ impl QueryContext for StubContext {
         Ok(true)
     }
 
-    fn has_key_missed_by_words(&self, key: &str, _: &Object) -> Result<bool> {
+    fn needs_key_lookup(&self, key: &str, _: &Object) -> Result<bool> {
         Ok(key == "k")
     }
 }

@@ -41,7 +41,7 @@ pub struct SummaryRows {
     pub date_column: Option<usize>,
     /// Hashes of the rows of the footer, and of titles below the header. Line numbers would be wrong after the file has grown.
     #[serde(rename = "footer")]
-    footer_hashes: Vec<u64>,
+    excluded_row_hashes: Vec<u64>,
     /// The columns in which no payment has a value, if one of them is for balances.
     #[serde(default)]
     balance_columns: Vec<usize>,
@@ -185,7 +185,7 @@ impl SummaryRows {
             .collect();
         SummaryRows {
             date_column: Some(date_column),
-            footer_hashes: footer,
+            excluded_row_hashes: footer,
             balance_columns,
             daily_balance: DailyBalance::find(&first_rows, date_column, &table.column_names()),
             subtotals: SubtotalColumns::find(&first_rows, date_column),
@@ -202,7 +202,7 @@ impl SummaryRows {
     }
 
     pub fn is_footer(&self, row: &[u8]) -> bool {
-        !self.footer_hashes.is_empty() && self.footer_hashes.contains(&xxh3_64(row))
+        !self.excluded_row_hashes.is_empty() && self.excluded_row_hashes.contains(&xxh3_64(row))
     }
 
     /// Whether a row anywhere in the table has the label of a total instead of a date.
@@ -303,7 +303,7 @@ impl SummaryRows {
             };
             if !is_footer {
                 // Only rows that follow a record are a footer.
-                self.footer_hashes.extend(footer);
+                self.excluded_row_hashes.extend(footer);
                 return;
             }
             footer.push(xxh3_64(row.text));

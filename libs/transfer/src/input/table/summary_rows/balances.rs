@@ -47,7 +47,7 @@ pub struct DailyBalance {
 /// A row with a date.
 pub struct DatedRow {
     pub line: u64,
-    /// The hash of the row's text. A row whose hash is in `SummaryRows::footer_hashes` is left out of the import.
+    /// The hash of the row's text. A row whose hash is in `SummaryRows::excluded_row_hashes` is left out of the import.
     pub hash: u64,
     pub cells: Vec<String>,
 }
@@ -189,8 +189,8 @@ impl SummaryRows {
             }
         }
         let names = table.column_names();
-        self.footer_hashes.extend(balances_by_row_type(&dated));
-        self.footer_hashes.extend(match names.iter().any(|it| is_balance_column_name(it)) {
+        self.excluded_row_hashes.extend(balances_by_row_type(&dated));
+        self.excluded_row_hashes.extend(match names.iter().any(|it| is_balance_column_name(it)) {
             true => balances_in_own_column(&dated, &names),
             false => [
                 balances_among_amounts(&dated, &names),
@@ -198,9 +198,9 @@ impl SummaryRows {
             ]
             .concat(),
         });
-        self.find_opening_balances(&dated, &names);
+        self.exclude_opening_balances(&dated, &names);
         let is_doubtful = |row: &&DatedRow| {
-            !self.footer_hashes.contains(&row.hash)
+            !self.excluded_row_hashes.contains(&row.hash)
                 && balance_label(&row.cells).is_some_and(|label| {
                     self.daily_balance.as_ref().is_none_or(|it| it.label != *label)
                 })

@@ -87,7 +87,7 @@ pub fn names_party(row: &[String], table: &[&[String]]) -> bool {
 
 impl SummaryRows {
     /// Leaves out the opening balances before the first of the dated `rows`, or after the last one if the newest is first.
-    pub(super) fn find_opening_balances(&mut self, rows: &[DatedRow], column_names: &[&str]) {
+    pub(super) fn exclude_opening_balances(&mut self, rows: &[DatedRow], column_names: &[&str]) {
         let table: Vec<&[String]> = rows.iter().map(|row| &row.cells[..]).collect();
         if rows.len() > 1 && has_only_balances(&table) {
             return;
@@ -97,14 +97,14 @@ impl SummaryRows {
             rows.iter().rev().take_while(|row| opening_balance_label(row).is_some()).count();
         for (row_index, row) in rows.iter().enumerate() {
             let Some(label) = opening_balance_label(row) else { continue };
-            if self.footer_hashes.contains(&row.hash)
+            if self.excluded_row_hashes.contains(&row.hash)
                 || absolute_numbers(row, column_names, false).is_empty()
             {
                 continue;
             }
             let is_at_edge = row_index < leading || row_index + trailing >= rows.len();
             if is_at_edge && !may_be_payment(row, label, column_names, &table) {
-                self.footer_hashes.push(row.hash);
+                self.excluded_row_hashes.push(row.hash);
                 let date = self.date_column.and_then(|column_index| row.cells.get(column_index));
                 self.is_day_first =
                     self.is_day_first.or(date.and_then(|it| is_day_first(it.as_bytes())));
