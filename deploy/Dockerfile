@@ -14,8 +14,13 @@ ARG PROGRAM=blockdb
 ARG COMMAND=
 WORKDIR /source
 COPY . .
-RUN test -n "$COMMAND" || cargo build --profile packages --locked \
-    -p blockdb-cli -p blockdb-server-program --bin "$PROGRAM"
+RUN if [ -n "$COMMAND" ]; then \
+        cp "$COMMAND" /program; \
+    elif [ "$PROGRAM" = blockdb-server ]; then \
+        cargo build --locked --profile small-server -p blockdb-server-program && cp target/small-server/blockdb-server /program; \
+    else \
+        cargo build --locked --profile packages -p blockdb-cli && cp "target/packages/$PROGRAM" /program; \
+    fi
 # Authorities for connections to witnesses, buckets and webhooks.
 RUN test -e /etc/ssl/certs/ca-certificates.crt \
  || { apt-get update && apt-get install --yes --no-install-recommends ca-certificates; }
@@ -23,7 +28,7 @@ RUN test -e /etc/ssl/certs/ca-certificates.crt \
 # the entry point and the health check are the same.
 RUN set -e; \
     mkdir -p /image/usr/bin /image/usr/share/doc/blockdb /image/etc/ssl/certs /image/certs /image/data /image/tmp; \
-    cp "${COMMAND:-target/packages/$PROGRAM}" /image/usr/bin/blockdb; \
+    cp /program /image/usr/bin/blockdb; \
     chmod 755 /image/usr/bin/blockdb; \
     cp LICENSE THIRD-PARTY-NOTICES /image/usr/share/doc/blockdb/; \
     ldd /image/usr/bin/blockdb > /libraries; \

@@ -39,6 +39,9 @@ pub const BINDING_TEST_ARGS: [&str; 11] = [
 /// The profile of release packages, and the name of its folder below the build folder.
 pub const PACKAGES_PROFILE: &str = "packages";
 
+/// The same for `blockdb-server`.
+pub const SMALL_SERVER_PROFILE: &str = "small-server";
+
 /// Converts a path to a command-line argument.
 pub fn path_arg(path: &Path) -> String {
     path.to_string_lossy().into_owned()

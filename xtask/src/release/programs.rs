@@ -10,8 +10,12 @@ use crate::{artifacts, folders, terminal, workspace};
 
 /// Runs the part.
 pub fn run() -> anyhow::Result<()> {
-    let small_program = build_and_report("blockdb-server-program", "blockdb-server")?;
-    build_and_report("blockdb-cli", "blockdb")?;
+    let small_program = build_and_report(
+        "blockdb-server-program",
+        "blockdb-server",
+        workspace::SMALL_SERVER_PROFILE,
+    )?;
+    build_and_report("blockdb-cli", "blockdb", "release")?;
     let tests = ["--test", "cluster", "--", "--ignored", "small_server::"];
     TaskStep::cargo_workspace("small server", ["test"], tests)
         .env("BLOCKDB_SMALL_PROGRAM", path_arg(&small_program))
@@ -19,17 +23,17 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 /// Builds a program in an empty folder, so that its time includes all dependencies. Returns the path of the stripped file.
-fn build_and_report(package: &str, program: &str) -> anyhow::Result<PathBuf> {
+fn build_and_report(package: &str, program: &str, profile: &str) -> anyhow::Result<PathBuf> {
     let folder = workspace::target_dir().join("programs").join(program);
     folders::recreate_empty(&folder)?;
-    let build = ["build", "--release", "--locked", "-p", package, "--target-dir"];
+    let build = ["build", "--profile", profile, "--locked", "-p", package, "--target-dir"];
     let started = Instant::now();
     TaskStep::new(program, build).arg(path_arg(&folder)).run()?;
     let minutes = started.elapsed().as_secs_f64() / 60.0;
 
     let file_name = format!("{program}{}", std::env::consts::EXE_SUFFIX);
     let stripped = folder.join(&file_name);
-    artifacts::copy_stripped(&folder.join("release").join(file_name), &stripped)?;
+    artifacts::copy_stripped(&folder.join(profile).join(file_name), &stripped)?;
     let megabytes = stripped.metadata()?.len() as f64 / 1e6;
     let processors = std::thread::available_parallelism()?;
     let row = format!(

@@ -13,7 +13,7 @@ use clap::ValueEnum;
 
 use crate::checks::sql;
 use crate::step::TaskStep;
-use crate::workspace::path_arg;
+use crate::workspace::{PACKAGES_PROFILE, SMALL_SERVER_PROFILE, path_arg};
 use crate::{packages, tools, workspace};
 
 /// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
@@ -123,13 +123,15 @@ impl ReleaseTarget {
     /// Builds the command for a release, and returns its path.
     pub fn build_cli(self) -> anyhow::Result<PathBuf> {
         self.build_cli_and_node_crates("command", "--bins")?;
-        Ok(self.output_folder().join(self.cli_file_name()))
+        Ok(self.output_folder(PACKAGES_PROFILE).join(self.cli_file_name()))
     }
 
     /// Builds `blockdb-server` for a release, and returns its path.
     pub fn build_small_server(self) -> anyhow::Result<PathBuf> {
-        self.build_cli_and_node_crates("small server", "--bins")?;
-        Ok(self.output_folder().join(self.small_server_file_name()))
+        self.release_build_step("small server", SMALL_SERVER_PROFILE)?
+            .arg("--package=blockdb-server-program")
+            .run()?;
+        Ok(self.output_folder(SMALL_SERVER_PROFILE).join(self.small_server_file_name()))
     }
 
     /// The file name of `blockdb-server`.
@@ -140,11 +142,13 @@ impl ReleaseTarget {
     /// Builds `blockdb-sql` for a release, and returns its path.
     pub fn build_sql_program(self) -> anyhow::Result<PathBuf> {
         let folder = format!("--target-dir={}", path_arg(&workspace::target_dir()));
-        self.release_build_step("sql")?
+        self.release_build_step("sql", PACKAGES_PROFILE)?
             .arg(format!("--manifest-path={}", sql::MANIFEST))
             .arg(folder)
             .run()?;
-        Ok(self.output_folder().join(self.cli_file_name().replace("blockdb", "blockdb-sql")))
+        Ok(self
+            .output_folder(PACKAGES_PROFILE)
+            .join(self.cli_file_name().replace("blockdb", "blockdb-sql")))
     }
 
     /// The file name of the command.
@@ -155,16 +159,16 @@ impl ReleaseTarget {
     /// Builds the native library of the Node package for a release, and returns its path.
     pub fn build_node_library(self) -> anyhow::Result<PathBuf> {
         self.build_cli_and_node_crates("Node library", "--lib")?;
-        Ok(self.output_folder().join(self.library_name("blockdb-node")))
+        Ok(self.output_folder(PACKAGES_PROFILE).join(self.library_name("blockdb-node")))
     }
 
     /// Builds the native library of the Python package for Linux with the engine of the command, and returns its path.
     pub fn build_python_library(self) -> anyhow::Result<PathBuf> {
         let selection = ["--lib", "-p", "blockdb-cli", "-p", "blockdb-python"].map(str::to_owned);
-        let build = self.release_build_step("Python library")?.args(selection);
+        let build = self.release_build_step("Python library", PACKAGES_PROFILE)?.args(selection);
         // Otherwise the library would need a libpython.
         build.env("PYO3_BUILD_EXTENSION_MODULE", "1").run()?;
-        Ok(self.output_folder().join(self.library_name("blockdb-python")))
+        Ok(self.output_folder(PACKAGES_PROFILE).join(self.library_name("blockdb-python")))
     }
 
     fn library_name(self, package: &str) -> String {
@@ -177,19 +181,18 @@ impl ReleaseTarget {
     }
 
     /// The folder in which cargo stores the results.
-    fn output_folder(self) -> PathBuf {
-        workspace::target_dir().join(self.triple()).join(workspace::PACKAGES_PROFILE)
+    fn output_folder(self, profile: &str) -> PathBuf {
+        workspace::target_dir().join(self.triple()).join(profile)
     }
 
-    /// Builds the programs or the library, as `cargo_target_flag` says. All crates are named each time, so that their dependencies
+    /// Builds the command or the library, as `cargo_target_flag` says. Both crates are named each time, so that their dependencies
     /// have the same features and are compiled once.
     fn build_cli_and_node_crates(self, name: &str, cargo_target_flag: &str) -> anyhow::Result<()> {
-        let crates = ["-p", "blockdb-cli", "-p", "blockdb-server-program", "-p", "blockdb-node"]
-            .map(str::to_owned);
-        self.release_build_step(name)?.arg(cargo_target_flag).args(crates).run()
+        let crates = ["-p", "blockdb-cli", "-p", "blockdb-node"].map(str::to_owned);
+        self.release_build_step(name, PACKAGES_PROFILE)?.arg(cargo_target_flag).args(crates).run()
     }
 
-    fn release_build_step(self, name: &str) -> anyhow::Result<TaskStep> {
+    fn release_build_step(self, name: &str, profile: &str) -> anyhow::Result<TaskStep> {
         let name = format!("{} {name}", self.name());
         let step = if self.is_linux() {
             let zigbuild = install_zig()?.with_file_name("cargo-zigbuild");
@@ -201,7 +204,7 @@ impl ReleaseTarget {
         } else {
             self.with_build_env(TaskStep::new(&name, ["build", "--target", self.triple()]))?
         };
-        Ok(step.args(["--profile", workspace::PACKAGES_PROFILE, "--locked"].map(str::to_owned)))
+        Ok(step.args(["--profile", profile, "--locked"].map(str::to_owned)))
     }
 
     /// The systems on which a release build runs, as pip names them.
