@@ -29,7 +29,8 @@ type StoreOptions = ();
 Example:
   blockdb --db shop-again restore /mnt/backup/shop
   blockdb --db trial restore s3://backups/shop --recovery safe --at 2h
-  blockdb --db shop restore s3://backups/shop --recovery safe --replace --erasures erasures.txt
+  blockdb --db shop restore s3://backups/shop --recovery safe --replace \\
+      --erasures erasures.txt
   blockdb --db first-node restore s3://backups/shop --nodes 5
 
 --db names a new or empty folder, or with --replace the folder of the server. Every block is hashed
