@@ -31,6 +31,8 @@ struct MixedVersionCluster {
     /// The addresses of the three nodes for clients, and then those for other nodes.
     addresses: Vec<String>,
     nodes: Vec<Option<ServerProcess>>,
+    /// The number of each node. A node that has to repeat its request to join skips a number.
+    node_ids: Vec<u64>,
 }
 
 impl MixedVersionCluster {
@@ -47,6 +49,7 @@ impl MixedVersionCluster {
             has_archive,
             addresses: all_addresses.clone(),
             nodes: Vec::new(),
+            node_ids: Vec::new(),
         };
         for node_index in 0..3 {
             let addresses = format!(
@@ -66,6 +69,10 @@ impl MixedVersionCluster {
             cluster.nodes.push(Some(ServerProcess::from_command(command)));
         }
         cluster.await_health();
+        for node_index in 0..3 {
+            let status = send_node_request(&cluster.url(node_index), NodeAdminRequest::Status);
+            cluster.node_ids.push(status.unwrap().node);
+        }
         cluster.run_old_binary("cluster add-groups 2");
         for (group, name) in ["events", "left", "right"].into_iter().enumerate() {
             cluster.run_old_binary(&format!("create {name} --group {group}"));
@@ -144,7 +151,7 @@ impl MixedVersionCluster {
         written_count: &mut u64,
         archive_workload: &mut Option<ArchiveWorkload>,
     ) {
-        for leader in 1..=3 {
+        for leader in &self.node_ids {
             self.run_old_binary(&format!("cluster transfer-leader {leader}"));
             *written_count += 1;
             self.run_old_binary(&format!("insert events --key e-{written_count} '{{}}'"));
@@ -181,20 +188,20 @@ impl MixedVersionCluster {
         output.stderr
     }
 
-    /// Checks that node 1, which runs this build, reports that node 3 is not upgraded yet, and refuses only
+    /// Checks that node 1, which runs this build, reports that the third node is not upgraded yet, and refuses only
     /// what that node cannot read.
     fn check_pending_upgrade(&self) {
-        let is_old_node_reported = || self.problems(0).contains("node 3 runs an earlier version");
+        let problem = format!("node {} runs an earlier version", self.node_ids[2]);
+        let is_old_node_reported = || self.problems(0).contains(&problem);
         wait::until("the status names the earlier node", is_old_node_reported);
         self.run_old_binary("cluster transfer-leader 1");
         assert!(self.import().contains("cannot remember this import"));
         let output =
             self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
-        match self.has_archive {
-            true => assert_eq!(output.status, 0, "{output:?}"),
-            false => {
-                assert!(output.stderr.contains("node 3 runs an earlier version"), "{output:?}")
-            }
+        if self.has_archive {
+            assert_eq!(output.status, 0, "{output:?}");
+        } else {
+            assert!(output.stderr.contains(&problem), "{output:?}");
         }
     }
 
@@ -212,9 +219,10 @@ impl MixedVersionCluster {
         self.run_old_binary(&format!(r#"insert {name} --key flag '{{"ok": "True"}}'"#));
         let filter = r#"{"$or": [{"$words": "lee@example.org"}, {"$words": "4711"}, {"n": {"$gt": 9}}, {"ok": true}]}"#;
         self.run_old_binary(&format!("hold set {name} case --filter '{filter}'"));
-        let mut hold_lists = [3, 1].into_iter().map(|leader| {
+        let mut hold_lists = [2, 0].into_iter().map(|node_index| {
+            let leader = self.node_ids[node_index];
             self.run_old_binary(&format!("cluster transfer-leader {leader}"));
-            let leader_url = self.url(leader - 1);
+            let leader_url = self.url(node_index);
             self.shell.run_ok(&format!(
                 "'{}' --db {leader_url} --output json hold list {name}",
                 self.old_binary
@@ -223,7 +231,7 @@ impl MixedVersionCluster {
         assert_eq!(hold_lists.next(), hold_lists.next());
     }
 
-    /// Checks that the earlier program can neither join the upgraded cluster, nor return as node 3.
+    /// Checks that the earlier program can neither join the upgraded cluster, nor return as its third node.
     fn check_old_binary_refused(&mut self) {
         let client_address = ports::reserve_address();
         let peer_address = ports::reserve_address();
@@ -252,7 +260,8 @@ impl MixedVersionCluster {
                 assert!(!exit_output.status.success() && is_explained, "{exit_output:?}");
             } else {
                 old_server = Some(ServerProcess::spawn(old_command));
-                let is_refused = || self.problems(0).contains("node 3 is refused");
+                let problem = format!("node {} is refused", self.node_ids[2]);
+                let is_refused = || self.problems(0).contains(&problem);
                 wait::until("the status names the refused node", is_refused);
             }
             self.shell
