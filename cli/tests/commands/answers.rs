@@ -190,6 +190,7 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
     bytes[offset] = b'9';
     shell.write("a.answer", &bytes);
     assert_fails(&shell, CHECK_COMMAND, 3, "page");
+    assert_fails(&shell, CHECK_COMMAND, 3, "this file proves nothing");
     assert_fails(&shell, "verify --expect a.answer", 3, "page");
     shell.write("a.answer", &bytes[..40]);
     assert_fails(&shell, CHECK_COMMAND, 2, "damaged completeness proof");

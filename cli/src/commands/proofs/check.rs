@@ -407,6 +407,26 @@ pub fn periods_unsupported_error() -> Error {
     Error::new(Code::Unsupported, "this build cannot read a period file; use one with the server")
 }
 
+/// The failure for an error in the check of a completeness proof, an evidence file or a period file.
+fn to_command_failure(error: Error) -> CommandFailure {
+    if error.code() != Code::IntegrityViolation {
+        return error.into();
+    }
+    match error.reason() {
+        // The advice about keys fits only an error of the checkpoint.
+        Some(Reason::UnknownSigner | Reason::InvalidCheckpoint) => {
+            CommandFailure::InvalidProof(error)
+        }
+        // The file can be genuine, but it is for another query or another history of the log.
+        Some(Reason::OtherQuestion | Reason::OtherHistory) => {
+            CommandFailure::AlarmWithAdvice(error)
+        }
+        _ => CommandFailure::AlarmWithAdvice(
+            error.note("this file proves nothing; keep it, and ask its sender"),
+        ),
+    }
+}
+
 /// The rows that are printed below the verdict of a receipt.
 fn detail_rows(checked: &Checked) -> Vec<(&'static str, String)> {
     let key = &checked.record.key;

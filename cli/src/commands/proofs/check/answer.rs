@@ -6,13 +6,13 @@ use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, ResultForm};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
 use blockdb::unstable::collections::EventTime;
-use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object, Reason};
+use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
 use blockdb_transfer::steps::input_display_name;
 use clap::Args;
 
-use super::{CheckCommand, CheckRequest};
+use super::{CheckCommand, CheckRequest, to_command_failure};
 use crate::args::option_parser;
 use crate::commands::proofs::{receipt, verdict};
 use crate::commands::records::find::parse_filter;
@@ -260,16 +260,6 @@ impl CheckCommand {
         }
         verdict::exit_outcome(output, &checked.assessment)
     }
-}
-
-/// The failure for an error of `check_answer`. The advice about keys fits only an error of the checkpoint.
-pub(super) fn to_command_failure(error: Error) -> CommandFailure {
-    let is_checkpoint_error =
-        matches!(error.reason(), Some(Reason::UnknownSigner | Reason::InvalidCheckpoint));
-    if error.code() != Code::IntegrityViolation || is_checkpoint_error {
-        return CommandFailure::from_receipt_error(error);
-    }
-    CommandFailure::AlarmWithAdvice(error)
 }
 
 /// The rows that are printed below the verdict of an answer: its query and its result.

@@ -9,16 +9,14 @@ use blockdb::proof::answer::followed::{
     source_commit_time, unknown_columns,
 };
 use blockdb::proof::period::{Period, PeriodVerdict};
-use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
+use blockdb::{CheckedAnswer, Code, Error, Timestamp};
 use blockdb_audit::timestamp::TimestampAuthority;
 use blockdb_evidence::{CheckedEvidence, Completeness};
 
-use super::{CheckCommand, CheckRequest, answer, json_line};
+use super::{CheckCommand, CheckRequest, answer, json_line, to_command_failure};
 use crate::commands::proofs::verdict;
 use crate::exit::{CommandFailure, CommandResult};
 use crate::output::{Output, RecordColumns, print_note};
-
-const FORGERY_ADVICE: &str = "this file proves nothing; keep it, and ask its sender";
 
 impl CheckCommand {
     /// Prints the verdict, and the records if the data is proven. The page around them can still show others.
@@ -209,23 +207,6 @@ fn change_rows(
         rows.push(cells.map(str::to_owned).to_vec());
     }
     Ok(rows)
-}
-
-/// The failure for an error in the check of an evidence file or a period file.
-pub(super) fn to_command_failure(error: Error) -> CommandFailure {
-    match (error.code(), error.reason()) {
-        // The proof is for another query than the required one, or for another history of the log.
-        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => {
-            answer::to_command_failure(error)
-        }
-        (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => {
-            CommandFailure::InvalidProof(error)
-        }
-        (Code::IntegrityViolation, _) => {
-            CommandFailure::AlarmWithAdvice(error.note(FORGERY_ADVICE))
-        }
-        _ => error.into(),
-    }
 }
 
 /// The rows that are printed below the verdict of an evidence file.

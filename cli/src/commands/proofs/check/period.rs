@@ -8,8 +8,8 @@ use blockdb::Error;
 use blockdb_evidence::PeriodReader;
 use blockdb_transfer::files;
 
-use super::evidence::{period_json_field, to_command_failure};
-use super::{CheckCommand, CheckRequest};
+use super::evidence::period_json_field;
+use super::{CheckCommand, CheckRequest, to_command_failure};
 use crate::commands::proofs::verdict;
 use crate::exit::CommandResult;
 use crate::output::{Output, progress_bar};
