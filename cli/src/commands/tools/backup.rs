@@ -116,7 +116,16 @@ impl BackupCommand {
             newest_state.transpose()?,
         )?;
         super::restore::print_drill_warnings(&findings, cli);
-        Ok(findings.check_is_newest().and(findings.check(recovery_path))?)
+        findings.check_is_newest()?;
+        findings.check(recovery_path)?;
+        if findings.warnings.is_empty() {
+            let folder = recovery_path.display();
+            print_note(
+                cli.output,
+                &format!("this backup and the recovery folder {folder} can rebuild the server"),
+            );
+        }
+        Ok(())
     }
 
     #[cfg(not(feature = "server"))]

@@ -30,6 +30,19 @@ fn undo_a_mistake(site: &Site) -> String {
 }
 
 #[test]
+fn only_a_drill_without_warnings_says_that_the_server_can_be_rebuilt() {
+    let site = Site::with_folder();
+    site.run_ok(BACK_UP_BY_HAND);
+    let passed = site.run_ok(&site.drill_command());
+    assert!(passed.contains("the recovery folder safe can rebuild the server"), "{passed}");
+
+    site.protected.append_settings("shop", "[alerts]\noutage_seconds_max = 60\n");
+    site.run_ok(BACK_UP_BY_HAND);
+    let warned = site.run_ok(&site.drill_command());
+    assert!(warned.contains("warning:") && !warned.contains("can rebuild"), "{warned}");
+}
+
+#[test]
 fn both_drills_fail_until_the_recovery_folder_has_the_new_signing_key() {
     let site = Site::with_folder();
     insert(&site, "first");
