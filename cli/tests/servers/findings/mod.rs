@@ -95,6 +95,35 @@ fn a_change_that_was_undone_fails_until_it_is_accepted_also_while_the_database_i
 }
 
 #[test]
+fn a_changed_file_fails_its_verification_without_a_finding_about_the_database() {
+    let shell = audited_database("blockdb index create pay by_amount amount --provable");
+    shell.run_ok("blockdb prove pay p-1 -o receipt && blockdb checkpoint pay > checkpoint");
+    shell.run_ok(r#"blockdb prove pay --filter '{"amount":"100 euros"}' -o answer"#);
+    for (option, file, old, new) in [
+        ("--expect", "receipt", "100 euros", "900 euros"),
+        ("--expect", "answer", "100 euros", "900 euros"),
+        ("--against", "checkpoint", "/pay\n", "/pay\n1"),
+    ] {
+        assert_prints(&shell, &format!("verify {option} {file}"), 0, &[PLAIN_VERDICT]);
+        let mut bytes = shell.read(file);
+        let offset = memchr::memmem::rfind(&bytes, old.as_bytes()).unwrap();
+        bytes.splice(offset..offset + old.len(), new.bytes());
+        shell.write(file, &bytes);
+        assert_prints(&shell, &format!("verify {option} {file}"), 3, &["verdict\tfailed"]);
+        assert_prints(&shell, "verify", 0, &[PLAIN_VERDICT]);
+    }
+}
+
+#[test]
+fn a_genuine_receipt_that_the_database_lacks_is_a_finding() {
+    let shell = audited_database("true");
+    shell.run_ok("cp -R data earlier && blockdb insert pay --key lost '{}'");
+    shell.run_ok("blockdb prove pay lost -o receipt && rm -r data && mv earlier data");
+    assert_prints(&shell, "verify --expect receipt", 3, &["verdict\tfailed"]);
+    assert_prints(&shell, "verify", 3, &["finding 1\tfailed: pay"]);
+}
+
+#[test]
 fn a_collection_that_a_narrow_token_hides_is_not_accepted_as_gone() {
     let shell = Shell::new();
     shell.run_ok("blockdb create pay && blockdb create orders && blockdb verifier-key > log.key");

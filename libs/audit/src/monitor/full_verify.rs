@@ -264,8 +264,15 @@ fn is_usage_error(error: &Error) -> bool {
 /// Whether `fault` belongs in the journal. A wrong key or file of the auditor says nothing about the database, and only a
 /// round can weigh a replaced log.
 fn is_finding(fault: &Fault) -> bool {
-    !(fault.is_of_argument()
-        && matches!(fault.reason, Some(Reason::InvalidSignature | Reason::OtherHistory)))
+    let is_wrong_key_or_other_log = fault.is_of_argument()
+        && matches!(fault.reason, Some(Reason::InvalidSignature | Reason::OtherHistory));
+    !is_wrong_key_or_other_log && !is_of_invalid_file(fault)
+}
+
+/// Whether a proof or a checkpoint that the auditor has passed is invalid by itself. If a valid one contradicts a log,
+/// the fault names the collection.
+fn is_of_invalid_file(fault: &Fault) -> bool {
+    matches!(fault.file.to_str(), Some("expect" | "against")) && fault.collection.is_none()
 }
 
 /// The lines of the round that the journal does not replace.
