@@ -240,6 +240,21 @@ fn pmp_an_answer_does_not_change_within_a_transaction() {
 }
 
 #[test]
+fn pmp_a_record_does_not_leave_an_answer_within_a_transaction() {
+    let fixture = Fixture::new();
+    let mut t1 = fixture.begin();
+    let mut t2 = fixture.begin();
+    assert_eq!(t1.find(doc! { "value": 20 }), Done(vec![20]));
+    assert_eq!(t2.put("2", 30), done_without_values());
+    assert_eq!(t2.commit(), Waits, "only the old document matches the filter");
+    assert_eq!(t1.find(doc! { "value": 20 }), Done(vec![20]));
+    assert_eq!(t1.commit(), done_without_values());
+    assert_eq!(t2.join_blocked_call(), done_without_values());
+    assert_eq!(fixture.values(), [10, 30]);
+    fixture.check_and_close();
+}
+
+#[test]
 fn pmp_a_write_by_an_answer_sees_no_other_answer() {
     let fixture = Fixture::new();
     let mut t1 = fixture.begin();

@@ -51,6 +51,11 @@ impl BuiltSuite {
     fn filter_args(&self) -> Vec<&str> {
         self.filter.iter().map(String::as_str).collect()
     }
+
+    /// Whether this test of the program belongs to the suite.
+    fn has_test(&self, test: &str) -> bool {
+        self.filter.first().is_none_or(|pattern| test.contains(pattern))
+    }
 }
 
 /// The result of running a suite.
@@ -207,7 +212,7 @@ impl SuiteRunner {
         let log = self.log_folder.join(format!("{}.txt", bug.name));
         // The test that detected the defect last time runs first, and alone, because it usually detects it again.
         let last_failure = if log.exists() { first_failure(&log)? } else { None };
-        if let Some(test) = last_failure {
+        if let Some(test) = last_failure.filter(|test| self.suites[bug.suite].has_test(test)) {
             let verdict = self.execute(bug.suite, Some(bug), &["--exact", &test], &log)?;
             if matches!(verdict, SuiteOutcome::Caught(_)) {
                 return Ok(verdict);
