@@ -231,6 +231,20 @@ fn check_refuses_the_answer_to_another_question_and_a_changed_one() {
 }
 
 #[test]
+fn verify_blames_a_changed_file_and_not_the_database() {
+    let shell = provable_payments();
+    shell.run_ok(&format!("blockdb evidence payments {CUSTOMER_17_FILTER} -o case.html"));
+    shell.run_ok("blockdb evidence payments --since 2020-01 -o all.period");
+    shell.run_ok("perl -pi -e 's/^receipt ./receipt X/' case.html");
+    shell.run_ok(r"perl -pi -e 's/12\.50/92.50/' all.period");
+    for file in ["case.html", "all.period"] {
+        let output = shell.run(&format!("blockdb verify --expect {file}"));
+        assert!(output.status == 3 && output.stderr.contains("ask its sender"), "{output:?}");
+        assert!(!output.stderr.contains("repair"), "{output:?}");
+    }
+}
+
+#[test]
 fn the_options_for_answers_apply_to_an_evidence_file() {
     let shell = provable_payments();
     let check = "check case.html --verifier-key log.key";

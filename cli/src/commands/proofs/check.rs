@@ -408,7 +408,7 @@ pub fn periods_unsupported_error() -> Error {
 }
 
 /// The failure for an error in the check of a completeness proof, an evidence file or a period file.
-fn to_command_failure(error: Error) -> CommandFailure {
+pub fn to_command_failure(error: Error) -> CommandFailure {
     if error.code() != Code::IntegrityViolation {
         return error.into();
     }

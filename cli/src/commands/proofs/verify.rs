@@ -252,7 +252,7 @@ impl VerifyCommand {
         cli: &Cli,
         options: &mut VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<Verification> {
+    ) -> CommandResult<Verification> {
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.open_if_applicable(self.verifier_key.is_some())? {
             let database =
@@ -288,7 +288,7 @@ impl VerifyCommand {
         if self.report.is_some() {
             return Err(Error::invalid(
                 "--report needs the auditor's folder of this database, and no --verifier-key; make it with `blockdb auditor init`",
-            ));
+            ).into());
         }
         let db = cli.open_read_only_or_connect().map_err(|error| {
             let is_unnamed = !cli.has_db_argument && cli.url().is_none();
