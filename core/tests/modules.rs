@@ -349,7 +349,7 @@ fn a_module_of_the_verifier_uses_only_modules_that_are_listed_before_it() {
 #[test]
 fn no_folder_of_rust_sources_has_more_than_25_files() {
     let sources = sources_of_crates(&project_root());
-    for expected in ["core/src", "libs/storage/src", "sql/src"] {
+    for expected in ["core/src", "server/storage/src", "add-ons/sql/src"] {
         assert!(sources.contains(&project_root().join(expected)), "{expected} was not found");
     }
     let mut crowded_folders = Vec::new();

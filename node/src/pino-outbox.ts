@@ -1,4 +1,4 @@
-// The options of `blockdb/pino`, and its buffer. A native thread writes the buffer to the database (`libs/logs`).
+// The options of `blockdb/pino`, and its buffer. A native thread writes the buffer to the database (`bindings/logs`).
 
 import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'

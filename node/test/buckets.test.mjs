@@ -18,7 +18,7 @@ const skip = !python && 'needs moto, which `cargo xtask test --only node` instal
 
 /** Runs moto on a loopback port, and sets the variables of AWS for it. */
 async function bucket(t) {
-  const script = fileURLToPath(new URL('../../libs/storage/tests/moto/serve.py', import.meta.url))
+  const script = fileURLToPath(new URL('../../server/storage/tests/moto/serve.py', import.meta.url))
   const moto = spawn(python, [script], { stdio: ['pipe', 'pipe', 'ignore'] })
   const ended = once(moto, 'exit')
   // It ends when its standard input is closed.

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { check, Timestamp } from 'blockdb'
 
 const stored = name =>
-  fileURLToPath(new URL(`../../libs/audit/tests/stamped/${name}`, import.meta.url))
+  fileURLToPath(new URL(`../../server/audit/tests/stamped/${name}`, import.meta.url))
 
 const checked = (receipt, timestampAuthority) =>
   check(readFileSync(stored(receipt)), { verifierKey: stored('verifier.txt'), timestampAuthority })

@@ -23,7 +23,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     python = os.environ.get("BLOCKDB_MOTO_PYTHON")
     if python is None:
         pytest.skip("needs moto, which `cargo xtask test --only python` installs")
-    arguments = [python, str(CHECKOUT / "libs/storage/tests/moto/serve.py")]
+    arguments = [python, str(CHECKOUT / "server/storage/tests/moto/serve.py")]
     pipe = subprocess.PIPE
     # It ends when its standard input is closed.
     with subprocess.Popen(arguments, stdin=pipe, stdout=pipe, text=True) as moto:

@@ -11,7 +11,7 @@ from conftest import CHECKOUT
 import blockdb
 from blockdb import results
 
-STORED = CHECKOUT / "libs/audit/tests/stamped"
+STORED = CHECKOUT / "server/audit/tests/stamped"
 
 
 def check(receipt: str, certificate: str | None) -> results.Checked:

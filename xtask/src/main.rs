@@ -144,7 +144,7 @@ enum Task {
     },
     /// Generate the report types of Python, TypeScript, Kotlin and Swift from server/openapi.json
     Reports,
-    /// Compile the verifier for browsers, and build the pages in libs/evidence/pages with it
+    /// Compile the verifier for browsers, and build the pages in add-ons/evidence/pages with it
     Pages,
     /// Collect the licences of the dependencies in the files THIRD-PARTY-NOTICES
     Notices,

@@ -21,7 +21,7 @@ mod call;
 mod completeness;
 // The code that reads and checks evidence files.
 #[cfg(target_family = "wasm")]
-#[path = "../../../libs/evidence/src/reader/mod.rs"]
+#[path = "../../../add-ons/evidence/src/reader/mod.rs"]
 mod reader;
 #[cfg(target_family = "wasm")]
 mod record;
@@ -30,6 +30,6 @@ mod report;
 #[cfg(target_family = "wasm")]
 mod requirements;
 
-// `reader` finds the verifier's modules under these names, here and in `libs/evidence`.
+// `reader` finds the verifier's modules under these names, here and in `add-ons/evidence`.
 #[cfg(target_family = "wasm")]
 use blockdb_verifier::{document, error, limits, proof, text};

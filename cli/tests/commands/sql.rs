@@ -1,5 +1,5 @@
 //! `blockdb sql` finds the program `blockdb-sql` and passes its options on. A script takes the place of this program. The
-//! real one is tested in `sql/tests`.
+//! real one is tested in `add-ons/sql/tests`.
 #![cfg(unix)] // The script is one for `sh`.
 
 use crate::shell::Shell;

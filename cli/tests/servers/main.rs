@@ -2,7 +2,7 @@
 //! tests completeness proofs, `liar` a server that signs false data, `replacement` servers that replace a
 //! lost one, and `follow` the capture of PostgreSQL tables. `moto` is a mock of S3.
 
-#[path = "../../../libs/storage/tests/moto/mod.rs"]
+#[path = "../../../server/storage/tests/moto/mod.rs"]
 mod moto;
 #[path = "../shell/mod.rs"]
 mod shell;

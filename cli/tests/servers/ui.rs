@@ -1,4 +1,4 @@
-//! `blockdb ui` and `blockdb demo --ui`, without a browser. `console/test` has the tests with one.
+//! `blockdb ui` and `blockdb demo --ui`, without a browser. `add-ons/console/web/test` has the tests with one.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-// Builds the files in libs/evidence/pages, which are committed so that cargo needs neither Node nor
+// Builds the files in add-ons/evidence/pages, which are committed so that cargo needs neither Node nor
 // a compiler for WebAssembly. `cargo xtask pages` and the parts `verifier` and `wasm` run this.
 //
 //   (no option)      fail if a committed page is out of date
@@ -14,13 +14,13 @@ import { parseArgs } from 'node:util'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { buildSync } from 'esbuild'
 
-/** The empty data block. `libs/evidence/src/reader/file.rs` finds it by these bytes. */
+/** The empty data block. `add-ons/evidence/src/reader/file.rs` finds it by these bytes. */
 const DATA_BLOCK = '<script type="application/vnd.blockdb.evidence">\n</script>'
 
 /** @type {(name: string) => string} */
 const source = name => fileURLToPath(new URL(name, import.meta.url))
 /** @type {(name: string) => string} */
-const built = name => source(`../../../libs/evidence/pages/${name}`)
+const built = name => source(`../../../add-ons/evidence/pages/${name}`)
 /** @type {(data: string | Buffer, encoding: 'hex' | 'base64') => string} */
 const sha256 = (data, encoding) => createHash('sha256').update(data).digest(encoding)
 
@@ -77,7 +77,7 @@ function settle(name, content) {
 
 /** @type {(name: string) => never} */
 function outOfDate(name) {
-  console.error(`libs/evidence/pages/${name} is out of date; run \`cargo xtask pages\``)
+  console.error(`add-ons/evidence/pages/${name} is out of date; run \`cargo xtask pages\``)
   process.exit(1)
 }
 

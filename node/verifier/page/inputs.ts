@@ -6,7 +6,7 @@ import { hasOnlyWitnessKeys, lacksWitnessKeys } from './keys.js'
 import type { Session } from './session.js'
 import { examine } from './verifier.js'
 
-/** The verifier refuses longer files, so more is not read. See `FILE_BYTES_MAX` in `libs/evidence`. */
+/** The verifier refuses longer files, so more is not read. See `FILE_BYTES_MAX` in `add-ons/evidence`. */
 const FILE_BYTES_MAX = 64 << 20
 
 export async function bytesOf(file: Blob): Promise<Uint8Array> {

@@ -30,7 +30,7 @@ const PROGRAMS_FOR_KOTLIN: [(&str, &str); 2] =
     [("javac", "apt-get install default-jdk-headless"), ("mvn", "apt-get install maven")];
 
 /// The folders with Rust tests that have a prerequisite.
-const TEST_FOLDERS: [&str; 3] = ["cli/tests", "libs", "server/tests"];
+const TEST_FOLDERS: [&str; 3] = ["add-ons", "cli/tests", "server"];
 
 /// A program or a privilege that only some tests need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -255,7 +255,7 @@ mod own_tests {
             [(Prerequisite::Postgres, "a".to_owned())]
         );
         let mut found = Vec::new();
-        collect_tests(&workspace::root().join("libs/postgres"), &mut found).unwrap();
+        collect_tests(&workspace::root().join("add-ons/postgres"), &mut found).unwrap();
         assert!(found.len() >= 20, "{found:?}");
     }
 }

@@ -172,8 +172,8 @@ mod tests {
     use super::*;
 
     const ENGINE_MANIFEST: &str = include_str!("../../../core/Cargo.toml");
-    const TRANSFER_MANIFEST: &str = include_str!("../../../libs/transfer/Cargo.toml");
-    const COMMAND_MANIFEST: &str = include_str!("../../../libs/command/Cargo.toml");
+    const TRANSFER_MANIFEST: &str = include_str!("../../../add-ons/transfer/Cargo.toml");
+    const COMMAND_MANIFEST: &str = include_str!("../../../server/command/Cargo.toml");
     const CLI_MANIFEST: &str = include_str!("../../../cli/Cargo.toml");
 
     #[test]

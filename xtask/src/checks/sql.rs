@@ -1,5 +1,5 @@
-//! `sql`: builds and tests the workspace `sql/`. Its tests use the unoptimised command as the server, and clients that
-//! others made (`sql/tests/clients`). These are pinned, and installed once below the build folder.
+//! `sql`: builds and tests the workspace `add-ons/sql/`. Its tests use the unoptimised command as the server, and clients that
+//! others made (`add-ons/sql/tests/clients`). These are pinned, and installed once below the build folder.
 //!
 //! PostgreSQL 15 with its server, Maven with JDK 17, Go and Python are required.
 
@@ -10,7 +10,7 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{artifacts, packages, tools, workspace};
 
-pub const MANIFEST: &str = "sql/Cargo.toml";
+pub const MANIFEST: &str = "add-ons/sql/Cargo.toml";
 
 /// Checks the formatting, which compiles nothing.
 pub fn format_check_step() -> TaskStep {
@@ -41,7 +41,7 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 fn clients_folder() -> PathBuf {
-    workspace::root().join("sql/tests/clients")
+    workspace::root().join("add-ons/sql/tests/clients")
 }
 
 fn build_folder() -> PathBuf {

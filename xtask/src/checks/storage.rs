@@ -1,4 +1,4 @@
-//! `storage`: tests buckets with a real S3-compatible server (`libs/storage/tests/s3.rs`), and a server that keeps its backups and
+//! `storage`: tests buckets with a real S3-compatible server (`server/storage/tests/s3.rs`), and a server that keeps its backups and
 //! checkpoints there (`cli/tests/servers/storage_faults.rs`). The S3-compatible server is moto, with pinned versions. Each test starts
 //! its own one on a free loopback port.
 
@@ -11,7 +11,7 @@ use crate::workspace::path_arg;
 
 /// Installs moto, and returns its Python interpreter.
 pub fn install_moto_s3_mock() -> anyhow::Result<PathBuf> {
-    python_venv("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
+    python_venv("storage", &workspace::root().join("server/storage/tests/moto/requirements.txt"))
 }
 
 /// Runs the tests.

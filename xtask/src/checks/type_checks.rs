@@ -1,4 +1,4 @@
-//! Checks the types of the code that the build of the workspace leaves out: `sql/`, the library for phones, `blockdb-server` with
+//! Checks the types of the code that the build of the workspace leaves out: `add-ons/sql/`, the library for phones, `blockdb-server` with
 //! only its own features, and the code for Windows and ARM.
 //!
 //! These checks need other dependencies than the workspace, so they have their own build folder.

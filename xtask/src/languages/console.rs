@@ -1,4 +1,4 @@
-//! `console`: lints the sources in `console/`, compares the committed pages with them, and tests the pages of the command in
+//! `console`: lints the sources in `add-ons/console/web/`, compares the committed pages with them, and tests the pages of the command in
 //! Chromium.
 
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::workspace::path_arg;
 use crate::{artifacts, workspace};
 
 fn source_folder() -> PathBuf {
-    workspace::root().join("console")
+    workspace::root().join("add-ons/console/web")
 }
 
 /// Installs the libraries and tools, unless the versions of the lock file are already installed.

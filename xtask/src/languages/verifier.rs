@@ -2,7 +2,7 @@
 //! checker (an HTML file that checks an evidence file). Their native part is `bindings/web`, compiled to
 //! WebAssembly.
 //!
-//! That part and the pages are committed in `libs/evidence/pages`. `cargo xtask pages` writes them, and all other tasks
+//! That part and the pages are committed in `add-ons/evidence/pages`. `cargo xtask pages` writes them, and all other tasks
 //! use the committed files. The part `wasm` compiles them again, and fails if a byte differs.
 
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ pub fn write_checker(out: &Path) -> anyhow::Result<()> {
     pages_step("verifier checker")?.arg("--checker").arg(path_arg(&out.join(CHECKER_FILE))).run()
 }
 
-/// Compiles the native part and the pages, and writes them to `libs/evidence/pages`.
+/// Compiles the native part and the pages, and writes them to `add-ons/evidence/pages`.
 pub fn write_pages() -> anyhow::Result<()> {
     anyhow::ensure!(
         webassembly::is_reproducible_here(),

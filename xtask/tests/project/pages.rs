@@ -16,7 +16,7 @@ const SOURCE_EXTENSIONS: &[&str] =
 
 /// Beginnings of names that look like paths of the project, but are results of a build.
 const BUILD_OUTPUT_PREFIXES: &[&str] =
-    &["node/blockdb-", "node/native", "sql/blockdb-sql-", "sql/target/"];
+    &["node/blockdb-", "node/native", "sql/blockdb-sql-", "add-ons/sql/target/"];
 
 /// What a page contains outside of its code blocks.
 #[derive(Default)]

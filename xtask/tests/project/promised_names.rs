@@ -137,7 +137,7 @@ fn with_flattened_options(text: &str, sources: &[String]) -> String {
 /// The options of each file with commands.
 fn collect_command_names(root: &Path, found: &mut BTreeSet<String>) {
     let mut sources = files_with_extension(&root.join("cli/src"), "rs");
-    sources.extend(files_with_extension(&root.join("libs/command/src"), "rs"));
+    sources.extend(files_with_extension(&root.join("server/command/src"), "rs"));
     let texts: Vec<String> = sources.iter().map(|file| read(file)).collect();
     for (file, text) in sources.iter().zip(&texts) {
         let command = file.file_stem().unwrap().to_str().unwrap();

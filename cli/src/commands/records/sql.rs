@@ -1,4 +1,4 @@
-//! `sql`: runs the program `blockdb-sql` (`sql/`). It is separate, because its query engine is larger than
+//! `sql`: runs the program `blockdb-sql` (`add-ons/sql/`). It is separate, because its query engine is larger than
 //! this command. Only names of files are passed on. Tokens and keys stay in their files or in the environment.
 
 use std::ffi::OsString;

@@ -1,6 +1,6 @@
 //! Tests that a record keeps its first time stamp in a cluster with groups.
 
-#[path = "../../../../libs/audit/tests/audit/authority.rs"]
+#[path = "../../../../server/audit/tests/audit/authority.rs"]
 mod authority;
 
 use authority::{TestTsa, serve_http};

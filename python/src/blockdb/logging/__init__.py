@@ -10,7 +10,7 @@
 'order o-1 is late'
 
 The calling thread converts a line to a document (`_lines`, `_values`) and adds it to a buffer.
-A native thread writes the buffer to the database (`libs/logs` of the sources).
+A native thread writes the buffer to the database (`bindings/logs` of the sources).
 """
 
 from blockdb.logging._handler import Handler

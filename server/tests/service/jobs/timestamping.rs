@@ -1,6 +1,6 @@
 //! Time stamps of RFC 3161 from an authority on a loopback address, which `openssl ts` plays.
 
-#[path = "../../../../libs/audit/tests/audit/authority.rs"]
+#[path = "../../../audit/tests/audit/authority.rs"]
 mod authority;
 
 use std::path::Path;

@@ -15,5 +15,5 @@ mod statements;
 mod tables;
 // The whole crate of shared test code would add the features of the main workspace to this build.
 #[allow(dead_code, clippy::disallowed_methods, reason = "other tests share this file")]
-#[path = "../../../tests/support/src/wait.rs"]
+#[path = "../../../../tests/support/src/wait.rs"]
 mod wait;

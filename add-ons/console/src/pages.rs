@@ -1,4 +1,4 @@
-//! The files of the console. They are built from `console/` and committed, so that `cargo build` needs no Node.
+//! The files of the console. They are built from `add-ons/console/web/` and committed, so that `cargo build` needs no Node.
 
 /// The path of the console. The paths of its files begin with it.
 pub const BASE_PATH: &str = "/console";

@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`pages`] | the built files of `console/`, and the rules under which browsers run them |
+//! | [`pages`] | the built files of `add-ons/console/web/`, and the rules under which browsers run them |
 //! | [`tickets`] | how `blockdb ui` gives one browser access, without a token in an address |
 //! | [`trust`] | what protects a collection and what is missing, in plain words |
 //! | [`inclusion`] | the path from a record to the root of its tree, for drawing |

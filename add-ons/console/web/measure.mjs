@@ -1,4 +1,4 @@
-// Measures the console on a collection of N records: node console/measure.mjs 10000000
+// Measures the console on a collection of N records: node add-ons/console/web/measure.mjs 10000000
 // BLOCKDB_COMMAND names the program, which should be a release build. TMPDIR needs room for the data.
 
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ const ACTIONS = ['login', 'logout', 'invoice.view', 'invoice.create', 'payment.s
 const records = Number(process.argv[2])
 if (!Number.isSafeInteger(records) || records < 1) {
   console.error(
-    `invalid number of records: ${process.argv[2]}; run: node console/measure.mjs 100000`,
+    `invalid number of records: ${process.argv[2]}; run: node add-ons/console/web/measure.mjs 100000`,
   )
   process.exit(2)
 }

@@ -23,7 +23,7 @@ use crate::values::{SqlTimeZone, ValueType, array_from_values, values_from_array
 
 /// Rows of one table on a terminal. A long result repeats the headings, so that memory stays bounded.
 const TABLE_ROWS_MAX: usize = 100;
-/// The characters with which a spreadsheet begins a formula, as in `libs/transfer/src/spreadsheet/mod.rs`.
+/// The characters with which a spreadsheet begins a formula, as in `add-ons/transfer/src/spreadsheet/mod.rs`.
 const FORMULA_STARTS: [char; 12] =
     ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
 

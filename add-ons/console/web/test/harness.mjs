@@ -12,11 +12,11 @@ import { delimiter, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import axe from 'axe-core'
 import { chromium } from 'playwright-core'
-import { TIMEOUT_MS, waitUntil } from '../../node/test/support/waiting.mjs'
+import { TIMEOUT_MS, waitUntil } from '../../../../node/test/support/waiting.mjs'
 
 export const COMMAND =
   process.env.BLOCKDB_COMMAND ??
-  fileURLToPath(new URL('../../target/debug/blockdb', import.meta.url))
+  fileURLToPath(new URL('../../../../target/debug/blockdb', import.meta.url))
 
 /** The user's settings must not lead the command to another database. */
 const env = Object.fromEntries(
