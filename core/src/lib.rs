@@ -40,7 +40,7 @@
 // Some items are only for the tests of other crates, or for unit tests that the build of thread schedules leaves out. The
 // build with the feature reports those that nothing uses.
 #![cfg_attr(
-    not(feature = "internals"),
+    not(feature = "tested"),
     allow(dead_code, unused_imports, rustdoc::private_intra_doc_links)
 )]
 
@@ -66,8 +66,6 @@ mod host;
 #[cfg_attr(doc, doc(hidden))]
 pub mod internals;
 mod ledger;
-mod legacy_api;
-mod legacy_messages;
 mod limits;
 mod lsm;
 mod maps;
@@ -153,13 +151,3 @@ pub use transaction::{ErasedRevisions, OnError, TransactionOptions, TransactionS
 pub use verify::{
     ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
 };
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    BackupRetention as Keep, KeyedDocument as Keyed, LogPosition as Place,
-    ObservedCheckpoint as Observed, QueryWarnings as Tally,
-};
-// Programs for version 0.2 can use this name.
-#[doc(hidden)]
-pub use unstable as hosting;

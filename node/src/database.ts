@@ -104,8 +104,6 @@ export interface FeedOptions {
   prefix?: string
   /** Continue after this `cursor` of an event, or after this time. */
   after?: string | Date | null
-  /** @deprecated Use `after`. */
-  cursor?: string | null
 }
 
 /** An operation in a list that runs as one transaction. */
@@ -417,12 +415,8 @@ export class Database<M extends Mode = 'async'> {
 
   #feed(operation: string, options: FeedOptions & Waiting) {
     const args = () => {
-      checkOptions(options, 'prefix', 'after', 'cursor')
-      const after = placeOf(options.after)
-      if (after !== undefined && typeof options.cursor === 'string') {
-        throw invalid('after and cursor are both given; use only after')
-      }
-      return [options.prefix ?? '', after ?? options.cursor]
+      checkOptions(options, 'prefix', 'after')
+      return [options.prefix ?? '', placeOf(options.after)]
     }
     return { handle: this.#handle, operation, with: args, options }
   }

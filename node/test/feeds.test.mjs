@@ -72,7 +72,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
         await feed.return()
       }
     }
-    assert.equal((await db.changes({ cursor: event.cursor }).first()).record.key, 'b')
+    await assert.rejects(async () => db.changes({ cursor: event.cursor }).all(), /cursor.*after/)
     assert.equal((await db.changes({ after: new Date(0) }).all()).length, 2)
   })
 

@@ -39,7 +39,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     for (const place of places) {
       await assert.rejects(async () => restored.changes({ after: place }).all(), refused)
     }
-    await assert.rejects(async () => again.changes({ cursor }).all(), refused)
+    await assert.rejects(async () => again.changes({ after: cursor }).all(), refused)
   })
 }
 

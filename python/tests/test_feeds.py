@@ -32,7 +32,7 @@ def test_a_cursor_over_many_collections_is_refused_after_a_restore(
         events.insert({}, key="lost")
         lost = feed.next(timeout_ms=TIMEOUT * 1000)
     assert lost is not None and lost.cursor is not None
-    assert list(db.changes(cursor=lost.cursor)) == list(db.changes(after=lost.cursor)) == []
+    assert list(db.changes("", lost.cursor)) == list(db.changes(after=lost.cursor)) == []
     blockdb.restore(folder / "backup", folder / "restored")
     with blockdb.open(folder / "restored") as restored:
         restored["events"].insert({}, key="new")

@@ -68,7 +68,7 @@ def test_large_answers_arrive_complete_in_pages_lines_and_compressed(
     lines = (json.dumps({"document": document}).encode() + b"\n" for document in documents)
     # A generator as a body is sent in chunks, without a length.
     lines_type = {"Content-Type": "application/x-ndjson"}
-    sent = session.post(records, data=lines, headers=lines_type)
+    sent = session.post(records.removesuffix("records") + "import", data=lines, headers=lines_type)
     assert (sent.status_code, sent.json()["inserted"]) == (200, 1200)
 
     parameters: dict[str, str | int] = {"limit": 1000}

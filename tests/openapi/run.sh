@@ -28,7 +28,7 @@ for name in fuzz-1 fuzz-2 fuzz-3 fuzz-4; do
     send "$url/v1/collections" --json "{\"name\": \"$name\", \"revisions\": true}"
     place=$url/v1/collections/$name
     awk 'BEGIN { for (n = 0; n < 300; n++) printf "{\"document\": {\"n\": %d}}\n", n }' |
-        send "$place/records" --header 'Content-Type: application/x-ndjson' --data-binary @-
+        send "$place/import" --header 'Content-Type: application/x-ndjson' --data-binary @-
     send "$place/indexes" --json '{"name": "by_n", "fields": ["n"]}'
     send "$place/checkpoint"
 done

@@ -1,4 +1,4 @@
-//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|promises|foreign|package|release|platforms|vectors|reports|pages|notices`.
+//! Development tasks: `cargo xtask demo|test|lint|bench|sql|soak|golden|upgrade|foreign|package|release|platforms|vectors|reports|pages|notices`.
 //!
 //! Every step prints its name, its duration, and the plain cargo command that repeats it. A fresh machine needs a
 //! Rust toolchain and a C compiler. `test --rest` names the other programs that it needs. Tracked files
@@ -15,7 +15,6 @@ mod languages;
 mod packages;
 mod parallel;
 mod platforms;
-mod promises;
 mod release;
 mod reports;
 mod server;
@@ -51,7 +50,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Run the tests of the engine and the quick suites. This needs only Rust and a C compiler
+    /// Run the tests of the engine and the verifier. This needs only Rust and a C compiler
     #[command(group = clap::ArgGroup::new("instead").multiple(false))]
     Test {
         /// Build this package, and run its tests instead
@@ -63,7 +62,7 @@ enum Task {
         /// Run all other checks and tests of CI instead
         #[arg(long, group = "instead")]
         rest: bool,
-        /// Run the checks that CI leaves out instead: SQL, Kotlin, Windows, upgrades, seeded defects, earlier programs and benchmarks
+        /// Run the checks that CI leaves out instead: SQL, Kotlin, Windows, upgrades, seeded defects and benchmarks
         #[arg(long, group = "instead")]
         nightly: bool,
         /// Run only these parts of `--rest` and `--nightly`
@@ -105,11 +104,9 @@ enum Task {
     },
     /// Build the command of an earlier commit, and upgrade a cluster of it to this build while clients write
     Upgrade {
-        /// A commit or a tag that has groups
+        /// A commit or a tag of version 0.3 or later
         revision: String,
     },
-    /// Run the Python, Node, command and HTTP tests of earlier versions against the packages of this version
-    Promises(promises::PromisesArgs),
     /// Check our proofs with third-party implementations: Rust crates, and packages from PyPI, npm and Go
     Foreign,
     /// Build the release packages for a language or of the command, and test them in a fresh environment
@@ -211,7 +208,6 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => run_golden_suite(write.as_deref()),
         Task::Upgrade { revision } => upgrade::run(&revision),
-        Task::Promises(arguments) => promises::run(&arguments),
         Task::Foreign => checks::run_only(&[CiPart::Foreign]),
         Task::Package { language, platform, program } => {
             build_packages(language, platform, program)

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::checks::compiler::{self, LintTiming};
-use crate::checks::{deferred_lints, leaked_processes, tmpfs};
+use crate::checks::{compiler, leaked_processes, tmpfs};
 use crate::{terminal, workspace};
 
 thread_local! {
@@ -34,8 +33,8 @@ pub struct TaskStep {
     folder: Option<PathBuf>,
     /// Whether the duration counts as compile time in the final table.
     is_compile_step: bool,
-    /// With a value, cargo compiles through the wrapper in [`compiler`], which runs the lints or postpones them.
-    lint_timing: Option<LintTiming>,
+    /// Whether cargo compiles through the wrapper in [`compiler`], which runs the lints.
+    has_lints: bool,
 }
 
 impl TaskStep {
@@ -48,7 +47,7 @@ impl TaskStep {
             env: Vec::new(),
             folder: None,
             is_compile_step: false,
-            lint_timing: None,
+            has_lints: false,
         }
     }
 
@@ -61,14 +60,8 @@ impl TaskStep {
     ) -> Self {
         let mut step =
             TaskStep::new(name, command).args(workspace::WORKSPACE_ARGS.map(str::to_owned));
-        step.lint_timing = Some(LintTiming::Now);
+        step.has_lints = true;
         step.args(args.map(str::to_owned))
-    }
-
-    /// Compiles to the same files as [`TaskStep::cargo_workspace`], and runs the lints now or later.
-    pub fn with_lints(mut self, lints: LintTiming) -> Self {
-        self.lint_timing = Some(lints);
-        self
     }
 
     /// Counts the duration as compile time.
@@ -173,11 +166,8 @@ impl TaskStep {
         // machines that forbid writing them next to the sources.
         command.env_remove("PYTHONDONTWRITEBYTECODE");
         command.env("PYTHONPYCACHEPREFIX", workspace::target_dir().join("bytecode"));
-        if let Some(lints) = self.lint_timing {
-            if lints == LintTiming::Now {
-                deferred_lints::run()?;
-            }
-            command.envs(compiler::wrapper_env_vars(lints)?);
+        if self.has_lints {
+            command.envs(compiler::wrapper_env_vars()?);
         }
         // Remove variables that `cargo run` sets for xtask's own crate. Build scripts that depend on them would
         // otherwise run again each time.

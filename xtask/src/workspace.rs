@@ -21,6 +21,17 @@ pub const WORKSPACE_ARGS: [&str; 4] =
 pub const DEMO_ARGS: [&str; 6] =
     ["--locked", "-p", "blockdb-cli", "-p", "blockdb-features-base", "--no-default-features"];
 
+/// Selects what `cargo xtask test` builds: the engine without Raft and without its client.
+pub const QUICK_TEST_ARGS: [&str; 7] = [
+    "--locked",
+    "-p",
+    "blockdb",
+    "-p",
+    "blockdb-verifier",
+    "--features",
+    "blockdb/internals,blockdb/simulated",
+];
+
 /// Selects what the tests of Python, Node and the console need.
 pub const BINDING_TEST_ARGS: [&str; 11] = [
     "--locked",
@@ -93,6 +104,7 @@ mod tests {
             compiled_crates(&DEMO_ARGS, "normal,build"),
             compiled_crates(&BINDING_TEST_ARGS, "normal,build"),
             compiled_crates(&["-p", "blockdb"], TEST_EDGES),
+            compiled_crates(&QUICK_TEST_ARGS, TEST_EDGES),
             compiled_crates(&["-p", "blockdb-verifier"], TEST_EDGES),
         ];
         let names = "arguments arrow audit cli command console evidence forward otlp postgres server server-add-ons storage \
@@ -131,13 +143,42 @@ mod tests {
     }
 
     #[test]
-    fn the_small_server_has_no_library_of_an_add_on() {
-        let crates = compiled_crates(&["-p", "blockdb-server-program"], "normal,build");
-        for name in
-            "console evidence forward otlp postgres server-add-ons transfer unusual".split(' ')
-        {
-            let prefix = format!("blockdb-{name} ");
-            assert!(!crates.iter().any(|line| line.starts_with(&prefix)), "{name}");
+    fn the_tests_of_the_readme_compile_neither_raft_nor_the_client() {
+        let crates = compiled_crates(&QUICK_TEST_ARGS, "normal,build,dev");
+        for name in ["openraft ", "tokio ", "tonic "] {
+            assert!(!crates.iter().any(|line| line.starts_with(name)), "{name}");
+        }
+    }
+
+    /// The folders of our crates that `package` needs with all of its features, relative to the root.
+    fn folders_of_dependencies(package: &str) -> BTreeSet<PathBuf> {
+        let selection = ["-p", package, "--all-features", "--target", "all"];
+        let crates = compiled_crates(&selection, "normal,build");
+        let folders =
+            crates.iter().filter_map(|line| crate_name(line).strip_suffix(')')?.rsplit_once(" ("));
+        folders
+            .filter_map(|(_, folder)| Some(Path::new(folder).strip_prefix(root()).ok()?.to_owned()))
+            .collect()
+    }
+
+    #[test]
+    fn the_database_depends_on_no_add_on() {
+        let add_ons = |package| {
+            let folders = folders_of_dependencies(package).into_iter();
+            folders.filter(|folder| folder.starts_with("add-ons")).collect::<Vec<_>>()
+        };
+        for package in ["blockdb", "blockdb-server", "blockdb-server-program"] {
+            assert_eq!(add_ons(package), [] as [PathBuf; 0], "{package}");
+        }
+        assert!(add_ons("blockdb-cli").contains(&PathBuf::from("add-ons/transfer")));
+    }
+
+    #[test]
+    fn libs_has_only_crates_that_the_engine_uses() {
+        let used = folders_of_dependencies("blockdb");
+        for entry in std::fs::read_dir(root().join("libs")).unwrap() {
+            let folder = Path::new("libs").join(entry.unwrap().file_name());
+            assert!(used.contains(&folder), "move {} to its user", folder.display());
         }
     }
 }

@@ -31,7 +31,7 @@ async function fill(server) {
       }
       return `${JSON.stringify({ document })}\n`
     })
-    await server.call('POST', '/v1/collections/events/records', lines.join(''), {
+    await server.call('POST', '/v1/collections/events/import', lines.join(''), {
       type: 'application/x-ndjson',
     })
   }

@@ -99,7 +99,7 @@ pub(crate) fn request_completeness(
     {
         return to_unproven_reason(error).map(Err);
     }
-    // A period has all its revisions. Where there can be none, the file keeps the form that earlier checkers expect.
+    // A period has all its revisions. A collection without revisions needs no proof of them.
     let should_prove_history = selection.all_revisions
         || is_period_proof && db.collection(name).describe()?.settings.revisions;
     let mut request = ProveFind {
@@ -126,11 +126,6 @@ pub(crate) fn request_completeness(
                         && error.code() == Code::TooLarge =>
                 {
                     return Err(too_large_error(error.detail()));
-                }
-                // The request is valid, so the server does not know its field.
-                Err(error) if request.period && error.code() == Code::InvalidArgument => {
-                    let error = error.note("a server of an earlier version cannot prove a period");
-                    return to_unproven_reason(error).map(Err);
                 }
                 Err(error) => return to_unproven_reason(error).map(Err),
             };

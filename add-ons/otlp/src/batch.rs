@@ -138,17 +138,8 @@ impl OtlpBatch {
 
     /// The keys of its records.
     pub(crate) fn key_prefix(&self, secret: &[u8]) -> KeyPrefix {
-        self.key_prefix_from_hash(
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &self.request_hash).as_ref(),
-        )
-    }
-
-    /// The keys that earlier versions gave them.
-    pub(crate) fn legacy_key_prefix(&self) -> KeyPrefix {
-        self.key_prefix_from_hash(&self.request_hash)
-    }
-
-    fn key_prefix_from_hash(&self, hash: &[u8]) -> KeyPrefix {
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &self.request_hash);
+        let hash = signature.as_ref();
         KeyPrefix(format!("{:016x}-{}-", self.newest_time_ns, hex(&hash[..KEY_HASH_BYTES])))
     }
 

@@ -81,7 +81,7 @@ pub fn store_batch(
     if !batch.is_empty() {
         // Insert all records, and find those that the collection has refused.
         batch.set_arrival_time_if_missing(engine.host())?;
-        let key_prefix = choose_key_prefix(engine, name, &batch)?;
+        let key_prefix = choose_key_prefix(engine, &batch)?;
         let items = batch
             .documents
             .iter()
@@ -141,15 +141,7 @@ fn refusal_notice(record: &Document, reason: &str) -> Result<Document> {
 }
 
 /// The keys for `batch`, which is not empty.
-fn choose_key_prefix(engine: &Database, name: &str, batch: &OtlpBatch) -> Result<KeyPrefix> {
-    // A request can be repeated after an upgrade. If the collection is missing, the insert reports it.
-    let view = engine.collection(name);
-    let legacy_keys = batch.legacy_key_prefix();
-    if let (Ok(view), Some((first, _))) = (view, batch.documents.first())
-        && view.has_key(&legacy_keys.key_at(*first))?
-    {
-        return Ok(legacy_keys);
-    }
+fn choose_key_prefix(engine: &Database, batch: &OtlpBatch) -> Result<KeyPrefix> {
     // A database without its signing key recognises repeated requests until the process ends.
     static PROCESS_SECRET: OnceLock<[u8; 32]> = OnceLock::new();
     let random_secret = || {

@@ -38,7 +38,6 @@ impl AddOn for ExportRoutes {
 }
 
 fn routes() -> Vec<Route> {
-    let format = json!({ "type": "string", "enum": ["jsonl", "csv"] });
     vec![
         collection_route!(
             Method::POST,
@@ -46,11 +45,6 @@ fn routes() -> Vec<Route> {
             "exportRecords",
             "Returns matching records as a file.",
             export
-        )
-        .with_query_param(
-            "format",
-            format,
-            "JSON lines (the default), or a table for spreadsheets.",
         )
         .json_body(body_schema_with_period(json!({
             "filter?": schema_ref_or_null("Filter"),
@@ -61,7 +55,6 @@ fn routes() -> Vec<Route> {
             "all_revisions?": bool_schema(),
         })))
         .responds_as(200, "All matches, the oldest first.", NDJSON, binary_schema())
-        .with_deprecated_params(&["format"])
         .with_format_variant(ResponseFormat::Csv, "exportTable")
         .with_error_codes(&[Code::PreconditionFailed]),
     ]
@@ -100,7 +93,9 @@ fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, Reque
     let filter = parse_filter(raw_filter)?;
     let fields = fields.map_or(Ok(Vec::new()), |it| it.into_items("the number of columns"))?;
     if format != FileFormat::Csv && !fields.is_empty() {
-        return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
+        return Err(Error::invalid(
+            "`fields` chooses the columns of a table; send the request to …/export.csv",
+        ));
     }
     let position = LogBound::moment(as_of.as_deref(), as_of_seq)?;
     let position = Some(position).filter(|position| *position != LogBound::Open);
@@ -116,17 +111,11 @@ fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, Reque
 }
 
 async fn export(mut call: HttpCall) -> HttpResult {
-    let accepted_format = (call.accepts(CSV) && !call.accepts(NDJSON)).then_some("csv");
-    let (format, media_type, extension) =
-        match call.query_param("format").as_deref().or(accepted_format) {
-            None | Some("jsonl") => (FileFormat::Jsonl, NDJSON, "jsonl"),
-            Some("csv") => (FileFormat::Csv, "text/csv; charset=utf-8", "csv"),
-            Some(other) => {
-                return Err(
-                    Error::invalid(format!("unknown format {other:?}; use jsonl or csv")).into()
-                );
-            }
-        };
+    let (format, media_type, extension) = if call.accepts(CSV) && !call.accepts(NDJSON) {
+        (FileFormat::Csv, "text/csv; charset=utf-8", "csv")
+    } else {
+        (FileFormat::Jsonl, NDJSON, "jsonl")
+    };
     let body = call.body_text().await?;
     let (options, period) =
         call.run_json_conversion(body.len(), move || parse_options(&body, format)).await?;

@@ -84,12 +84,9 @@ impl Default for StoredProfile {
 }
 
 impl StoredProfile {
-    /// Reads the profile. The collections of an earlier server have none.
+    /// Reads the profile.
     pub fn read(collection: &Collection) -> Result<Self> {
-        match collection.import_profile() {
-            Err(error) if error.code() == Code::Unsupported => Ok(Self::default()),
-            stored => Self::parse(stored?),
-        }
+        Self::parse(collection.import_profile()?)
     }
 
     fn parse(ImportProfile { text, secret }: ImportProfile) -> Result<Self> {

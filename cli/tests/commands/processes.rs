@@ -475,7 +475,7 @@ fn a_person_is_erased_by_commands_while_processes_share_the_folder() {
     run_ok("hold set users case-7");
     assert!(run("--wait 120 erase users bo --reason first --yes").1.contains("retained"));
     run_ok("hold release users case-7");
-    run_ok("erase users bo --all --reason first --yes");
+    run_ok("erase users bo --all-revisions --reason first --yes");
     run_ok("erase --subject ada --reason second --yes");
     for name in ["ada", "bo"] {
         assert_eq!(users.get(name).unwrap_err().code(), Code::Erased);

@@ -22,7 +22,7 @@ fn the_program_is_searched_next_to_the_command_and_then_in_path() {
     let shell = shell_with_fake_sql();
     let missing = shell.run("PATH=bin blockdb sql 'select 1'");
     assert_eq!(missing.status, 1, "{missing:?}");
-    assert!(missing.stderr.contains("cargo install --locked --path sql"), "{missing:?}");
+    assert!(missing.stderr.contains("cargo install --locked --path add-ons/sql"), "{missing:?}");
 
     let in_path = shell.run("PATH=bin:other blockdb sql 'select 1'");
     assert_eq!(in_path.status, 4, "{in_path:?}");

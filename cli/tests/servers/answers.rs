@@ -19,7 +19,7 @@ use crate::shell::{CommandOutput, Shell};
 const MARKER_TEXT: &str = "7qXw-Zk3vBn9-hT5mRc1";
 const ADA_FILTER: &str = r#"--filter '{"customer":"ada"}'"#;
 const CHECK_COMMAND: &str = "check a.answer --verifier-key log.key";
-const AUDIT_OPTIONS: &str = "--auditor seen/auditor.key --audits seen/audits";
+const AUDIT_OPTIONS: &str = "--auditor seen/audits.key --audits seen/audits";
 const SIGNING_OPTIONS: &str = "--copy copy --sign-as audit.example";
 
 /// A database whose collection `payments` has a provable index, and two records of the customer `ada`.

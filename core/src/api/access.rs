@@ -4,7 +4,3 @@ pub use crate::access::{
     AccessRequest, AccessResult, Grant, IssuedToken, NewTenant, NewToken, Permission, Permissions,
     RoleInfo, TenantInfo, TokenInfo,
 };
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::AccessResult as Answer;

@@ -85,10 +85,6 @@ impl BatchTimer {
     }
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{BATCH_DELAY_US_MAX as WAIT_US_MAX, BatchTimer as Pauses, BulkInput as Incoming};
-
 #[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;

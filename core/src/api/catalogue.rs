@@ -121,16 +121,6 @@ pub const ADMIN_OPERATIONS: &[AdminOperation] = &[
     admin_op("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", Single(Operate)),
 ];
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    AdminOperation as Administration, OperationTarget as On, required_permissions as needs,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::ADMIN_OPERATIONS as ADMINISTRATION;
-
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {

@@ -329,14 +329,3 @@ pub trait TransactionSession: Debug + Send + Sync {
     /// Records that the current thread has left the function.
     fn leave(&self);
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    ChangeFeed as Follow, OnBatchCommitted as Committed, RecordVisitor as Visit,
-    TransactionSession as Session,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::ReadOnlyOpener as OpenFiles;

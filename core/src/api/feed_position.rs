@@ -45,10 +45,6 @@ impl FeedPosition {
     }
 }
 
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::FeedPosition as Mark;
-
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {

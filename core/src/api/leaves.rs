@@ -24,7 +24,3 @@ pub const ERASURE_SEARCH_LEAVES_MAX: u64 = 16_384;
 /// An iterator over the leaves of a range, in batches. It ends after the first error. An empty batch shows that the
 /// search for the erasure of a missing document has made progress.
 pub type VerifiedLeaves = Box<dyn Iterator<Item = Result<Vec<VerifiedLeaf>>> + Send>;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::ERASURE_SEARCH_LEAVES_MAX as SEARCHED_AT_ONCE;

@@ -78,17 +78,4 @@ pub use crate::embedded::{group_insert, pagination, version};
 #[doc(hidden)]
 pub mod remote {
     pub use crate::client::*;
-    // Programs for version 0.1 use these names.
-    pub use crate::client::{
-        ClientSecurity as Security, ConnectionObserver as Observer, RemoteEngine as Remote,
-        split_addresses as addresses,
-    };
 }
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    BulkInput as Incoming, KeyedDocument as Keyed, LogPosition as Place,
-    ObservedCheckpoint as Observed, bulk_input as incoming, feed_position as mark,
-    group_insert as each, pagination as parts, position as place,
-};

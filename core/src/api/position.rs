@@ -193,10 +193,6 @@ pub struct Event {
     pub cursor: String,
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{LogPosition as Place, LogSpan as Span};
-
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {

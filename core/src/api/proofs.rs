@@ -244,7 +244,3 @@ impl Db {
         })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::checkpoint_relation_name as progress_word;

@@ -232,7 +232,3 @@ impl<I: Iterator<Item: IntoItem>> Iterator for ItemConverter<I> {
         if self.failure.is_some() { (0, Some(0)) } else { self.items.size_hint() }
     }
 }
-
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::KeyedDocument as Keyed;

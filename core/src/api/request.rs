@@ -33,7 +33,7 @@ pub fn is_request_id_reused(error: &Error) -> bool {
 }
 
 /// Whether a write that has reached another process may have been executed, although it has failed with `error`. The
-/// code decides too, because earlier servers do not report the outcome.
+/// code decides too, because an error of the connection or of a proxy does not report the outcome.
 pub(crate) fn may_have_been_executed(error: &Error) -> bool {
     use Code::{Internal, StorageFailed, Timeout, Unavailable};
     let is_indefinite = matches!(error.code(), Unavailable | Timeout | StorageFailed | Internal);
@@ -108,10 +108,6 @@ fn derive_slot(caller: &str, name: &[u8]) -> [u8; 16] {
     slot_id.copy_from_slice(&hash[..16]);
     slot_id
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::is_request_id_reused as is_name_taken;
 
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]

@@ -99,10 +99,6 @@ impl RetryState {
     }
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{RetryState as Retries, RetryTimer as Pace};
-
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {

@@ -549,7 +549,3 @@ impl TransactionFind<'_> {
         self.session.count(&self.name, &self.query)
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{EnclosingTransactions as Running, should_always_retry as is_run_again};

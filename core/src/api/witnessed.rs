@@ -218,7 +218,3 @@ fn check_enough_leaves_witnessed(
     );
     Err(Error::new(Code::Unverified, detail))
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::WitnessWaitOutcome as Waited;

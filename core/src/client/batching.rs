@@ -17,7 +17,6 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb_proto::v1::insert_each_result::Result as Inserted;
@@ -29,7 +28,7 @@ use tonic::Status;
 
 use crate::api::request::{may_have_been_executed, unknown_unless_refused};
 use crate::client::routes::{GROUPS_MAX, insert_bounded};
-use crate::client::status::{decode_error, error_from_grpc_status, is_unknown_method, is_unsent};
+use crate::client::status::{decode_error, error_from_grpc_status, is_unsent};
 use crate::client::transport::writes::Verdicts;
 use crate::client::transport::{
     BoxedFuture, ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, grpc_call_fn,
@@ -257,8 +256,6 @@ struct RequestBatcher<Q, A> {
     queue: Mutex<RequestQueue<Q, A>>,
     /// Sends requests in one call.
     send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>,
-    /// Whether the server is of an earlier version, which does not know shared calls.
-    is_batching_unsupported: AtomicBool,
 }
 
 /// The waiting requests and their senders, guarded by `RequestBatcher::queue`.
@@ -295,11 +292,7 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
             last_sender_id: 0,
             is_sending: false,
         };
-        Arc::new(RequestBatcher {
-            queue: Mutex::new(queue),
-            send_batch,
-            is_batching_unsupported: AtomicBool::new(false),
-        })
+        Arc::new(RequestBatcher { queue: Mutex::new(queue), send_batch })
     }
 
     /// Sends `request` in a shared call and waits for the reply.
@@ -311,7 +304,6 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
     ) -> Reply<A> {
         if transport.check_open().is_err()
             || transport.runtime_driver.are_calls_sequential()
-            || self.is_batching_unsupported.load(Ordering::Relaxed)
             || request.encoded_len() > REQUEST_BYTES_MAX
         {
             return Reply::CallAlone { is_in_doubt: false };
@@ -404,8 +396,6 @@ impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
                 }
                 // Each caller makes the call itself and gets its own error.
                 Ok(Err(status)) => {
-                    self.is_batching_unsupported
-                        .fetch_or(is_unknown_method(&status), Ordering::Relaxed);
                     let is_in_doubt = !is_unsent(&status)
                         && may_have_been_executed(&error_from_grpc_status(&status));
                     for reply in replies {

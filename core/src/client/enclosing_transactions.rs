@@ -45,7 +45,3 @@ pub(super) fn propagate_enclosing_transactions<F: Future>(
         poll_fn(|context| enclosing.clone().run_within(|| operation.as_mut().poll(context))).await
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::ENCLOSING_TRANSACTIONS_HEADER as INSIDE;

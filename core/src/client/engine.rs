@@ -245,7 +245,6 @@ impl Engine for RemoteEngine {
     }
 
     fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
-        self.check_as_of_supported(name, as_of)?;
         let request = v1::GetRequest {
             collection: name.to_owned(),
             key: key.to_owned(),
@@ -275,12 +274,10 @@ impl Engine for RemoteEngine {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
-        self.check_as_of_supported(name, as_of)?;
         RemainingRead::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        self.check_query_supported(name, query)?;
         RemainingRead::for_query(query).read(&self.transport, name)
     }
 
@@ -291,7 +288,6 @@ impl Engine for RemoteEngine {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<Page> {
-        self.check_query_supported(name, query)?;
         let warnings = query.warnings.clone();
         // The last argument is the id of a transaction.
         let query = wire::query(name, query, None)?;
@@ -301,14 +297,12 @@ impl Engine for RemoteEngine {
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
-        self.check_query_supported(name, query)?;
         let request = wire::query(name, query, None)?;
         wire::decode_json(&read_rpc!(self.transport, name, explain, request)?.json)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
         let as_of = query.map_or(LogBound::Open, |query| query.as_of);
-        query.map_or(Ok(()), |query| self.check_query_supported(name, query))?;
         let request = v1::CountRequest {
             collection: name.to_owned(),
             filter: query.map(|query| wire::encode_object(&query.filter)).transpose()?,

@@ -1,5 +1,5 @@
 //! The first call of a client. It checks that a server responds, and waits for a server that is starting, or for a
-//! cluster that elects its leader.
+//! cluster that elects its leader. It refuses a server before version 0.3, which would ignore options of later calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use blockdb_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
+use crate::client::identity::VERSION_HEADER_NAME;
 use crate::client::routes::CallDestination;
 use crate::client::status::{
     error_from_grpc_status, is_permanent_failure, is_server_error, is_unknown_method,
@@ -19,6 +20,7 @@ use crate::error::{Code, Error, Result};
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Time limit for one of several addresses. A node responds within 8 seconds, also if its cluster elects no leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const OLD_SERVER_DETAIL: &str = "the server, or the process that has the folder open, is older than BlockDB 0.3; upgrade it first";
 
 /// A request that every user may make. The result is empty, because no collection's name begins with `~`.
 pub fn probe_request() -> v1::ListCollectionsRequest {
@@ -51,6 +53,9 @@ pub fn wait_for_server(
             continue;
         };
         let Err(status) = response else { return Ok(()) };
+        if is_unknown_method(&status) {
+            return Err(Error::new(Code::Unsupported, OLD_SERVER_DETAIL));
+        }
         let error = error_from_grpc_status(&status);
         let is_from_server = is_server_error(&status);
         if !is_transient(&error) {
@@ -91,26 +96,32 @@ pub fn wait_for_server(
 /// Probes one address. Returns `None` if it does not respond before `deadline`.
 fn probe(transport: &Arc<ClientTransport>, deadline: Instant) -> Option<Result<(), Status>> {
     let task_transport = transport.clone();
-    transport.block_on(async move {
-        let response = async {
-            if !task_transport.is_balancing_reads() {
-                let list = |mut client: GrpcClient| async move {
-                    client.list_collections(probe_request()).await
-                };
-                return task_transport
-                    .call_once(&CallDestination::CURRENT_NODE, list)
-                    .await
-                    .map(drop);
-            }
-            // A read that any node may serve, also if the cluster has no leader. Earlier versions do not know it.
-            let get = |mut client: GrpcClient| async move {
-                client.get_each(v1::GetEachRequest::default()).await
-            };
-            match task_transport.call_once(&CallDestination::any_node(true), get).await {
-                Err(status) if is_unknown_method(&status) => Ok(()),
-                result => result.map(drop),
-            }
+    transport.block_on(async move { timeout_at(deadline, greet(&task_transport)).await.ok() })
+}
+
+/// Makes the first call. If the server is too old, it fails with a status for which [`is_unknown_method`] holds.
+async fn greet(transport: &ClientTransport) -> Result<(), Status> {
+    let is_balancing_reads = transport.is_balancing_reads();
+    let destination = if is_balancing_reads {
+        CallDestination::any_node(true)
+    } else {
+        CallDestination::CURRENT_NODE
+    };
+    let send = |mut client: GrpcClient| async move {
+        let response = if is_balancing_reads {
+            // A read that any node may serve, also if the cluster has no leader.
+            client.get_each(v1::GetEachRequest::default()).await?.map(drop)
+        } else {
+            client.list_collections(probe_request()).await?.map(drop)
         };
-        timeout_at(deadline, response).await.ok()
-    })
+        // The released 0.3 does not name its version, but is the first that knows this method. It refuses the empty request.
+        if !response.metadata().contains_key(VERSION_HEADER_NAME)
+            && let Err(status) = client.find_commit(v1::FindCommitRequest::default()).await
+            && !is_server_error(&status)
+        {
+            return Err(status);
+        }
+        Ok(response)
+    };
+    transport.call_once(&destination, send).await
 }

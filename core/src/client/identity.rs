@@ -2,8 +2,7 @@
 //! soon as the first server fails.
 //!
 //! The first response contains the id of the database. Later requests contain this id, and a server with another
-//! database refuses them before it does anything. So this needs no messages of its own. Servers of earlier versions
-//! ignore the header.
+//! database refuses them before it does anything. So this needs no messages of its own.
 //!
 //! A new client cannot know which of two databases is meant. So its addresses can end with `?database=ID`.
 
@@ -24,6 +23,8 @@ pub const WRONG_DATABASE_HEADER_VALUE: &str = "other";
 /// The header with the number of requests that one connection carries at once. Servers add it to responses with
 /// [`DATABASE_HEADER_NAME`] if it is less than the usual 100.
 pub const MAX_STREAMS_HEADER_NAME: &str = "blockdb-streams";
+/// The header with the version of the server, in responses to requests with [`DATABASE_HEADER_NAME`].
+pub const VERSION_HEADER_NAME: &str = "blockdb-version";
 
 /// Splits `?database=ID` off the end of the addresses.
 pub fn split_database_id(urls: &str) -> Result<(&str, Option<CollectionId>)> {
@@ -101,14 +102,3 @@ impl DatabaseIdentity {
         )))
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    ANY_DATABASE_HEADER_VALUE as ANY, WRONG_DATABASE_HEADER_VALUE as OTHER,
-    split_database_id as split_database,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{DATABASE_HEADER_NAME as DATABASE, MAX_STREAMS_HEADER_NAME as STREAMS};

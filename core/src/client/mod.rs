@@ -222,12 +222,6 @@ pub fn split_addresses(urls: &str) -> Vec<String> {
     split_urls().map(with_scheme).collect()
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    CoalescingStream as Gathered, enclosing_transactions as inside, request_slots as lanes,
-};
-
 #[cfg(test)]
 mod tests {
     use super::split_addresses;

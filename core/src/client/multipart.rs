@@ -1,6 +1,5 @@
 //! Puts together the responses that a server sends in several parts. No part is larger than gRPC clients accept
-//! by default, unless it has a single, large item. A server of an earlier version sends the whole response in one
-//! message.
+//! by default, unless it has a single, large item.
 
 use std::sync::Arc;
 
@@ -12,7 +11,6 @@ use crate::api::find::Page;
 use crate::api::info::CollectionInfo;
 use crate::api::record::Record;
 use crate::client::routes::CallDestination;
-use crate::client::status::is_unknown_method;
 use crate::client::transport::writes::{Verdicts, WriteAttempts};
 use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, grpc_call_fn};
 use crate::client::{enclosing_transactions, wire};
@@ -158,7 +156,6 @@ pub async fn page(
         let remaining = limit - records.len() as u64;
         let request = v1::FindPageRequest { query: Some(query.clone()), limit: remaining, cursor };
         let part = reader.read(&query.collection, grpc_call_fn!(find_page, request)).await?;
-        wire::check_skip_applied(query.skip, part.has_skipped)?;
         let part_record_count = part.records.len() as u64;
         wire::collect_warnings(part.left_out, warnings.as_ref());
         for record in part.records {
@@ -199,27 +196,15 @@ pub async fn collections(
     }
 }
 
-/// `write_multipart!(transport, method_in_parts, method, request, join, attempts)` makes a write whose response
-/// comes in several messages, which `join` puts together. A server of an earlier version only knows
-/// `method`, which returns a single message.
+/// `write_multipart!(transport, method, request, join, attempts)` makes a write whose response comes in several messages,
+/// which `join` puts together.
 macro_rules! write_multipart {
-    ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr, $attempts:expr) => {{
+    ($transport:expr, $method:ident, $request:expr, $join:expr, $attempts:expr) => {{
         let transport = $transport;
-        let request = Arc::new($request);
         let deadline = Instant::now() + transport.timeout();
         let send = move |mut client: GrpcClient| {
-            let in_parts = enclosing_transactions::new_request((*request).clone());
-            let request = request.clone();
-            async move {
-                match client.$method_in_parts(in_parts).await {
-                    Err(status) if is_unknown_method(&status) => {
-                        client
-                            .$method(enclosing_transactions::new_request((*request).clone()))
-                            .await
-                    }
-                    response => join_parts(response?, $join).await,
-                }
-            }
+            let request = enclosing_transactions::new_request($request.clone());
+            async move { join_parts(client.$method(request).await?, $join).await }
         };
         let destination = CallDestination::CURRENT_NODE;
         transport.call_write(deadline, RetryPolicy::Idempotent, &destination, $attempts, send).await
@@ -235,7 +220,7 @@ pub async fn transact(
         combined.results.extend(part.results);
     };
     let attempts = transport.begin_write(Verdicts::OF_REQUEST);
-    write_multipart!(transport, transact_in_parts, transact, request, join, attempts)
+    write_multipart!(transport, transact_in_parts, request, join, attempts)
 }
 
 /// Commits a transaction.
@@ -244,7 +229,7 @@ pub async fn commit(
     request: v1::CommitRequest,
     attempts: WriteAttempts,
 ) -> Result<v1::CommitResponse> {
-    write_multipart!(transport, commit_in_parts, commit, request, join_commits, attempts)
+    write_multipart!(transport, commit_in_parts, request, join_commits, attempts)
 }
 
 /// Returns the stored result of a commit.
@@ -258,13 +243,7 @@ pub async fn find_commit(
     };
     let deadline = Instant::now() + transport.timeout();
     let destination = CallDestination::CURRENT_NODE;
-    let response = transport.call(deadline, RetryPolicy::Idempotent, &destination, send).await;
-    response.map_err(|error| match error.code() {
-        Code::Unsupported => error.with_detail(
-            "the server is older than this client and cannot name a transaction; upgrade the server first",
-        ),
-        _ => error,
-    })
+    transport.call(deadline, RetryPolicy::Idempotent, &destination, send).await
 }
 
 fn join_commits(combined: &mut v1::CommitResponse, part: v1::CommitResponse) {

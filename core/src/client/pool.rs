@@ -217,16 +217,6 @@ impl<B: Body + Unpin, C> Body for PermitBody<B, C> {
     }
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    ConnectionPermit as Place, ConnectionPool as Pool, PermitBody as Placed, TrafficClass as Use,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::CONNECTION_REQUESTS_MAX as REQUESTS_MAX;
-
 #[cfg(test)]
 mod tests {
     use super::*;

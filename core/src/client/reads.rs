@@ -168,17 +168,6 @@ impl ReadBalancer {
     }
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    GROUP_HEADER as GROUP, GROUP_LEADER_HEADER as GROUP_LEADER, LOCAL_READS_VALUE as LOCAL,
-    READS_HEADER as READS, SEEN_POSITION_HEADER as SEEN,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::LEADER_ADDRESS_HEADER as LEADER;
-
 #[cfg(test)]
 mod tests {
     use super::*;

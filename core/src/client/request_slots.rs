@@ -238,14 +238,6 @@ impl Drop for InFlightWrite {
     }
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    CANCELLED_WRITES_HEADER as GIVEN_UP, InFlightWrite as Sent,
-    RESPONSE_RETENTION_SECONDS as KEEP_SECONDS, WRITE_ID_HEADER as WRITE, WriteTracker as Writes,
-    client_id_from_slot as client_of,
-};
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

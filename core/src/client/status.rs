@@ -12,7 +12,6 @@ use tonic::codegen::StdError;
 use tonic_types::{ErrorDetails, StatusExt, pb};
 
 use crate::error::{BulkStop, Code, Error, Reason, Violation};
-use crate::legacy_messages;
 
 /// Limits for the parts of a status. gRPC clients accept 8 KiB of headers. The headers contain the message
 /// twice, and most of the status in base64.
@@ -25,7 +24,7 @@ const GRPC_VIOLATIONS_BYTES_MAX: usize = 600;
 const DOMAIN: &str = "blockdb";
 /// The metadata key of the violated rules, which are JSON.
 const VIOLATIONS_KEY: &str = "errors";
-/// The metadata key of the [`Reason`]. The value is empty without one, so only servers of earlier builds lack the key.
+/// The metadata key of the [`Reason`]. The value is empty without one.
 const REASON_KEY: &str = "reason";
 /// The metadata keys of a [`BulkStop`].
 const ITEM_KEY: &str = "item";
@@ -127,16 +126,9 @@ pub fn error_from_grpc_status(status: &Status) -> Error {
     let violations = violations.and_then(Result::ok).unwrap_or_default();
     let detail = status.message();
     let number = |key: &str| info.metadata.get(key)?.parse().ok();
-    let (reason, bulk_stop) = match info.metadata.get(REASON_KEY) {
-        Some(reason_name) => {
-            let bulk_stop =
-                number(INSERTED_KEY).map(|inserted| BulkStop { item: number(ITEM_KEY), inserted });
-            (Reason::parse(reason_name), bulk_stop)
-        }
-        None => {
-            (legacy_messages::infer_reason(code, detail), legacy_messages::infer_bulk_stop(detail))
-        }
-    };
+    let reason = info.metadata.get(REASON_KEY).and_then(|name| Reason::parse(name));
+    let bulk_stop =
+        number(INSERTED_KEY).map(|inserted| BulkStop { item: number(ITEM_KEY), inserted });
     let error = Error::new(code, detail)
         .with_reason(reason)
         .with_bulk_stop(bulk_stop)
@@ -350,18 +342,6 @@ fn from_grpc_code(code: tonic::Code) -> Code {
         _ => Code::Unavailable,
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    connection_failure_status as of_connection, describe_connection_failure as explain,
-    is_permanent_failure as is_lasting, is_server_error as is_of_server,
-    local_connection_failure_status as of_dialled, status_from_error as status_of,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::error_from_grpc_status as error_of;
 
 #[cfg(test)]
 mod tests {

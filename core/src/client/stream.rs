@@ -42,8 +42,6 @@ pub struct RecordStream {
     deferred_error: Option<Error>,
     /// The log position of the snapshot that the server reads, once the server has reported it.
     snapshot: Option<v1::Place>,
-    /// Whether the first message has confirmed `skip`.
-    is_skip_confirmed: bool,
 }
 
 impl RecordStream {
@@ -91,7 +89,6 @@ impl RecordStream {
                     prefetched.records.extend(next.records);
                     prefetched.left_out.extend(next.left_out);
                     prefetched.snapshot = prefetched.snapshot.or(next.snapshot);
-                    prefetched.has_skipped |= next.has_skipped;
                     if !has_small_limit || prefetched.encoded_len() > PREFETCH_BYTES {
                         return Ok((prefetched, Some(stream), None));
                     }
@@ -106,16 +103,7 @@ impl RecordStream {
             remaining_count: None,
             deferred_error,
             snapshot: prefetched.snapshot,
-            is_skip_confirmed: prefetched.has_skipped,
         })
-    }
-
-    /// Fails if the server has ignored the `skip` of the query. A result without records is right in either case.
-    pub fn check_skip_applied(&self, skip: u64) -> Result<()> {
-        wire::check_skip_applied(
-            skip,
-            self.is_skip_confirmed || self.buffered_records.as_slice().is_empty(),
-        )
     }
 
     /// Whether all records have arrived.
@@ -123,7 +111,7 @@ impl RecordStream {
         self.stream.is_none() && self.deferred_error.is_none()
     }
 
-    /// The snapshot that the server reads. `None` until the server reports it, which earlier versions never do.
+    /// The snapshot that the server reads. `None` until the server reports it.
     pub fn snapshot(&self) -> Result<Option<LogBound>> {
         self.snapshot.clone().map(|position| wire::decode_log_bound(Some(position))).transpose()
     }

@@ -15,7 +15,6 @@ use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
-use crate::legacy_messages;
 use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
 use crate::proof::Hash;
 use crate::query::{Filter, QueryWarnings, Warning};
@@ -130,8 +129,7 @@ pub fn decode_item(item: v1::Item) -> Result<KeyedDocument> {
     Ok(KeyedDocument { key: item.key, document: decode_document(item.document)? })
 }
 
-/// Converts a position in a log. For a record it includes the plain sequence number, which is all that
-/// servers of earlier versions read.
+/// Converts a position in a log.
 pub fn encode_log_bound(bound: LogBound) -> Option<v1::Place> {
     use v1::place::Place::{Seq, TimeUs};
     let (position, record) = match bound {
@@ -268,16 +266,6 @@ pub fn decode_query(request: v1::FindRequest) -> Result<FindQuery> {
     })
 }
 
-/// Fails if the server has returned records from the beginning of a result, although the query has `skip`.
-pub(super) fn check_skip_applied(skip: u64, has_skipped: bool) -> Result<()> {
-    if skip == 0 || has_skipped {
-        return Ok(());
-    }
-    let detail =
-        "the server is older than this client and cannot skip records; upgrade the server first";
-    Err(Error::new(Code::Unsupported, detail))
-}
-
 /// Converts the options of a transaction.
 pub fn encode_transaction_options(options: &TransactionOptions) -> v1::TransactionOptions {
     v1::TransactionOptions {
@@ -333,10 +321,7 @@ pub fn encode_bulk_result(result: &BulkResult, is_done: bool) -> v1::BulkResult 
 pub fn decode_bulk_result(result: v1::BulkResult) -> BulkResult {
     let errors = result.errors.into_iter().map(|error| {
         let code = Code::parse(&error.code).unwrap_or(Code::Internal);
-        let reason = match &error.reason {
-            Some(reason_name) => Reason::parse(reason_name),
-            None => legacy_messages::infer_reason(code, &error.detail),
-        };
+        let reason = error.reason.as_deref().and_then(Reason::parse);
         BulkError { index: error.index, code, reason, detail: error.detail }
     });
     let causes = result.causes.into_iter();
@@ -388,19 +373,3 @@ pub fn decode_json<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
         )
     })
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    decode_block as read_block, decode_bulk_result as read_bulk, decode_document as read_document,
-    decode_event as read_event, decode_hashes as read_hashes,
-    decode_inserted_record as read_inserted, decode_item as read_item, decode_json as read_told,
-    decode_key_range as read_range, decode_log_bound as read_place, decode_object as read_object,
-    decode_query as read_query, decode_record as read_record, decode_request_id as read_request,
-    decode_transaction_options as read_options, decode_written_record as read_written,
-    encode_block as block, encode_bulk_result as bulk, encode_hashes as hashes,
-    encode_item as item, encode_json as told, encode_key_range as range, encode_log_bound as place,
-    encode_object as object, encode_record as record, encode_request_id as request,
-    encode_transaction_options as options, encode_warnings as left_out,
-    encode_written_record as written, required_field as needed,
-};

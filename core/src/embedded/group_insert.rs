@@ -217,11 +217,3 @@ fn lock_and_commit_groups(
     });
     results.collect()
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::InsertOutcome as Each;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{InsertWithRequestId as Insert, insert_into_collection as insert_each};

@@ -303,12 +303,6 @@ fn cursor_seq(database: &Arc<Database>, view: &CollectionView, cursor: &str) -> 
     Ok(position.seq)
 }
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    reload_released_document as complete, reload_released_document_across_groups as complete_in,
-};
-
 #[cfg(all(test, not(schedule_exploration)))]
 mod tests {
     use super::*;

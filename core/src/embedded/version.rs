@@ -223,15 +223,3 @@ fn expected_revision(
         }
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{KnownRevision as Known, PutCondition as Expected};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::version_of_written_record as of_written;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::put_if as put;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[schemars(rename = "LeftOut")]
 pub struct Warning {
     /// `unfit_values` or `unknown_field`. For a followed table also `before_history`, `gap`, `migration`, `erased_revision`,
-    /// `follower_behind`, `after_history` or `unknown_coverage`. Later versions can add more, and servers of earlier ones send none.
+    /// `follower_behind` or `after_history`. Later versions can add more.
     #[serde(default)]
     pub code: String,
     /// The field. It is `_change.gaps` for all that a history does not cover.

@@ -10,6 +10,4 @@ mod engine;
 mod feeds;
 mod insert_paths;
 mod memory;
-// The Rust names that programs for version 0.1 rely on.
-mod promised;
 mod subjects;

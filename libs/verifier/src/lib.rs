@@ -15,7 +15,6 @@ mod bugs;
 mod cases;
 pub mod document;
 pub mod error;
-mod legacy_api;
 pub mod limits;
 pub mod proof;
 pub mod text;

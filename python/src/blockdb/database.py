@@ -327,33 +327,25 @@ class Database(Transfers):
         """
         return then(self._native.run(operations, read_only, timeout_ms, request_id), _ran)
 
-    def changes(
-        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
-    ) -> Records:
+    def changes(self, prefix: str = "", after: str | None = None) -> Records:
         """Returns all changes of the collections with this name prefix, up to the present.
 
         Each record has a `cursor`. A call with this cursor as `after` continues after the record.
-        The argument `cursor` is another name for `after`.
 
         >>> first, second = db.changes()
         >>> [record.key for record in db.changes(after=first.cursor)]
         ['e-2']
         """
-        return Records(self._native.changes(prefix, _after(cursor, after)), f"changes of {prefix}*")
+        return Records(self._native.changes(prefix, after), f"changes of {prefix}*")
 
     def watch(
-        self,
-        prefix: str = "",
-        cursor: str | None = None,
-        *,
-        after: str | None = None,
-        timeout_ms: int | None = None,
+        self, prefix: str = "", after: str | None = None, *, timeout_ms: int | None = None
     ) -> Watch:
         """Like `changes`, but without end: returns changes from now on, or after `after`.
 
         `timeout_ms` limits the start, and the wait for each record.
         """
-        feed = self._native.watch(prefix, _after(cursor, after), timeout_ms)
+        feed = self._native.watch(prefix, after, timeout_ms)
         return then(feed, lambda it: Watch(it, timeout_ms))
 
     def verify(
@@ -500,13 +492,6 @@ class Database(Transfers):
 
     def __repr__(self) -> str:
         return f"<blockdb database {self._place}>"
-
-
-def _after(cursor: str | None, after: str | None) -> str | None:
-    """Returns the position of a feed, which has two names."""
-    if cursor is not None and after is not None:
-        raise InvalidArgument("cursor and after are both given; use only after")
-    return after if cursor is None else cursor
 
 
 def _backed_up(told: tuple[str, str | None]) -> results.BackupReport:

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::body_text::{decode_body, parsing_bytes};
 use super::gzip::Gunzip;
 use super::response::{JSON, NDJSON, json_response, to_json_text};
+use super::route::BodySpec;
 use super::route::{HttpResult, Route};
 use super::validation::{check_headers, parse_query, unsupported_header_error};
 use crate::app::App;
@@ -85,6 +86,7 @@ impl HttpCall {
             app.attribute_request_to(name);
         }
         check_headers(route, &parts.headers)?;
+        refuse_misdirected_lines(route, &parts.headers)?;
         let query = parse_query(route, parts.uri.query().unwrap_or_default())?;
         let mut call = HttpCall {
             forced_media_type: route.forced_media_type,
@@ -267,18 +269,9 @@ impl HttpCall {
         Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
 
-    /// Refuses an `Idempotency-Key`, for routes that can obey it only with some bodies.
-    pub fn refuse_idempotency_key(&self, advice: &str) -> Result<()> {
-        match self.headers.contains_key(IDEMPOTENCY_KEY) {
-            true => Err(unsupported_header_error("idempotency-key", advice)),
-            false => Ok(()),
-        }
-    }
-
     /// The media type of the body without parameters. Empty if the client does not state it.
     pub fn media_type(&self) -> String {
-        let media = self.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        bare_media_type(media.unwrap_or_default())
+        content_type(&self.headers)
     }
 
     /// The JSON text of the body. Empty if there is no body. Waits until there is memory to parse it.
@@ -416,6 +409,23 @@ pub fn media_type_error(actual: &str, accepted: &[&str]) -> HttpProblem {
         "" => format!("the header Content-Type is missing; use {accepted}"),
         actual => format!("unsupported Content-Type {actual}; use {accepted}"),
     })
+}
+
+/// Refuses lines for a route that needs one JSON text. This precedes the check of the query, which may be that of an import.
+fn refuse_misdirected_lines(route: &Route, headers: &HeaderMap) -> Result<(), HttpProblem> {
+    let needs_json =
+        |body: &BodySpec| !body.is_optional && matches!(body.media_types[..], [(JSON, _)]);
+    if route.body.as_ref().is_some_and(needs_json) && content_type(headers) == NDJSON {
+        return Err(
+            media_type_error(NDJSON, &[JSON]).with_note("send lines of records to POST …/import")
+        );
+    }
+    Ok(())
+}
+
+fn content_type(headers: &HeaderMap) -> String {
+    let media = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    bare_media_type(media.unwrap_or_default())
 }
 
 fn unsupported_media_error(detail: String) -> HttpProblem {

@@ -54,14 +54,10 @@ impl RouteVariant {
                     "The response is an endless stream of server-sent events.",
                 )
             }
-            ResponseFormat::Csv => {
-                remove_params(&mut route, &["format"]);
-                ("csv", CSV, binary_schema(), "The response is a table in CSV.")
-            }
+            ResponseFormat::Csv => ("csv", CSV, binary_schema(), "The response is a table in CSV."),
             ResponseFormat::Json(name) => ("json", JSON, schema_ref(name), "The response is JSON."),
         };
         for param in &mut route.params {
-            param.is_deprecated = false;
             if param.name == "limit" {
                 param.schema = size_schema();
                 param.description = "Maximum number of lines. There is no default.".into();

@@ -97,17 +97,13 @@ fn describe_operation(route: &Route, error_responses: &mut Map<String, Value>) -
             ParamLocation::Query => "query",
             ParamLocation::Header => "header",
         };
-        let mut parameter = json!({
+        json!({
             "name": param.name,
             "in": location,
             "required": param.required,
             "description": param.description,
             "schema": make_portable(param.schema.clone()),
-        });
-        if param.is_deprecated {
-            parameter["deprecated"] = json!(true);
-        }
-        parameter
+        })
     });
     let mut operation = json!({
         "operationId": route.name,

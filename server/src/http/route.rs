@@ -95,8 +95,6 @@ pub struct RouteParam {
     pub schema: Value,
     /// Whether it must be given.
     pub required: bool,
-    /// Whether it belongs to a form of the request that has its own operation.
-    pub is_deprecated: bool,
     /// A one-sentence description.
     pub description: RouteText,
 }
@@ -217,14 +215,7 @@ impl Route {
         schema: Value,
         description: RouteText,
     ) -> Route {
-        self.params.push(RouteParam {
-            location,
-            name,
-            schema,
-            required: false,
-            is_deprecated: false,
-            description,
-        });
+        self.params.push(RouteParam { location, name, schema, required: false, description });
         self
     }
 
@@ -248,14 +239,6 @@ impl Route {
     /// States that a repeated write has no second effect, so that it may have an `Idempotency-Key`.
     pub fn idempotent(self) -> Route {
         Route { idempotency_advice: None, ..self }
-    }
-
-    /// Marks parameters that only apply to a form of the request that has its own operation.
-    pub fn with_deprecated_params(mut self, names: &[&str]) -> Route {
-        for param in &mut self.params {
-            param.is_deprecated |= names.contains(&&*param.name);
-        }
-        self
     }
 
     /// States that successful responses have an `ETag`.

@@ -115,7 +115,7 @@ impl ServerRouter {
             }
         };
         let streams_max = self.server.config.load().limits.streams_max;
-        database_id::add_stream_limit_header(addressed_database, streams_max, &mut response);
+        database_id::add_server_headers(addressed_database, streams_max, &mut response);
         response
     }
 

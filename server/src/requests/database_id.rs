@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use blockdb::Error;
 use blockdb::api::remote::identity::{
-    ANY_DATABASE_HEADER_VALUE, DATABASE_HEADER_NAME, MAX_STREAMS_HEADER_NAME,
+    ANY_DATABASE_HEADER_VALUE, DATABASE_HEADER_NAME, MAX_STREAMS_HEADER_NAME, VERSION_HEADER_NAME,
     WRONG_DATABASE_HEADER_VALUE,
 };
 use blockdb::api::remote::pool::CONNECTION_REQUESTS_MAX;
@@ -15,6 +15,7 @@ use crate::requests::middleware::{Protocol, error_response};
 
 const DATABASE_HEADER: HeaderName = HeaderName::from_static(DATABASE_HEADER_NAME);
 const STREAMS_HEADER: HeaderName = HeaderName::from_static(MAX_STREAMS_HEADER_NAME);
+const VERSION_HEADER: HeaderName = HeaderName::from_static(VERSION_HEADER_NAME);
 
 /// The id of the served database. It is that of the system collection.
 #[derive(Clone, Debug)]
@@ -65,13 +66,19 @@ impl ServedDatabaseId {
     }
 }
 
-/// Tells a client how many requests a connection carries at once, if it would send more.
-pub fn add_stream_limit_header(
+/// Tells a client the version of this server, and how many requests a connection carries at once if it would send more.
+pub fn add_server_headers(
     addressed_database: AddressedDatabase,
     streams_max: u32,
     response: &mut Response<Body>,
 ) {
-    if addressed_database != AddressedDatabase::Unnamed && streams_max < CONNECTION_REQUESTS_MAX {
+    if addressed_database == AddressedDatabase::Unnamed {
+        return;
+    }
+    response
+        .headers_mut()
+        .insert(VERSION_HEADER, HeaderValue::from_static(env!("CARGO_PKG_VERSION")));
+    if streams_max < CONNECTION_REQUESTS_MAX {
         response.headers_mut().insert(STREAMS_HEADER, streams_max.into());
     }
 }

@@ -185,7 +185,7 @@ fn one_download_is_one_event_in_the_audit_log() {
         config.auth.audited_reads = vec!["events".to_owned()];
     }));
     backend.server.db.collection("events").insert_many((0..20).map(|n| doc! { "n": n })).unwrap();
-    for path in ["evidence", "export?format=csv", "period"] {
+    for path in ["evidence", "export.csv", "period"] {
         let reply = backend.post(&format!("events/{path}"), JSON, r#"{"since": "2020-01-01"}"#);
         assert_eq!(reply.status, 200, "{}", reply.body);
     }

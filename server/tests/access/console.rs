@@ -68,7 +68,7 @@ fn a_caller_learns_the_own_permissions_and_each_route_demands_its_own() {
         ("/v1/collections/events/period", r#"{"since": "1d"}"#, [403, 200, 403]),
         ("/v1/collections/events/export", "{}", [403, 200, 403]),
         ("/v1/collections/events/export", r#"{"all_revisions": true}"#, [403, 200, 403]),
-        ("/v1/collections/acme.orders/export?format=csv", "{}", [200, 200, 403]),
+        ("/v1/collections/acme.orders/export.csv", "{}", [200, 200, 403]),
         ("/v1/collections/events/unusual", "{}", [403, 200, 403]),
         ("/v1/collections/events/filter", r#"{"query": "a:b"}"#, [403, 200, 403]),
         ("/v1/collections/acme.orders/unusual", "{}", [200, 200, 403]),

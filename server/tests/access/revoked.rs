@@ -46,7 +46,7 @@ fn an_import_stores_no_line_after_its_token_is_revoked_or_has_expired() {
         ("stop", server.issue_role_token("app", "writer", "*")),
         ("skip", server.issue_token(expiring_token)),
     ] {
-        let path = format!("/v1/collections/events/records?batch=100000&on_error={on_error}");
+        let path = format!("/v1/collections/events/import?batch=100000&on_error={on_error}");
         let mut stream = begin_request(&server, &token, &format!("POST {path}"), headers);
         // The server sends this when the import reads the body, so it has accepted the token.
         let mut interim_response = [0; 25];

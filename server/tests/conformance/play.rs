@@ -237,13 +237,13 @@ impl<'a> ScenarioRunner<'a> {
             }
             "changes" => {
                 let prefix = args.take_string("prefix").unwrap_or_default();
-                let cursor = args.take_string("after").or(args.take_string("cursor"));
+                let cursor = args.take_string("after");
                 let events = db.changes(&prefix, cursor.as_deref())?;
                 feed_output(command, events)
             }
             "watch" => {
                 let prefix = args.take_string("prefix").unwrap_or_default();
-                let cursor = args.take_string("after").or(args.take_string("cursor"));
+                let cursor = args.take_string("after");
                 let feed = db.watch(&prefix, cursor.as_deref())?;
                 Ok(self.store_variable(command, Variable::Feed(feed)))
             }

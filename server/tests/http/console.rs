@@ -148,15 +148,15 @@ fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
     let first = events.put("a", doc! { "text": "=1+1", "n": i64::MAX }, None).unwrap();
     events.put("a", doc! { "text": "later", "n": 2 }, None).unwrap();
     events.put("b", doc! { "text": "other", "n": 0 }, None).unwrap();
-    let export = |format: &str, body: Value| {
-        server.post(&format!("/v1/collections/events/export?format={format}"), &body.to_string())
+    let export = |ending: &str, body: Value| {
+        server.post(&format!("/v1/collections/events/export{ending}"), &body.to_string())
     };
-    let csv = export("csv", json!({ "as_of_seq": first.seq, "fields": ["text", "n"] }));
+    let csv = export(".csv", json!({ "as_of_seq": first.seq, "fields": ["text", "n"] }));
     assert_eq!(csv.text(), "\u{FEFF}text,n\n'=1+1,9223372036854775807\n");
     assert_eq!(csv.header("content-disposition"), Some(r#"attachment; filename="events.csv""#));
 
     let texts = |body: Value| -> Vec<Value> {
-        let lines = export("jsonl", body).ndjson_lines();
+        let lines = export("", body).ndjson_lines();
         lines.iter().filter_map(|line| Some(line.get("document")?["text"].clone())).collect()
     };
     let filter = json!({ "n": { "$gt": 0 } });
@@ -165,9 +165,9 @@ fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
     let time = first.timestamp.to_string();
     assert_eq!(texts(json!({ "all_revisions": true, "as_of": time })), ["=1+1"]);
 
-    export("xlsx", json!({})).expect_problem(400);
-    export("jsonl", json!({ "fields": ["n"] })).expect_problem(400);
-    export("csv", json!({ "filter": { "n": { "$near": 1 } } })).expect_problem(400);
+    export("?format=csv", json!({})).expect_problem(400);
+    export("", json!({ "fields": ["n"] })).expect_problem(400);
+    export(".csv", json!({ "filter": { "n": { "$near": 1 } } })).expect_problem(400);
     let missing = server.post("/v1/collections/missing/export", "{}");
     assert_eq!(missing.expect_problem(404).0, "collection_not_found");
 }
@@ -205,7 +205,7 @@ fn reads_of_a_time_before_the_history_of_a_followed_table_warn() {
 fn a_long_export_is_complete() {
     let (server, events) = TestServer::start_with_events_collection();
     events.insert_many((0..2_000).map(|n| doc! { "n": n, "text": "x".repeat(100) })).unwrap();
-    let csv = server.post("/v1/collections/events/export?format=csv", "{}");
+    let csv = server.post("/v1/collections/events/export.csv", "{}");
     assert!(csv.is_complete);
     assert_eq!(csv.text().lines().count(), 2_001);
 }

@@ -97,7 +97,6 @@ fn documented_path(document: &Value, method: &str, path: &str, response: &HttpRe
         _ if is_successful_post && response.body.starts_with(b"{\"access\"") => {
             path.replace("/find", "/explain")
         }
-        _ if is_successful_post => path.replace("/records", "/import"),
         _ => return path.to_owned(),
     };
     if find_operation(document, method, &format_path).is_some() {

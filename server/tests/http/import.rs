@@ -14,7 +14,7 @@ use crate::serving::TestServer;
 const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
 
 fn import(server: &TestServer, query: &str, lines: &str) -> HttpResponse {
-    let path = format!("/v1/collections/events/records{query}");
+    let path = format!("/v1/collections/events/import{query}");
     server.send("POST", &path, &[NDJSON], lines.as_bytes())
 }
 
@@ -38,7 +38,7 @@ fn lines_are_inserted_in_batches() {
 #[test]
 fn refused_lines_are_skipped_and_reported_with_their_position() {
     let (server, events) = TestServer::start_with_events_collection();
-    let text = "{\"key\":\"a\",\"document\":{}}\n\nnonsense\n{\"key\":\"a\",\"document\":{}}\n\
+    let text = "{\"key\":\"a\",\"document\":{}}\n\nnonsense\n{\"key\":\"a\",\"document\":{\"n\":1}}\n\
                 {\"key\":\"\",\"document\":{}}\n{\"document\":{},\"extra\":1}\n{\"document\":{}}";
     let result = import(&server, "?on_error=skip&batch=2", text).expect_json(200);
     assert_eq!((&result["inserted"], &result["rejected"]), (&json!(2), &json!(4)));
@@ -99,7 +99,7 @@ fn a_compressed_body_is_taken() {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(ndjson_records(100).as_bytes()).unwrap();
     let body = encoder.finish().unwrap();
-    let path = "/v1/collections/events/records";
+    let path = "/v1/collections/events/import";
     let response = server.send("POST", path, &[NDJSON, ("content-encoding", "gzip")], &body);
     assert_eq!(response.expect_json(200)["inserted"], 100);
     assert_eq!(record_count(&events), 100);
@@ -114,7 +114,7 @@ fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() 
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(plain).unwrap();
     let compressed = encoder.finish().unwrap();
-    let path = "/v1/collections/events/records";
+    let path = "/v1/collections/events/import";
     let import = |coding: &str, body: &[u8]| {
         server.send("POST", path, &[NDJSON, ("content-encoding", coding)], body)
     };
@@ -136,7 +136,7 @@ fn a_compression_is_known_by_all_its_names_and_a_refusal_lists_the_known_ones() 
 fn an_interrupted_body_leaves_only_whole_batches() {
     let (server, events) = TestServer::start_with_events_collection();
     let headers = [NDJSON, ("content-length", "1000000")];
-    let path = "/v1/collections/events/records?batch=10";
+    let path = "/v1/collections/events/import?batch=10";
     let initial_free_streams = server.free_stream_permits();
     let mut connection = server.send_request_head("POST", path, &headers);
     connection.write_all(ndjson_records(25).as_bytes()).unwrap();
@@ -157,7 +157,7 @@ fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
     let text = ndjson_records(3);
     let headers = [NDJSON, ("content-length", &text.len().to_string())];
     let mut connection =
-        server.send_request_head("POST", "/v1/collections/events/records", &headers);
+        server.send_request_head("POST", "/v1/collections/events/import", &headers);
     let mut feed = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
     for line in text.split_inclusive('\n') {
         connection.write_all(line.as_bytes()).unwrap();
@@ -170,7 +170,7 @@ fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
 fn many_records_take_no_idempotency_key() {
     let (server, _) = TestServer::start_with_events_collection();
     let headers = [NDJSON, ("idempotency-key", "x")];
-    let path = "/v1/collections/events/records";
+    let path = "/v1/collections/events/import";
     let response = server.send("POST", path, &headers, ndjson_records(1).as_bytes());
     assert_eq!(response.expect_problem(400).0, "invalid_argument");
 }
@@ -188,7 +188,17 @@ fn a_repeated_import_stores_the_rest_and_stops_at_a_changed_record() {
     let problem = send(&(ndjson_records(75) + "{\"key\":\"k3\",\"document\":{}}")).expect_json(409);
     assert_eq!((&problem["item"], &problem["inserted"]), (&json!(75), &json!(10)));
     assert_eq!(record_count(&events), 70);
-    assert!(import(&server, "", &ndjson_records(1)).expect_problem(409).1.contains("/import"));
+}
+
+#[test]
+fn lines_for_the_route_of_one_record_are_refused_with_the_right_route() {
+    let (server, events) = TestServer::start_with_events_collection();
+    for query in ["", "?batch=10&on_error=skip"] {
+        let path = format!("/v1/collections/events/records{query}");
+        let response = server.send("POST", &path, &[NDJSON], ndjson_records(1).as_bytes());
+        assert!(response.expect_problem(415).1.contains("POST …/import"), "{query}");
+    }
+    assert_eq!(record_count(&events), 0);
 }
 
 #[test]

@@ -18,8 +18,7 @@ fn a_route_refuses_the_conditions_and_parameters_that_it_does_not_declare() {
             assert!(unknown.expect_problem(400).1.contains("unknown"), "{method} {path}");
             for header in ["If-Match", "If-None-Match", "Last-Event-ID"] {
                 let mut parameters = operation["parameters"].as_array().unwrap().iter();
-                let is_declared =
-                    parameters.any(|it| it["name"] == header && it["deprecated"] != true);
+                let is_declared = parameters.any(|it| it["name"] == header);
                 if is_declared || (header == "If-None-Match" && method == "GET") {
                     continue;
                 }

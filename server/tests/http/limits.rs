@@ -161,8 +161,8 @@ fn a_compressed_line_is_refused_at_the_limit_and_not_at_its_end() {
     (0..LINE_MIB).for_each(|_| encoder.write_all(&part).unwrap());
     let headers = [("content-type", NDJSON), ("content-encoding", "gzip")];
     // In a larger batch, the first line would only be stored if the second one came slowly.
-    let path = format!("{RECORDS_PATH}?batch=1");
-    let response = server.send("POST", &path, &headers, &encoder.finish().unwrap());
+    let path = "/v1/collections/events/import?batch=1";
+    let response = server.send("POST", path, &headers, &encoder.finish().unwrap());
     let (code, detail) = response.expect_problem(413);
     assert_eq!(code, "too_large");
     // The message contains the length that the server had read when it refused the line.

@@ -1,4 +1,4 @@
-//! Compiler wrapper for `test`: compiles each crate of the workspace, runs clippy on it and checks its documentation
+//! Compiler wrapper for `test --rest`: compiles each crate of the workspace, runs clippy on it and checks its documentation
 //! in one pass. It also checks the engine and the command without the server, and the library for phones
 //! ([`reduced_builds`]).
 //!
@@ -13,13 +13,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::checks::{deferred_lints, reduced_builds};
+use crate::checks::reduced_builds;
 use crate::workspace;
 
 /// Set when cargo runs this program as the compiler. The value is the build folder.
 const TARGET_DIR_ENV_VAR: &str = "BLOCKDB_XTASK_TARGET";
-/// Set to `later` for [`LintTiming::Deferred`].
-const LINT_TIMING_ENV_VAR: &str = "BLOCKDB_XTASK_LINTS";
 /// The engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile cannot do
 /// this: it would also apply to these unit tests, which then take minutes longer to compile. Optimisation switches assertions
 /// off by default. All suites wait for this crate, so it has several units. Optimising across them would take half as long again.
@@ -38,17 +36,8 @@ const BENCHMARKS_PACKAGE: &str = "blockdb-benchmarks-compiled";
 /// The argument that `cargo clippy -- -D warnings` passes to its driver.
 pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
-/// When the lints and the documentation of a crate are checked.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum LintTiming {
-    /// While it is compiled.
-    Now,
-    /// Before the next build with `Now` ([`deferred_lints`]).
-    Deferred,
-}
-
 /// The environment variables that make cargo compile through this program.
-pub fn wrapper_env_vars(lint_timing: LintTiming) -> anyhow::Result<[(&'static str, OsString); 5]> {
+pub fn wrapper_env_vars() -> anyhow::Result<[(&'static str, OsString); 4]> {
     // Use a copy, because a build of the workspace briefly removes the program itself.
     let executable = std::env::current_exe()?;
     let tools = workspace::target_dir().join("tools");
@@ -66,10 +55,6 @@ pub fn wrapper_env_vars(lint_timing: LintTiming) -> anyhow::Result<[(&'static st
         // These builds are rarely repeated, and incremental compilation slows down the first one.
         ("CARGO_INCREMENTAL", "0".into()),
         (TARGET_DIR_ENV_VAR, workspace::target_dir().into()),
-        (
-            LINT_TIMING_ENV_VAR,
-            if lint_timing == LintTiming::Deferred { "later" } else { "now" }.into(),
-        ),
     ])
 }
 
@@ -105,13 +90,7 @@ fn compile(target_dir: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::
         let emit = args.iter_mut().filter(|arg| *arg == "--emit=dep-info,link");
         emit.for_each(|arg| *arg = "--emit=dep-info,metadata".into());
     }
-    let commands = if std::env::var_os(LINT_TIMING_ENV_VAR).is_some_and(|value| value == "later") {
-        deferred_lints::store_compiler_call(target_dir, rustc, &args)?;
-        vec![command_with_args(rustc, &args)]
-    } else {
-        commands_with_lints(target_dir, rustc, &args)?
-    };
-    for mut command in commands {
+    for mut command in commands_with_lints(target_dir, rustc, &args)? {
         let status =
             command.status().with_context(|| command.get_program().display().to_string())?;
         if !status.success() {
@@ -122,7 +101,7 @@ fn compile(target_dir: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::
 }
 
 /// The commands that do what `rustc` would do with `args`, and run all checks of this crate.
-pub fn commands_with_lints(
+fn commands_with_lints(
     target_dir: &Path,
     rustc: &Path,
     args: &[OsString],

@@ -7,7 +7,6 @@
 pub mod bugs;
 pub mod clients;
 pub mod compiler;
-pub mod deferred_lints;
 pub mod foreign;
 pub mod leaked_processes;
 pub mod network;

@@ -18,10 +18,8 @@ const SCHEDULE_TESTS: &str = "(package(blockdb-schedules) and test(schedules::))
 
 /// Runs the tests that `cargo xtask test` leaves out.
 pub fn run_remaining_tests() -> anyhow::Result<()> {
-    let filter = format!(
-        "not ({SCHEDULES_PACKAGE} or {}) or {SCHEDULE_TESTS}",
-        quick_tests::nextest_filter()
-    );
+    let filter =
+        format!("not ({SCHEDULES_PACKAGE} or {}) or {SCHEDULE_TESTS}", quick_tests::NEXTEST_FILTER);
     run("tests", "default", &["-E", &filter])
 }
 

@@ -6,7 +6,6 @@ use super::{
     bugs, clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks, upgrade,
 };
 use crate::languages::{console, kotlin, node, python, verifier};
-use crate::promises::{self, PromisesArgs};
 use crate::release::rehearsal;
 use crate::step::TaskStep;
 use crate::{bench, tools, workspace};
@@ -78,12 +77,10 @@ pub enum CiPart {
     Release,
     /// Build and test `blockdb-sql`, also with real clients
     SqlTests,
-    /// Upgrade clusters of the earlier releases to this build
+    /// Upgrade a cluster of the last release to this build
     Upgrades,
     /// The suites must find each seeded defect of core/bugs.txt
     Defects,
-    /// The tests of the earlier releases, run against the packages of this build
-    Promises,
     /// Build all benchmarks, also those of RocksDB and fjall
     Benchmarks,
     /// Build both programs with optimisation, report their sizes and build times, and test `blockdb-server`
@@ -202,9 +199,8 @@ impl CiPart {
             CiPart::Network => network::run(),
             CiPart::Release => rehearsal::run(),
             CiPart::SqlTests => sql::run(),
-            CiPart::Upgrades => upgrade::run_from_releases(),
+            CiPart::Upgrades => upgrade::run(upgrade::LAST_RELEASE),
             CiPart::Defects => bugs::run(&[], None, None),
-            CiPart::Promises => promises::run(&PromisesArgs::default()),
             CiPart::Benchmarks => bench::build_with_all_engines(),
             CiPart::Programs => crate::release::programs::run(),
         }

@@ -51,13 +51,7 @@ pub const NIGHTLY_PLAN: CiPlan = CiPlan {
     background_parts: &[CiPart::Cross],
     initial_parts: &[CiPart::Build],
     parallel_parts: &[CiPart::SqlTests, CiPart::Kotlin],
-    final_parts: &[
-        CiPart::Upgrades,
-        CiPart::Defects,
-        CiPart::Promises,
-        CiPart::Benchmarks,
-        CiPart::Programs,
-    ],
+    final_parts: &[CiPart::Upgrades, CiPart::Defects, CiPart::Benchmarks, CiPart::Programs],
 };
 
 const ALL_PLANS: [&CiPlan; 2] = [&REST_PLAN, &NIGHTLY_PLAN];

@@ -30,7 +30,7 @@ const PROGRAMS_FOR_KOTLIN: [(&str, &str); 2] =
     [("javac", "apt-get install default-jdk-headless"), ("mvn", "apt-get install maven")];
 
 /// The folders with Rust tests that have a prerequisite.
-const TEST_FOLDERS: [&str; 3] = ["add-ons", "cli/tests", "server"];
+const TEST_FOLDERS: [&str; 3] = ["add-ons/postgres", "cli/tests", "server"];
 
 /// A program or a privilege that only some tests need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! `cargo xtask upgrade REVISION`: builds the command `blockdb` of an earlier commit, and upgrades a cluster
-//! of it under load, with an archive (`cli/tests/cluster/upgrade.rs`). Its verifier and its monitor must also
-//! accept a log with map commitments.
+//! of it under load, with an archive (`cli/tests/cluster/upgrade.rs`).
 
 use std::path::PathBuf;
 
@@ -8,13 +7,8 @@ use crate::step::TaskStep;
 use crate::workspace::path_arg;
 use crate::{folders, workspace};
 
-/// The last commits of versions 0.1 and 0.2.
-const RELEASES: [&str; 2] = ["3c9939c7", "3aac20f7"];
-
-/// Upgrades from each earlier release.
-pub fn run_from_releases() -> anyhow::Result<()> {
-    RELEASES.into_iter().try_for_each(run)
-}
+/// The commit of version 0.3.
+pub const LAST_RELEASE: &str = "1ef28edb0";
 
 /// Upgrades from `revision`, which is anything that git takes for a commit.
 pub fn run(revision: &str) -> anyhow::Result<()> {

@@ -37,7 +37,7 @@ pub struct ReportField {
     pub is_nullable: bool,
     /// Whether the current engine may leave the field out.
     pub is_optional: bool,
-    /// Whether the field is optional, or missing in the responses of older servers.
+    /// Whether the field is optional, or missing in the responses of servers of the last release.
     pub has_default: bool,
 }
 

@@ -1,13 +1,9 @@
 //! Which schemas become which public types, and where a type differs from its schema.
 //!
-//! Mark each new field of a released type as [`ReportRule::AddedAfterRelease`]. Existing constructor calls and the responses of older
-//! servers then keep working.
+//! Mark each field that the servers of the last release do not send as [`ReportRule::AddedAfterRelease`].
 
 use super::model::BindingLanguage::{self, Kotlin, Python, Swift, TypeScript};
-use ReportRule::{
-    AddedAfterRelease, AppendDoc, ContainsTime, DeclaredOnlyIn, Doc, NameIn, ReadByHandwritten,
-    TypeIn,
-};
+use ReportRule::{AppendDoc, ContainsTime, DeclaredOnlyIn, Doc, NameIn, ReadByHandwritten, TypeIn};
 
 /// The name of a type, the location of its schema, and its exceptions.
 ///
@@ -25,6 +21,10 @@ pub enum ReportRule {
     /// The type has hand-written members that read this field.
     ReadByHandwritten(&'static str),
     /// The field was added after a release. It gets a default and follows the other fields, in the order of the rules.
+    #[cfg_attr(
+        not(test),
+        expect(dead_code, reason = "no report has gained a field since the last release")
+    )]
     AddedAfterRelease(&'static str),
     /// The field contains a time, although its schema lacks the format `date-time`.
     ContainsTime(&'static str),
@@ -45,11 +45,6 @@ pub const REPORTS: &[ReportSpec] = &[
     // Collections
     ("CollectionInfo", "Collection", &[
         Doc("A collection: identity, settings and size."),
-        AddedAfterRelease("last_changed_at"),
-        AddedAfterRelease("created_by"),
-        AddedAfterRelease("holds"),
-        AddedAfterRelease("archive"),
-        AddedAfterRelease("maps"),
         TypeIn("holds", Swift, "Int64"),
         TypeIn("settings", TypeScript,
             "Required<\n    Omit<Settings, 'personalKeys' | 'endedField' | 'columns' | 'provable' | `time${string}`>\n  > &\n    Settings"),
@@ -57,26 +52,18 @@ pub const REPORTS: &[ReportSpec] = &[
     ("SettingsInfo", "Collection.settings", &[
         INLINE_IN_TYPESCRIPT,
         Doc("The settings of a collection."),
-        AddedAfterRelease("retain_min_days"),
-        AddedAfterRelease("retain_max_days"),
-        AddedAfterRelease("personal_keys"),
-        AddedAfterRelease("provable"),
-        AddedAfterRelease("time_field"),
-        AddedAfterRelease("time_format"),
-        AddedAfterRelease("time_zone"),
         TypeIn("retain_min_days", Swift, "Int64"),
         TypeIn("retain_max_days", Swift, "Int64"),
     ]),
     ("SchemaInfo", "Collection.schema", &[INLINE_IN_TYPESCRIPT, Doc("A version of a collection's schema.")]),
-    ("ArchiveInfo", "Collection.archive", &[Doc("The part of a collection that is in an archive."), AddedAfterRelease("problem")]),
+    ("ArchiveInfo", "Collection.archive", &[Doc("The part of a collection that is in an archive.")]),
     ("MapInfo", "Collection.maps", &[]),
-    ("IndexInfo", "Index", &[AddedAfterRelease("provable"), AddedAfterRelease("sum")]),
+    ("IndexInfo", "Index", &[]),
     // TypeScript and Swift declare this type with their errors.
     ("Violation", "Violation", &[DeclaredOnlyIn(&[Python, Kotlin]), NameIn(Python, "ViolationInfo")]),
     ("BlockInfo", "Block", &[]),
     ("Tombstone", "dropCollection", &[
         NameIn(TypeScript, "Dropped"),
-        AddedAfterRelease("erased"),
         TypeIn("erased", Swift, "Bool"),
         AppendDoc("erased", "In a cluster, the nodes remove them from their logs in the background."),
     ]),
@@ -86,7 +73,6 @@ pub const REPORTS: &[ReportSpec] = &[
         INLINE_IN_TYPESCRIPT,
         Doc("The result of a bulk insert."),
         AppendDoc("errors", "The first 100 rejected items."),
-        AddedAfterRelease("causes"),
         AppendDoc("causes", "The number of rejected items for each cause."),
     ]),
     ("BulkCause", "BulkResult.causes", &[
@@ -98,7 +84,6 @@ pub const REPORTS: &[ReportSpec] = &[
         INLINE_IN_TYPESCRIPT,
         Doc("An item rejected by a bulk insert."),
         AppendDoc("index", "Its position among the items, from 0."),
-        AddedAfterRelease("reason"),
         AppendDoc("reason", "The reason of the error. Null if it has none."),
     ]),
     ("CommitInfo", "Commit", &[
@@ -122,24 +107,9 @@ pub const REPORTS: &[ReportSpec] = &[
     ("SubjectReport", "eraseSubject", &[
         ReadByHandwritten("collections"),
         ContainsTime("made_at"),
-        AddedAfterRelease("outcome"),
-        AddedAfterRelease("is_dry_run"),
-        AddedAfterRelease("found"),
-        AddedAfterRelease("earlier_revisions"),
-        AddedAfterRelease("on"),
-        AddedAfterRelease("unconfirmed_nodes"),
-        AddedAfterRelease("damaged_collections"),
     ]),
     ("ErasedFrom", "eraseSubject.collections", &[
         INLINE_IN_TYPESCRIPT,
-        AddedAfterRelease("erasable"),
-        AddedAfterRelease("retained_until"),
-        AddedAfterRelease("other_revisions"),
-        AddedAfterRelease("other_revision_keys"),
-        AddedAfterRelease("other_case"),
-        AddedAfterRelease("mentions"),
-        AddedAfterRelease("lasting_keys"),
-        AddedAfterRelease("authored"),
         ContainsTime("retained_until"),
     ]),
     ("ErasureEntry", "eraseSubject.collections.erasures", &[
@@ -147,9 +117,9 @@ pub const REPORTS: &[ReportSpec] = &[
         ContainsTime("time"),
         AppendDoc("seq", "The leaf can be proved."),
     ]),
-    ("SubjectExport", "exportSubject", &[AddedAfterRelease("damaged_collections"), AddedAfterRelease("mentions")]),
+    ("SubjectExport", "exportSubject", &[]),
     ("SubjectRecord", "exportSubject.records", &[INLINE_IN_TYPESCRIPT, ContainsTime("timestamp")]),
-    ("HoldInfo", "listHolds.holds", &[ContainsTime("set_at"), AddedAfterRelease("records"), AppendDoc("filter", "Null without a filter.")]),
+    ("HoldInfo", "listHolds.holds", &[ContainsTime("set_at"), AppendDoc("filter", "Null without a filter.")]),
     ("DueRecords", "getDueRecords", &[ContainsTime("first_at")]),
     ("ExpiryReport", "expire", &[ContainsTime("clock_at")]),
 
@@ -157,17 +127,14 @@ pub const REPORTS: &[ReportSpec] = &[
     ("VerifyReport", "VerifyReport", &[
         ReadByHandwritten("faults"),
         ReadByHandwritten("not_compared"),
-        AddedAfterRelease("erased_by"),
-        AddedAfterRelease("not_compared"),
         ReadByHandwritten("assessment"),
-        AddedAfterRelease("assessment"),
         TypeIn("collections", TypeScript, "{ name: string; [figure: string]: unknown }[]"),
     ]),
-    ("VerifiedCollection", "VerifyReport.collections", &[INLINE_IN_TYPESCRIPT, AddedAfterRelease("removals")]),
+    ("VerifiedCollection", "VerifyReport.collections", &[INLINE_IN_TYPESCRIPT]),
     ("Removal", "VerifyReport.collections.removals", &[INLINE_IN_TYPESCRIPT, ContainsTime("first_time"), ContainsTime("last_time")]),
     ("Assessment", "VerifyReport.assessment", &[Doc("The verdict of a check.")]),
     ("Requirement", "VerifyReport.assessment.requirements", &[Doc("One thing that a check has looked at.")]),
-    ("Fault", "VerifyReport.faults", &[INLINE_IN_TYPESCRIPT, AddedAfterRelease("reason")]),
+    ("Fault", "VerifyReport.faults", &[INLINE_IN_TYPESCRIPT]),
     ("NotCompared", "VerifyReport.not_compared", &[INLINE_IN_TYPESCRIPT, Doc("A comparison that the caller has asked for, and that was not made.")]),
     ("Interrupted", "VerifyReport.interrupted", &[INLINE_IN_TYPESCRIPT]),
     ("ErasedBy", "VerifyReport.erased_by", &[INLINE_IN_TYPESCRIPT, Doc("The erasure of a record."), ContainsTime("time")]),
@@ -175,7 +142,7 @@ pub const REPORTS: &[ReportSpec] = &[
         Doc("The recovery report of opening a database."),
         AppendDoc("warnings", "Python and Node also emit each as a warning of the process."),
     ]),
-    ("BackupReport", "BackupReport", &[AddedAfterRelease("referred"), TypeIn("referred", Swift, "Int64"), AddedAfterRelease("left_out"), TypeIn("left_out", Swift, "Int64"), AddedAfterRelease("may_keep_erased")]),
+    ("BackupReport", "BackupReport", &[TypeIn("referred", Swift, "Int64"), TypeIn("left_out", Swift, "Int64")]),
     ("ArchiveReport", "ArchiveReport", &[]),
     ("UnusedObjects", "UnusedObjects", &[]),
     ("EncryptionStatus", "getEncryption", &[]),
@@ -187,16 +154,8 @@ pub const REPORTS: &[ReportSpec] = &[
     ("IndexStats", "CollectionStats.indexes", &[PYTHON_ONLY]),
     ("DatabaseStats", "DatabaseStats", &[
         PYTHON_ONLY,
-        AddedAfterRelease("slowdowns"),
-        AddedAfterRelease("times_ahead_ms"),
-        AddedAfterRelease("recovery"),
-        AddedAfterRelease("backup"),
-        AddedAfterRelease("clock_doubt_ms"),
-        AddedAfterRelease("expired_records"),
-        AddedAfterRelease("purged_collections"),
-        AddedAfterRelease("waiting_for_locks"),
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[PYTHON_ONLY, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[PYTHON_ONLY]),
-    ("ScheduledBackups", "DatabaseStats.backup", &[PYTHON_ONLY, Doc("The scheduled backups of a server."), AddedAfterRelease("place"), AddedAfterRelease("warning")]),
+    ("ScheduledBackups", "DatabaseStats.backup", &[PYTHON_ONLY, Doc("The scheduled backups of a server."), ]),
 ];

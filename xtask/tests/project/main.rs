@@ -1,5 +1,4 @@
-//! Tests that read the project's own files: its pages, its wording, and what it has promised. They need no build of the
-//! product.
+//! Tests that read the project's own files: its pages and its sources. They need no build of the product.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test reads the project's own files.
 
@@ -8,9 +7,6 @@ mod guarantees;
 // No code may decide by the text of BlockDB's own messages.
 mod message_independence;
 mod pages;
-mod promised_names;
 mod reference;
 mod sleeps;
 mod source_tree;
-mod translating_comments;
-mod wording;

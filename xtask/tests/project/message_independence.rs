@@ -3,8 +3,8 @@
 
 use crate::source_tree::{SourceTree, has_extension};
 
-/// The table of the messages of released servers, and the type that owns the text.
-const EXEMPT_FILES: &[&str] = &["core/src/legacy_messages.rs", "libs/verifier/src/error.rs"];
+/// The type that owns the text.
+const EXEMPT_FILES: &[&str] = &["libs/verifier/src/error.rs"];
 
 /// How the languages name a message, without white space.
 const MESSAGE_ACCESSORS: &[&str] = &["detail()", "detail_with_place()", "detail", ".what"];

@@ -88,26 +88,15 @@ fn a_repeat_does_not_bring_back_an_erased_record() {
 }
 
 #[test]
-fn a_key_confirms_no_guess_without_the_secret_and_a_request_from_before_an_upgrade_is_recognised() {
+fn a_key_confirms_no_guess_without_the_secret() {
     let request =
         logs_request(Vec::new(), vec![timed_log_record("failed login of ada@example.org")]);
-    let legacy_key = OtlpBatch::read(Signal::Logs, Encoding::Protobuf, &request)
-        .unwrap()
-        .legacy_key_prefix()
-        .key_at(0);
     let key_in_new_database = || {
         let (db, _dir) = open_temp_db();
         send_logs(&db, &request);
         db.collection("logs").scan(..).first().unwrap().unwrap().key
     };
-    let first_key = key_in_new_database();
-    let second_key = key_in_new_database();
-    assert!(first_key != second_key && first_key != legacy_key, "{first_key}");
-
-    let (db, _dir) = open_temp_db();
-    let collection = db.create_collection("logs", CollectionOptions::new()).unwrap();
-    collection.insert((legacy_key, doc! {})).unwrap();
-    assert_eq!((send_logs(&db, &request), log_count(&db)), (IngestOutcome::default(), 1));
+    assert_ne!(key_in_new_database(), key_in_new_database());
 }
 
 #[test]

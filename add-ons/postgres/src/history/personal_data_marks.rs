@@ -59,19 +59,10 @@ fn propagate_for_collection(
         propagate_marks(db, followed)?;
     }
     let mut notes = Vec::new();
-    for (field, _) in
-        with_propagated_marks(db, followed, own_fields.clone())?.iter().filter(|it| is_marked(it.1))
-    {
-        let has_own_mark = own_fields.get(field).is_some_and(is_marked);
-        if !has_own_mark && is_dry_run {
-            notes.push(format!(
-                "on a server of an earlier version, {name} is not searched for the field {field}, which is another name of a \
-                 marked column and has no mark yet; an erasure marks and searches it"
-            ));
-        }
+    for (field, _) in own_fields.iter().filter(|it| is_marked(it.1)) {
         // The follower has not read the migration, so the journal lacks the rename.
         let column = field.split('.').next().unwrap_or(field);
-        if has_own_mark && !followed.has_had_column(field) && !followed.has_had_column(column) {
+        if !followed.has_had_column(field) && !followed.has_had_column(column) {
             notes.push(format!(
                 "the follower has not seen the marked column {field} in {name}. If a column was renamed to {field}, a search by \
                  person misses the revisions with its earlier name; let the follower catch up, or mark that name too"

@@ -11,7 +11,7 @@ use super::journal::Journal;
 use super::{COMMIT_TIME_FIELD, SOFT_DELETE_FIELD};
 
 const CANNOT_CONFIGURE_NOTE: &str = "the follower cannot configure its collections, because its token lacks the permission \
-    configure or the server is of an earlier version. It stores all changes, but may not be able to set the event time, or to \
+    configure. It stores all changes, but may not be able to set the event time, or to \
     pass marks of personal data to new columns and tables";
 
 /// Describes a collection; `None` if it does not exist.

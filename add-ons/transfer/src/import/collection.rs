@@ -28,22 +28,10 @@ impl ImportRequest {
         {
             self.messages.note(&format!("the collection {name:?} is new; there is also {other:?}"));
         }
-        let time_settings = &prepared.decision.time_settings;
-        let options_with_time = time_settings
-            .iter()
-            .fold(options.clone(), |all, (key, value)| all.set(key, value.clone()));
-        match db.create_collection(name, options_with_time) {
-            // Earlier servers and nodes do not have these settings.
-            Err(error)
-                if !time_settings.is_empty()
-                    && matches!(error.code(), Code::InvalidArgument | Code::PreconditionFailed) =>
-            {
-                db.create_collection(name, options)?;
-                self.messages.note(&format!("the event time was not set: {}", error.detail()));
-                Ok(())
-            }
-            created => created.map(drop),
+        for (key, value) in &prepared.decision.time_settings {
+            options = options.set(key, value.clone());
         }
+        db.create_collection(name, options).map(drop)
     }
 
     /// Sets the event time of an existing collection. A time that was only recognised does not stop a writer who cannot set it.

@@ -50,7 +50,7 @@ pub struct EraseCommand {
     #[arg(long, value_name = "N", conflicts_with_all = ["all_revisions", "subject"])]
     revision: Option<u64>,
     /// Erase all revisions of each key; with --subject, also those that do not name the person
-    #[arg(long, alias = "all")]
+    #[arg(long)]
     all_revisions: bool,
     /// Erase now. Without this option, nothing is changed
     #[arg(long)]

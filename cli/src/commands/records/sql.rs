@@ -86,7 +86,7 @@ impl SqlCommand {
         let detail = match error.kind() {
             ErrorKind::NotFound => format!(
                 "SQL needs the program {PROGRAM}, which is neither next to this command nor in PATH; \
-                 run `cargo install --locked --path sql` in the source tree of BlockDB, \
+                 run `cargo install --locked --path add-ons/sql` in the source tree of BlockDB, \
                  or see docs/start/install.md there"
             ),
             _ => format!("{PROGRAM} cannot be started: {error}"),

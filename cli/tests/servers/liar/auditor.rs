@@ -6,7 +6,7 @@ use crate::shell::{CommandOutput, Shell};
 pub const FILTER_OPTION: &str = r#"--filter '{"customer":"ada"}'"#;
 const KEY_FILE_OPTION: &str = "--verifier-key auditor.key";
 /// Only an audit shows that the result in a completeness proof is complete.
-const MONITOR_AUDIT_OPTIONS: &str = "--auditor seen/auditor.key --audits seen/audits";
+const MONITOR_AUDIT_OPTIONS: &str = "--auditor seen/audits.key --audits seen/audits";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditKind {

@@ -54,7 +54,7 @@ fn write_the_files_of_each_lie() {
                 "file": file,
                 "keys": read_text("auditor.key"),
                 "key": genuine.hidden_payment_key,
-                "auditor": read_text("seen/auditor.key"),
+                "auditor": read_text("seen/audits.key"),
                 "audits": read_text("seen/audits"),
             });
             lines += &format!("{case}\n");

@@ -38,7 +38,6 @@ mod offloading;
 mod builderless_calls;
 mod collection;
 mod find;
-mod legacy_names;
 mod paged_reads;
 mod stream;
 mod transaction;

@@ -430,14 +430,3 @@ impl ThreadPool {
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    CallExecutor as Calls, CallFuture as Pending, CallerDrivenCall as Turn,
-    run_blocking as blocking,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::current_cancellation_flag as stop_flag;

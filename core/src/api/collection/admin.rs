@@ -28,22 +28,11 @@ impl Collection {
         self.perform(&ConfigureCollection { collection: self.name.clone(), changes })
     }
 
-    /// Sets `time_field`, for a program that has just created the collection. Returns false if the caller may not configure
-    /// it, or if the server or a node of its cluster has an earlier version.
+    /// Sets `time_field`, for a program that has just created the collection. Returns false if the caller may not configure it.
     #[cfg_attr(doc, doc(hidden))]
     pub fn offer_time_field(&self, field: &str) -> Result<bool> {
-        use crate::error::Code::{InvalidArgument, PermissionDenied, PreconditionFailed};
-        // This only validates the path of the field.
-        crate::query::EventTime::new(field, None, None)?;
         match self.configure(&[("time_field".to_owned(), field.into())]) {
-            Err(error)
-                if matches!(
-                    error.code(),
-                    InvalidArgument | PermissionDenied | PreconditionFailed
-                ) =>
-            {
-                Ok(false)
-            }
+            Err(error) if error.code() == crate::error::Code::PermissionDenied => Ok(false),
             configured => configured.map(|_| true),
         }
     }

@@ -5,9 +5,8 @@ use super::Collection;
 use crate::api::operation::followed_tables::{CheckCoverage, ClaimForFollower, GetJournal};
 use crate::api::position::{LogBound, LogPosition};
 use crate::document::Object;
-use crate::error::{Code, Result};
+use crate::error::Result;
 use crate::host::suspension::run_blocking;
-use crate::proof::answer::followed::GAPS_FIELD;
 use crate::query::Warning;
 
 fn time_us(bound: LogBound) -> Option<i64> {
@@ -48,28 +47,13 @@ impl Collection {
             last_us: time_us(until.into()),
         };
         // The caller's read follows, and only one operation of a call can wait without a thread.
-        run_blocking(|| match self.perform(&coverage_request) {
-            Err(error) if error.code() == Code::Unsupported => {
-                let message = format!(
-                    "the server is of an earlier version, and cannot say what the history of {} covers; upgrade it",
-                    self.name
-                );
-                let is_followed = self.describe()?.settings.is_followed();
-                Ok(Vec::from_iter(
-                    is_followed.then(|| Warning::new("unknown_coverage", GAPS_FIELD, message)),
-                ))
-            }
-            warnings => warnings,
-        })
+        run_blocking(|| self.perform(&coverage_request))
     }
 
-    /// The journal of the follower that owns the collection. A server of an earlier version knows no owners.
+    /// The journal of the follower that owns the collection.
     #[doc(hidden)]
     pub fn follower_journal_name(&self) -> Result<Option<String>> {
-        match self.perform(&GetJournal { collection: self.name.clone() }) {
-            Err(error) if error.code() == Code::Unsupported => Ok(None),
-            ownership => ownership.map(|it| it.journal),
-        }
+        Ok(self.perform(&GetJournal { collection: self.name.clone() })?.journal)
     }
 
     /// Lets only the follower with this `journal` write to the collection. This cannot be taken back.

@@ -136,19 +136,4 @@ impl Collection {
         self.trust.require_key()?;
         self.engine.leaves_verified(&self.name, first_seq, end_seq, &self.trust)
     }
-
-    /// Like [`Collection::leaves_verified`] for the log `origin`, but without bodies. `visit` gets the leaves in
-    /// batches. Only programs for version 0.1 call it.
-    #[doc(hidden)]
-    pub fn visit_leaves(
-        &self,
-        origin: &str,
-        seqs: std::ops::Range<u64>,
-        visit: &mut dyn FnMut(Vec<crate::proof::Leaf>) -> Result<()>,
-    ) -> Result<()> {
-        self.trust.require_key()?;
-        self.engine.visit_leaves((&self.name, origin), seqs, &self.trust, &mut |leaves| {
-            visit(leaves.iter().map(|(leaf, _)| leaf.to_owned()).collect())
-        })
-    }
 }

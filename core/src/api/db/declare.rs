@@ -49,7 +49,7 @@ impl Db {
     }
 
     /// [`Db::create_collection`], which returns the description of the collection, and a warning for each part of the
-    /// declaration that was not applied. Log these warnings. Servers of earlier versions send none.
+    /// declaration that was not applied. Log these warnings.
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;
@@ -78,7 +78,7 @@ impl Db {
         mut declaration: CreateCollection,
     ) -> Result<DeclaredCollection> {
         if declaration.model_fields.is_some() {
-            // The names are checked here, because a server of an earlier version would refuse the model.
+            // The engine checks the names only if it changes something, but a model must fit at each start.
             let options = declaration.options();
             options.schema.as_ref().map(Schema::compile).transpose()?;
             options.check_field_names(&options.settings()?)?;
@@ -118,19 +118,17 @@ impl Db {
 fn await_indexes(
     collection: &Collection,
     declarations: &[IndexDeclaration],
-    indexes: &mut Vec<IndexInfo>,
+    indexes: &mut [IndexInfo],
 ) -> Result<()> {
     for declared in declarations {
         match indexes.iter_mut().find(|index| is_same_index(declared, index)) {
-            // A provable index is not replaced, and a server of an earlier version replaces none.
+            // A provable index is not replaced.
             Some(index) if index.state == "failed" => {
                 return Err(failed_index_error(index)
                     .note("remove the cause, call drop_index, and start again"));
             }
             Some(index) if index.state == "ready" || declared.background => {}
             Some(index) => *index = await_index(collection, declared)?,
-            // A server of an earlier version leaves out the unique index of an old worker.
-            None if declared.unique => indexes.push(await_index(collection, declared)?),
             None => {}
         }
     }

@@ -6,7 +6,7 @@ use crate::query::{QueryWarnings, Warning};
 
 impl Find {
     /// Lets the query count the records whose values it could not compare or sort. `tally` has them at the end of a result, a
-    /// page or a count. It stays empty with a server of an earlier version.
+    /// page or a count.
     pub fn with_warnings(mut self, tally: &QueryWarnings) -> Self {
         self.query = self.query.with_warnings(tally);
         self

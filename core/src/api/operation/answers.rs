@@ -289,7 +289,3 @@ impl Operation for MakeProvable {
         })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::CompletenessProofChunk as AnswerPiece;

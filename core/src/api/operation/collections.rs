@@ -399,10 +399,3 @@ impl Operation for ConfigureCollection {
         Ok(CollectionInfo::from_view(&context.collection(&self.collection).view()?))
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    ConfigureCollection as Configure, DescribeCollection as Describe,
-    DropCollectionResponse as Dropped, GetCollectionStats as StatsOfCollection,
-};

@@ -11,7 +11,6 @@ use super::{
 use crate::access::Permission;
 use crate::database::stats::DatabaseStats;
 use crate::error::Result;
-use crate::legacy_messages;
 use crate::proof::VerifierKeys;
 use crate::verify::{VerifyOptions, VerifyReport};
 
@@ -85,12 +84,7 @@ pub fn format_key_lines(keys: &VerifierKeys) -> String {
     keys.to_string().trim_end().to_owned()
 }
 
-impl OperationResponse for VerifyReport {
-    /// Fills the fields that the report of an earlier server lacks.
-    fn complete(&mut self) {
-        legacy_messages::backfill_verify_report(self);
-    }
-}
+impl OperationResponse for VerifyReport {}
 
 impl Operation for VerifyDatabase {
     type Answer = VerifyReport;
@@ -187,10 +181,3 @@ impl Operation for VerifierKey {
         Ok(VerifierKeyResponse { lines: lines.join("\n") + "\n" })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    GetDatabaseStats as StatsOfDatabase, VerifierKeyResponse as KeyLines, VerifyDatabase as Verify,
-    format_key_lines as lines_of,
-};

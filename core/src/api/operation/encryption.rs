@@ -100,7 +100,3 @@ impl Operation for RotateMasterKey {
         context.database.encryptor().rotate_to_newest_master_key()
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{EncryptDatabase as Encrypt, GetEncryptionStatus as Encryption};

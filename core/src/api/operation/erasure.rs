@@ -374,10 +374,3 @@ impl Operation for Erasures {
         Ok(ErasureFileResponse { text: context.database.eraser().erasure_file()? })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    CountDueRecords as Due, EraseRecords as Erase, ErasureFileResponse as ErasureText,
-    ListHolds as Holds,
-};

@@ -50,7 +50,3 @@ impl Operation for ExpireRecords {
         context.database.eraser().expire(self.confirm, context.actor)
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::ExpireRecords as Expire;

@@ -106,9 +106,6 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
 pub trait OperationResponse: Serialize + DeserializeOwned + JsonSchema + Send + 'static {
     /// Removes the keys and values of records that the caller may not read. `collection` is that of the operation.
     fn hide(&mut self, _guard: &AccessGuard, _collection: Option<&str>) {}
-
-    /// Fills the fields that the response of an earlier server lacks.
-    fn complete(&mut self) {}
 }
 
 impl OperationResponse for () {}
@@ -245,12 +242,11 @@ impl<O: Operation> OperationExecution for TypedExecution<'_, O> {
     }
 
     fn answered(&self, json: &str) -> Result<()> {
-        let mut response: O::Answer = serde_json::from_str(json).map_err(|error| {
+        let response: O::Answer = serde_json::from_str(json).map_err(|error| {
             let detail =
                 format!("cannot read the response; the server may have another version: {error}");
             Error::new(Code::Unsupported, detail)
         })?;
-        response.complete();
         self.response.replace(Some(response));
         Ok(())
     }
@@ -274,22 +270,3 @@ impl OperationControl<'_> {
         self.stop.load(Ordering::Relaxed)
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    ALL_OPERATIONS as ALL, DynamicDispatch as Generic, OperationContext as Context,
-    OperationControl as Control, OperationExecution as Execution, OperationRegistration as Offer,
-    OperationResponse as Answer, OperationScope as Scope, OperationSpec as Facts,
-    OperationTarget as On, RouteSpec as RouteFacts, find_operation as find,
-};
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::GRPC_PERFORM_METHOD as PERFORM;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    collection_operation_spec as on_collection, database_operation_spec as on_database,
-};

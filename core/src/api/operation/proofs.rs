@@ -328,11 +328,3 @@ impl Operation for GetOrigin {
         })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    CheckpointResponse as Signed, GetOrigin as Origin, OriginResponse as OriginName,
-    ProveConsistency as Consistency, ProveRecord as Prove, ReceiptResponse as Proven,
-    SealBlock as Seal, SealResponse as Sealed, fetch_consistency_path as path_between,
-};

@@ -38,7 +38,7 @@ pub const OPERATIONS: &[OperationRegistration] = &OperationRegistration::engine_
     collection_operation_spec("insert_many", "Inserts many documents in batches.")
         .needs(Write)
         .writes()
-        .http("POST /collections/{collection}/records")
+        .http("POST /collections/{collection}/import")
         .grpc("InsertMany")
         .cli_command("import"),
     collection_operation_spec("get", "Returns a record.")

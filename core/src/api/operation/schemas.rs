@@ -232,7 +232,3 @@ impl Operation for ListIndexes {
         Ok(IndexList { indexes: indexes.into_iter().map(IndexInfo::from_progress).collect() })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{ListIndexes as Indexes, SetSchemaResponse as SchemaSet};

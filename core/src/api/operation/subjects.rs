@@ -10,7 +10,6 @@ use crate::access::{AccessGuard, CollectionPattern, Permission, permitted_patter
 use crate::database::Database;
 use crate::erasure::subjects::{SubjectExport, SubjectId, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
-use crate::legacy_messages;
 
 /// Erases everything about one person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -51,13 +50,6 @@ impl EraseSubject {
 }
 
 impl OperationResponse for SubjectReport {
-    fn complete(&mut self) {
-        legacy_messages::backfill_damaged_collections(
-            &mut self.damaged_collections,
-            &self.not_searched,
-        );
-    }
-
     fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
         for collection_report in &mut self.collections {
             if !guard.may_see_documents(&collection_report.collection) {
@@ -146,14 +138,7 @@ impl ExportSubject {
     }
 }
 
-impl OperationResponse for SubjectExport {
-    fn complete(&mut self) {
-        legacy_messages::backfill_damaged_collections(
-            &mut self.damaged_collections,
-            &self.not_searched,
-        );
-    }
-}
+impl OperationResponse for SubjectExport {}
 
 impl Operation for ExportSubject {
     type Answer = SubjectExport;

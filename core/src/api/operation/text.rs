@@ -82,10 +82,6 @@ impl_text_serde!(
     json_schema!({ "type": "string", "format": "date-time" })
 );
 
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{HexHash as Hexadecimal, Rfc3339Time as Time};
-
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests {

@@ -108,9 +108,8 @@ pub struct GetLastCosigned {
 pub struct LastCosignedResponse {
     /// A C2SP signed note. Null if nothing was signed yet.
     pub note: Option<String>,
-    /// The present refusals. Missing if the server is of a release that does not have its logs signed again daily.
-    #[serde(default)]
-    pub refusals: Option<Vec<WitnessRefusal>>,
+    /// The present refusals.
+    pub refusals: Vec<WitnessRefusal>,
 }
 
 impl OperationResponse for LastCosignedResponse {}
@@ -135,11 +134,7 @@ impl Operation for GetLastCosigned {
     fn run(&self, context: &OperationContext<'_>) -> Result<LastCosignedResponse> {
         let prover = context.database.prover();
         let note = prover.last_cosigned_checkpoint(&self.collection)?;
-        let refusals = Some(prover.witness_refusals(&self.collection)?);
+        let refusals = prover.witness_refusals(&self.collection)?;
         Ok(LastCosignedResponse { note: note.map(|note| note.text.clone()), refusals })
     }
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{AddCosignaturesResponse as Added, GetLastCosigned as LastCosigned};

@@ -573,14 +573,3 @@ fn is_proof_refused(code: Code) -> bool {
 fn integrity_error(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{
-    is_state_file as is_state, save_evidence as keep_evidence,
-    trusted_note_in_state_file as held_in_state,
-};
-
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::ObservedCheckpoint as Observed;

@@ -11,7 +11,6 @@ use serde::{Serialize, Serializer};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Reason, Result};
-use crate::legacy_messages::names_accept_line;
 use crate::proof::witness::{parse_cosignature_reply, parse_size_reply};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
@@ -269,8 +268,8 @@ impl CosignExchange {
         };
         let other_history_error = || {
             let reason = "has cosigned another history of this log";
-            // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = if names_accept_line(&quoted_response) {
+            // A witness of BlockDB knows both logs, so its advice is the better one. The protocol has only text.
+            let advice = if quoted_response.contains("`accept ") {
                 "only the witness's owner can add this line, to its file of logs".to_owned()
             } else {
                 self.other_history_advice()
@@ -361,7 +360,3 @@ fn check_witness_key(key: &VerifierKey) -> Result<()> {
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests;
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::{CosignExchange as Exchange, store_cosignatures as store};

@@ -211,13 +211,7 @@ impl ProofRecipient<'_> {
     ) -> Result<Option<u64>> {
         let operation = GetLastCosigned { collection: collection.name().to_owned() };
         loop {
-            let note = match collection.perform(&operation) {
-                // An earlier server cannot say what its witnesses have signed.
-                Err(error) if error.code() == Code::Unsupported && self.witnesses_min() == 0 => {
-                    None
-                }
-                response => response?.note,
-            };
+            let note = collection.perform(&operation)?.note;
             let cosigned_size = match note {
                 Some(note) if self.has_witnesses(&note)? => {
                     Some(parse_size_and_has_cosignature(&note)?.0)

@@ -89,7 +89,6 @@ impl RemainingRead {
                     query.limit,
                     send,
                 )?;
-                stream.check_skip_applied(query.skip)?;
                 Ok(stream.with_warnings(query.warnings.clone(), query.limit))
             }
             RemainingRead::Changes(span) => {

@@ -41,7 +41,7 @@ use session::AuthorizedSession;
 /// Returns what a caller needs for the operation. An unknown name does not compile.
 macro_rules! required_permission {
     ($on:ident, $name:literal) => {
-        const { catalogue::needs(OperationTarget::$on, $name) }
+        const { catalogue::required_permissions(OperationTarget::$on, $name) }
     };
 }
 use required_permission;

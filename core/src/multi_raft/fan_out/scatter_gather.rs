@@ -15,7 +15,7 @@ use crate::api::info::CollectionInfo;
 use crate::api::operation::database::VerifyDatabase;
 use crate::api::operation::erasure::ErasureFileResponse;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
-use crate::api::operation::{self, Operation, OperationControl, OperationResponse};
+use crate::api::operation::{self, Operation, OperationControl};
 use crate::api::record::Record;
 use crate::database::stats::DatabaseStats;
 use crate::document::Document;
@@ -211,7 +211,7 @@ impl ScatterGather<'_> {
         for json in self.scatter_with_arguments(
             &operation.restrict_to_caller(&self.router.group_zero_database, self.guard)?,
         )? {
-            total.add(parse_response(&json)?);
+            total.add(from_json(&json)?);
         }
         to_json(&total)
     }
@@ -222,7 +222,7 @@ impl ScatterGather<'_> {
         let responses = self.scatter_with_arguments(
             &operation.restrict_to_caller(&self.router.group_zero_database, self.guard)?,
         )?;
-        let responses = responses.iter().map(|json| parse_response(json)).collect::<Result<_>>()?;
+        let responses = responses.iter().map(|json| from_json(json)).collect::<Result<_>>()?;
         to_json(&SubjectExport::combined(responses)?)
     }
 
@@ -268,7 +268,7 @@ impl ScatterGather<'_> {
                     Document::from_serialize(&VerifyDatabase::from_options(&group_options))?;
                 let response =
                     router.call(*group, &PerformOperationCall { arguments, ..call.clone() })?;
-                total.merge(parse_response(&response)?);
+                total.merge(from_json(&response)?);
                 (control.progress)(index as u64 + 1, groups.len() as u64);
             }
             Ok(total)
@@ -296,13 +296,6 @@ impl ScatterGather<'_> {
             self.router.broadcast_to_leaders(&directory.bootstrapped_groups(), call)
         })
     }
-}
-
-/// Reads the response of a group, whose leader may run an earlier build.
-fn parse_response<A: OperationResponse>(json: &str) -> Result<A> {
-    let mut response: A = from_json(json)?;
-    response.complete();
-    Ok(response)
 }
 
 /// Returns the statistics of the replicas of one node, of which the first is that of group 0. Leaves out replicas that

@@ -185,10 +185,6 @@ fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
     }
 }
 
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::explain_json_error as explain;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -406,7 +406,3 @@ pub(super) fn part_error(part: &str, error: Error) -> Error {
     };
     error.with_context(part).with_code(code)
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::CoseStatus as CoseStanding;

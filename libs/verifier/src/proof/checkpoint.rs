@@ -313,7 +313,3 @@ pub fn compare(
     verify_consistency(old.size, &old.root, new.size, &new.root, &proof.path)?;
     Ok(relation)
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::CheckpointRelation as Progress;

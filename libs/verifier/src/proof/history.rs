@@ -224,10 +224,3 @@ pub fn given_up_log_error(origin: &str) -> Error {
     let detail = format!("the log {origin} was given up: a line `accept … instead of` names it");
     Error::because(Reason::OtherHistory, detail)
 }
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    forked_history_error as second_history, given_up_log_error as given_up_log,
-    order_by_log_generation as succession, replaced_log_error as replaced_log,
-};

@@ -132,12 +132,5 @@ fn integrity_error(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
 
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    CheckStatus as Standing, CheckpointRelation as Progress, CoseStatus as CoseStanding,
-    keyed_body_prefix as keyed_head, split_keyed_body as split_keyed,
-};
-
 #[cfg(test)]
 mod tests;

@@ -237,7 +237,3 @@ pub fn parse_size_reply(response: &str) -> Result<u64> {
     )
     .map_err(|error| Error::new(Code::Unavailable, error.detail()))
 }
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{parse_cosignature_reply as cosignature_in, parse_size_reply as size_in};

@@ -172,23 +172,16 @@ class Database:
             return Beginning(begin, is_named=request_id is not None)
         return transact(begin, function)
 
-    def changes(
-        self, prefix: str = "", cursor: str | None = None, *, after: str | None = None
-    ) -> Records:
+    def changes(self, prefix: str = "", after: str | None = None) -> Records:
         """`blockdb.Database.changes`"""
-        return Records(self._twin.changes(prefix, cursor, after=after))
+        return Records(self._twin.changes(prefix, after))
 
     def watch(
-        self,
-        prefix: str = "",
-        cursor: str | None = None,
-        *,
-        after: str | None = None,
-        timeout_ms: int | None = None,
+        self, prefix: str = "", after: str | None = None, *, timeout_ms: int | None = None
     ) -> Watch:
         """`blockdb.Database.watch`"""
         watch = self._twin.watch
-        return Watch(lambda: start(watch, prefix, cursor, after=after, timeout_ms=timeout_ms))
+        return Watch(lambda: start(watch, prefix, after, timeout_ms=timeout_ms))
 
     async def close(self) -> None:
         """`blockdb.Database.close`. Reads and writes of records that have started end first."""

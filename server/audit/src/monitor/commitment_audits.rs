@@ -23,8 +23,6 @@ const SECRET_KEY_FILE: &str = "auditor.secret";
 const PUBLIC_KEY_FILE: &str = "audits.key";
 const SIGNATURES_FILE: &str = "audits";
 const LAST_AUDITED_FILE: &str = "audited.json";
-/// Scripts can expect the public key under this name too. Auditors also give it to their own file, so it is never replaced.
-const PUBLIC_KEY_ALIAS: &str = "auditor.key";
 
 /// A key has about 400 bytes at most.
 const KEY_BYTES_MAX: usize = 4 << 10;
@@ -98,20 +96,15 @@ impl AuditSigner {
     /// Writes the public key, without replacing a file that has other content.
     fn write_public_key(&self, host: &Host, key: &SigningKey) -> Result<()> {
         let line = format!("{}\n", key.verifier());
-        for name in [PUBLIC_KEY_FILE, PUBLIC_KEY_ALIAS] {
-            let path = self.folder.join(name);
-            match read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)? {
-                None => replace_file(&*host.vfs, &path, line.as_bytes())?,
-                Some(existing) if name == PUBLIC_KEY_FILE && existing != line.as_bytes() => {
-                    return Err(Error::invalid(format!(
-                        "{} is not the public key of this monitor, and is not overwritten; move it away",
-                        path.display()
-                    )));
-                }
-                Some(_) => {}
-            }
+        let path = self.folder.join(PUBLIC_KEY_FILE);
+        match read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)? {
+            None => replace_file(&*host.vfs, &path, line.as_bytes()),
+            Some(existing) if existing == line.as_bytes() => Ok(()),
+            Some(_) => Err(Error::invalid(format!(
+                "{} is not the public key of this monitor, and is not overwritten; move it away",
+                path.display()
+            ))),
         }
-        Ok(())
     }
 
     fn load_or_create_key(&self, host: &Host, name: &str) -> Result<SigningKey> {

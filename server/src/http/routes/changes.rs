@@ -32,8 +32,11 @@ pub fn routes() -> Vec<Route> {
                 bool_schema(),
                 "Adds a receipt in base64 to each server-sent event.",
             )
-            .with_header_param("Last-Event-ID", text_schema(), "Events continue after this one.")
-            .with_deprecated_params(&["receipt", "Last-Event-ID"])
+            .with_header_param(
+                "Last-Event-ID",
+                text_schema(),
+                "Server-sent events continue after this one.",
+            )
             // The position belongs to another log.
             .with_error_codes(&[Code::PreconditionFailed])
     };

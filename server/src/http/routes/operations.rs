@@ -134,7 +134,6 @@ fn build_route(
             name: name.clone().into(),
             schema,
             required,
-            is_deprecated: false,
             description: description.into(),
         }
     });

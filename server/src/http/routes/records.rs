@@ -63,8 +63,7 @@ pub fn routes() -> Vec<Route> {
         .with_json_response(200, "The newest revisions.", schema_ref("RecordPage"))
         .with_ndjson_variant("scanRecordLines")
         .with_error_codes(&[Code::PreconditionFailed]),
-        import::with_import_params(collection_route!(Method::POST, "/records", "insertRecords", "Inserts a record. `importRecords` inserts many.", insert_record))
-        .with_deprecated_params(&["on_error", "batch"])
+        collection_route!(Method::POST, "/records", "insertRecords", "Inserts a record. `importRecords` inserts many.", insert_record)
         .with_idempotency_key_header()
         .json_body(schema_ref("NewRecord"))
         .with_etag()
@@ -166,10 +165,6 @@ pub fn parse_new_record(text: &str) -> Result<KeyedDocument> {
 }
 
 async fn insert_record(mut call: HttpCall) -> HttpResult {
-    if call.media_type() == NDJSON {
-        return import::insert_lines(call).await;
-    }
-    call.refuse_params(&["on_error", "batch"], "needs the Content-Type application/x-ndjson")?;
     let text = call.body_text().await?;
     let request_id = call.request_id()?;
     let record = call

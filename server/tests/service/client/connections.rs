@@ -228,10 +228,11 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
     let mut feed = repeat_after_timeouts(|| short_timeout_events.watch(None));
     let blocking_tx = db.begin(tx_options_without_timeouts()).unwrap();
     blocking_tx.collection("events").insert(("held", doc! {})).unwrap();
-    let begin_post = |content_type: &str, length: usize, body: &str| {
+    let begin_post = |route: &str, content_type: &str, length: usize, body: &str| {
         let mut stream = server.connect_tcp();
-        let head =
-            "POST /v1/collections/events/records HTTP/1.1\r\nhost: localhost\r\nconnection: close";
+        let head = format!(
+            "POST /v1/collections/events/{route} HTTP/1.1\r\nhost: localhost\r\nconnection: close"
+        );
         write!(
             stream,
             "{head}\r\ncontent-type: {content_type}\r\ncontent-length: {length}\r\n\r\n{body}"
@@ -240,9 +241,9 @@ fn a_server_that_stops_waits_neither_for_locks_nor_for_clients_that_pause() {
         stream
     };
     let record = r#"{"key":"held","document":{}}"#;
-    let blocked_insert = begin_post("application/json", record.len(), record);
+    let blocked_insert = begin_post("records", "application/json", record.len(), record);
     // The rest of this import never comes.
-    let stalled_import = begin_post("application/x-ndjson", 1000, "{\"document\":{}}\n");
+    let stalled_import = begin_post("import", "application/x-ndjson", 1000, "{\"document\":{}}\n");
     wait::until("the insert waits for the lock", || server.lock_waiter_count() == 1);
     let imported = feed.next_within(wait::TIMEOUT).unwrap();
     assert!(imported.is_some(), "the import has begun");

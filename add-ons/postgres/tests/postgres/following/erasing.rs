@@ -140,7 +140,7 @@ fn a_mark_reaches_the_earlier_names_of_its_column_without_a_follower() {
     for name in names {
         mark_email_as_subject(name);
     }
-    assert_contains_all(&propagate_marks(true), &["p is not searched for the field mail"]);
+    assert_eq!(propagate_marks(true), "");
     assert_eq!(propagate_marks(false), "");
     fixture.db.erase_subject("ada@example.org", "request").unwrap();
     assert!(!json!(names.map(|name| fixture.revisions(name))).to_string().contains("ada@"));

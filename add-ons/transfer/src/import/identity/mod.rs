@@ -276,14 +276,8 @@ impl ImportRequest {
                     "another first import has begun at the same time; repeat this one",
                 ))
             }
-            // An earlier server or node cannot store a profile, but can store the records.
-            Err(error)
-                if !has_hashed_keys
-                    && matches!(
-                        error.code(),
-                        Code::Unsupported | Code::PreconditionFailed | Code::TooLarge
-                    ) =>
-            {
+            // The records can be stored although the profile has no room for this import.
+            Err(error) if !has_hashed_keys && error.code() == Code::TooLarge => {
                 self.messages.note(&format!("the collection cannot remember this import, so a repeat does not continue it: {}", error.detail()));
                 deduplicator.journal.take_if(|it| !it.has_known_files());
                 Ok(())

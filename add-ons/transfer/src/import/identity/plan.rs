@@ -164,15 +164,13 @@ impl Planner<'_> {
 
     /// Reports that the records cannot be read, and returns true, if that is the cause of an error.
     pub fn note_if_unreadable(&self, error: &Error) -> bool {
-        let cause = match error.code() {
-            Code::PermissionDenied => "without the permission to read",
-            Code::Unsupported => "on this server",
-            _ => return false,
-        };
-        self.request
-            .messages
-            .note(&format!("{cause}, the input is not compared with earlier imports"));
-        true
+        let is_denied = error.code() == Code::PermissionDenied;
+        if is_denied {
+            let note =
+                "without the permission to read, the input is not compared with earlier imports";
+            self.request.messages.note(note);
+        }
+        is_denied
     }
 
     fn read_erased_keys(&self, collection: &Collection) -> Result<BTreeSet<String>> {

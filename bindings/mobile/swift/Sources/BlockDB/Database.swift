@@ -254,18 +254,10 @@ public final class Database: Sendable {
         return Records { try native.changes(prefix: prefix, cursor: after) }
     }
 
-    /// `changes`, with `cursor` as another name of `after`.
-    public func changes(prefix: String = "", cursor: String?) -> Records { changes(prefix: prefix, after: cursor) }
-
     /// Like `changes`, but without end: returns changes from now on, or `after` a cursor.
     public func watch(prefix: String = "", after: String? = nil) async throws -> Watch {
         let native = native
         return Watch(try await calls.away { try native.watch(prefix: prefix, cursor: after) })
-    }
-
-    /// `watch`, with `cursor` as another name of `after`.
-    public func watch(prefix: String = "", cursor: String?) async throws -> Watch {
-        try await watch(prefix: prefix, after: cursor)
     }
 
     /// Re-hashes all data, or one `collection`, and compares it with the stored hashes and signatures. Writes

@@ -4,7 +4,7 @@ import Foundation
 /// Why a result can differ from what the caller expects. The warnings of opening, backups and checks have only a message.
 public struct Warning: Hashable, Sendable {
     /// `unfit_values` or `unknown_field`. For a followed table also `before_history`, `gap`, `migration`, `erased_revision`,
-    /// `follower_behind`, `after_history` or `unknown_coverage`. For a declaration `earlier_schema`, `index_not_created` or
+    /// `follower_behind` or `after_history`. For a declaration `earlier_schema`, `index_not_created` or
     /// `index_failed`, and for a `watch` `feed_interrupted`. Later versions can add more. It is empty if the warning has no code.
     public let code: String
     /// A sentence for people.

@@ -184,13 +184,10 @@ final class Play {
             return .held(.transaction(begun))
         case "changes":
             let prefix = a.text("prefix") ?? ""
-            if let cursor = a.text("cursor") { return .changes(try await db.changes(prefix: prefix, cursor: cursor).all()) }
             return .changes(try await db.changes(prefix: prefix, after: a.text("after")).all())
         case "watch":
             let prefix = a.text("prefix") ?? ""
-            let watch =
-                if let cursor = a.text("cursor") { try await db.watch(prefix: prefix, cursor: cursor) }
-                else { try await db.watch(prefix: prefix, after: a.text("after")) }
+            let watch = try await db.watch(prefix: prefix, after: a.text("after"))
             return .held(.feed(watch.makeAsyncIterator()))
         case "verify":
             return .value(

@@ -19,7 +19,6 @@ final class RecordTests: XCTestCase {
             let cursor = try await db.changes(prefix: "notes").first()?.cursor
             let feeds = [
                 notes.changes(after: item?.cursor), db.changes(prefix: "notes", after: cursor),
-                db.changes(prefix: "notes", cursor: cursor),
             ]
             for feed in feeds {
                 let rest = try await feed.all()

@@ -117,7 +117,7 @@ impl GrpcConnection {
         None
     }
 
-    /// Remembers whether an ordinary response offers streams. The server may have been replaced by an earlier version.
+    /// Remembers whether an ordinary response offers streams. That changes if the address leads to another server.
     fn record_offer(&self, path: &str, headers: &HeaderMap) {
         // A proxy has to see each call, to balance, limit and log it. BlockDB itself sends neither header.
         let has_proxy = headers.contains_key(SERVER) || headers.contains_key(VIA);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::document::Document;
-use crate::error::{Code, Error, IoResultExt, Reason, Result, Violation, check_limit};
+use crate::error::{Code, Error, IoResultExt, Reason, Result, check_limit};
 use crate::host::bugs::seeded_bug;
 use crate::host::cancel::Cancellation;
 use crate::host::sync::atomic::AtomicU64;
@@ -33,8 +33,6 @@ use crate::shard::state::CollectionView;
 /// After this time, a call that still builds runs reports how far they are.
 const BUILD_TIMEOUT_US: u64 = 10_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The rule in the details of `still_building_error`, by which clients of earlier builds recognise it.
-const BUILDING_RULE: &str = "maps_building";
 /// A tail may have this many units while a worker is busy with a merge.
 const TAIL_UNITS_MAX: u64 = 4;
 /// Commitments are rate-limited, because each stays in the log.
@@ -341,11 +339,7 @@ impl CollectionView {
             "the maps of collection {:?} are being built, and have reached {progress_text}; ask again",
             self.descriptor.name
         );
-        Error::because(Reason::MapsBuilding, detail).with_errors(vec![Violation {
-            path: String::new(),
-            rule: BUILDING_RULE.to_owned(),
-            found: progress_text,
-        }])
+        Error::because(Reason::MapsBuilding, detail)
     }
 }
 

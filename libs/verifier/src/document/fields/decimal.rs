@@ -182,11 +182,3 @@ fn trim_leading_zeros(digits: &[u8]) -> &[u8] {
 fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
     &digits[..digits.len() - digits.iter().rev().take_while(|digit| **digit == b'0').count()]
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::NumberBuffer as Printed;
-
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::NUMBER_AND_TIME_TEXT_BOUNDS as TEXTS;

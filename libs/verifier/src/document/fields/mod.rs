@@ -11,7 +11,3 @@ pub mod reading;
 pub use path::{FieldPath, Target};
 pub use reached::PathValues;
 pub use reading::Coercion;
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::{Coercion as Reading, PathValues as Reached};

@@ -292,10 +292,6 @@ impl fmt::Display for Target {
     }
 }
 
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::function_argument as argument;
-
 #[cfg(test)]
 mod tests {
     use super::*;

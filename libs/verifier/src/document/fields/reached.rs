@@ -128,10 +128,6 @@ impl<'a> PathValues<'a> {
     }
 }
 
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::PathValues as Reached;
-
 #[cfg(test)]
 mod tests {
     use super::*;

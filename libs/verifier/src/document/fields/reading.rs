@@ -68,11 +68,3 @@ pub fn to_unix_nanos(value: &Value) -> Option<i128> {
     let micros = (fraction * unit_nanos as f64 / 1000.0).round() as i128;
     Some(i128::from(integer_part) * unit_nanos + micros * 1000)
 }
-
-// Programs for version 0.1 use these names.
-#[doc(hidden)]
-pub use self::Coercion as Reading;
-
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::to_unix_nanos as nanos;

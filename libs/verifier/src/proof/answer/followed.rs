@@ -119,10 +119,3 @@ impl std::fmt::Display for Gap {
         f.write_str(" can be missing")
     }
 }
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    COMMIT_TIME_FIELD as TIME, GAPS_FIELD as GAPS, SOFT_DELETE_FIELD as ENDED,
-    source_commit_time as committed,
-};

@@ -132,11 +132,3 @@ pub fn map_root(runs: impl IntoIterator<Item = (u64, u64, Hash)>) -> Hash {
     }
     hasher.finalize().into()
 }
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    blinding_message as blind, chain_end_message as chain_end, chain_link_message as chain_link,
-    index_entry_message as counted, masked_totals_message as totals,
-    truncate_to_secret as secret_of,
-};

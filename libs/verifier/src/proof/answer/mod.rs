@@ -57,14 +57,3 @@ pub use log_facts::LogFacts;
 pub use map_commitment::{CommittedMap, MapCommitment, RUNS_MAX};
 pub use page::{Entry, FoundRecord, select_result_entries};
 pub use query::{Bound, ProvenQuery, ResultForm, bound_after_prefix, key_bound};
-
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    AnswerDecoder as Pieces, AnswerHeader as Head, AuditedCommitment as Audited,
-    CommittedMap as StatedMap, CompletenessClaim as Claim, DisclosedEntry as ShownEntry,
-    DisclosedLeaf as ShownLeaf, DisclosedRun as ShownRun, EntryContent as Content,
-    MapCommitment as Statement, MapDefinition as Definition, ProvenQuery as Question,
-    ReceiptOutcome as Fate, ResultForm as Form, RunningTotals as Running, ValueKinds as Kinds,
-    bound_after_prefix as after, select_result_entries as results,
-};

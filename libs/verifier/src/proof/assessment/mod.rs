@@ -218,14 +218,6 @@ impl CheckStatus {
     }
 }
 
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::{CheckStatus as Standing, PresentedCheckpoint as Shown};
-
-// Programs for earlier versions use this name.
-#[doc(hidden)]
-pub use self::describe_relation as relation;
-
 #[cfg(test)]
 mod tests {
     use super::CheckStatus::{Claimed, Failed, Open, Proven};

@@ -183,12 +183,6 @@ impl fmt::Display for Removal {
     }
 }
 
-// Programs for earlier versions use these names.
-#[doc(hidden)]
-pub use self::{
-    days_in_expiry_reason as expiry_days, requested_erasure_reason as requested_reason,
-};
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,6 @@
-//! Brings what version 0.2 has stored in `auditor.json` and `monitor.json` into the journal. Each item has a fixed id, so
-//! this is repeated without effect. That also covers a monitor of version 0.2 that still runs in the folder.
+//! Brings what version 0.2 has stored in `auditor.json` and `monitor.json` into the journal. The first write stores the
+//! result. It then sets `has_journal` in the settings, and each alarm gets the number of its finding, so neither is
+//! converted again. Each item has a fixed id, so a crash in between does no harm.
 
 use blockdb::Result;
 
@@ -18,7 +19,7 @@ impl Journal {
     ) -> Result<()> {
         let state = state_store::read_state(&self.folder)?;
         let mut findings = Vec::new();
-        if let Some(settings) = settings {
+        if let Some(settings) = settings.filter(|it| !it.has_journal) {
             let accepted = Some(FindingAcceptance::default());
             let with_acceptance = |it| Finding { accepted: accepted.clone(), ..it };
             findings.extend(incident_findings(&settings.accepted).map(with_acceptance));

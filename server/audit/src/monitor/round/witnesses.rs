@@ -43,15 +43,15 @@ pub struct WitnessSignature {
     /// The required number of witnesses have signed at this time or later.
     pub time_us: i64,
     pub collection: String,
-    /// Whether the server is of a release that has each log signed again daily.
+    /// Whether a server has each log signed again daily.
     pub is_renewed: bool,
 }
 
-/// The response of `collection.last_cosigned`. Servers of version 0.2 send no `refusals`.
-#[derive(Default, Deserialize)]
+/// The response of `collection.last_cosigned`.
+#[derive(Deserialize)]
 struct LastCosigned {
     note: Option<String>,
-    refusals: Option<Vec<Refusal>>,
+    refusals: Vec<Refusal>,
 }
 
 #[derive(Deserialize)]
@@ -234,12 +234,11 @@ impl RoundWorker<'_> {
     fn report_witnesses(&self, name: &str) -> Result<()> {
         let keys = &self.task.options.keys;
         let LastCosigned { note, refusals } = self.last_cosigned(name)?;
-        let is_renewed = refusals.is_some() && !self.db.is_embedded();
+        let is_renewed = !self.db.is_embedded();
         let is_trusted = |refusal: &Refusal| {
             keys.iter().any(|key| key.kind() == KeyKind::Witness && key.name() == refusal.witness)
         };
-        for Refusal { witness, is_other_history, detail } in
-            refusals.into_iter().flatten().filter(is_trusted)
+        for Refusal { witness, is_other_history, detail } in refusals.into_iter().filter(is_trusted)
         {
             if is_other_history {
                 let detail = format!(
@@ -279,14 +278,8 @@ impl RoundWorker<'_> {
     }
 
     fn last_cosigned(&self, name: &str) -> Result<LastCosigned> {
-        let json = match self
-            .db
-            .perform_named("collection.last_cosigned", &doc! { "collection": name })
-        {
-            // A server of version 0.1 lacks this operation.
-            Err(error) if error.code() == Code::Unsupported => return Ok(LastCosigned::default()),
-            response => response?,
-        };
+        let json =
+            self.db.perform_named("collection.last_cosigned", &doc! { "collection": name })?;
         serde_json::from_str(&json).map_err(|error| {
             Error::new(
                 Code::Unavailable,

@@ -61,8 +61,12 @@ pub fn routes() -> Vec<Route> {
         "Inserts lines with the fields `key` and `document`. Passes over records that are stored already.",
         import
     );
+    let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
+    let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
     vec![
-        with_import_params(route)
+        route
+            .with_query_param("on_error", on_error, "Stop at a refused line, or skip it.")
+            .with_query_param("batch", batch, "The number of records per commit.")
             .with_query_param(
                 "plain",
                 bool_schema(),
@@ -82,17 +86,7 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Adds the parameters of an import. They have no defaults, because generated clients would send these with single
-/// records.
-pub fn with_import_params(route: Route) -> Route {
-    let on_error = json!({ "enum": ["stop", "skip"], "type": "string" });
-    let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
-    route
-        .with_query_param("on_error", on_error, "For lines: stop at a refused line, or skip it.")
-        .with_query_param("batch", batch, "For lines: the number of records per commit.")
-}
-
-async fn import(call: HttpCall) -> HttpResult {
+async fn import(mut call: HttpCall) -> HttpResult {
     let format = if call.bool_param("plain")? { LineFormat::Plain } else { LineFormat::Record };
     match (&*call.media_type(), format) {
         (NDJSON | OCTET_STREAM, _) | (JSON, LineFormat::Plain) => {}
@@ -101,19 +95,7 @@ async fn import(call: HttpCall) -> HttpResult {
             return Err(media_type_error(found, &[NDJSON]).with_note(PLAIN_ADVICE));
         }
     }
-    let mut import = parse_import_request(&call)?;
-    import.skip_policy.should_skip_identical = true;
-    run_import(call, import, format).await
-}
-
-/// Inserts lines that were sent to the route for one record. There, a record that is stored already is an error.
-pub async fn insert_lines(call: HttpCall) -> HttpResult {
-    call.refuse_idempotency_key(RETRY_ADVICE)?;
     let import = parse_import_request(&call)?;
-    run_import(call, import, LineFormat::Record).await
-}
-
-async fn run_import(mut call: HttpCall, import: ImportRequest, format: LineFormat) -> HttpResult {
     let permit = call.app.admit_stream(MemoryUse::Import).await?;
     let (chunk_sender, chunk_receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let lines = LineReader::new(
@@ -184,9 +166,6 @@ fn report_skipped_lines(app: &App, collection: &str, result: &BulkResult) {
 /// Adds advice to the errors that a repeated import can cause.
 fn add_retry_advice(error: Error) -> Error {
     match error.reason() {
-        Some(Reason::IdenticalDocument) => error.note(
-            "POST …/import passes over such records, and on_error=skip over all refused lines",
-        ),
         Some(Reason::KeyExists) => {
             error.note("on_error=skip keeps the stored record, and continues")
         }
@@ -214,7 +193,7 @@ fn parse_import_request(call: &HttpCall) -> Result<ImportRequest> {
     Ok(ImportRequest {
         collection: call.path_param("collection"),
         batch_size: batch.map(|batch| batch as usize),
-        skip_policy: SkipPolicy { on_error, should_skip_identical: false },
+        skip_policy: SkipPolicy { on_error, should_skip_identical: true },
     })
 }
 

@@ -169,16 +169,16 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
 
     /**
      * Returns changes of the collections whose names begin with [prefix], up to now. They begin [after] the `cursor` of an
-     * item, or with the first record. [cursor] is another name of [after].
+     * item, or with the first record.
      */
     @JvmOverloads
-    fun changes(prefix: String = "", after: String? = null, cursor: String? = null): Flow<Record> =
-        blocking.changes(prefix, after, cursor).flow(calls)
+    fun changes(prefix: String = "", after: String? = null): Flow<Record> =
+        blocking.changes(prefix, after).flow(calls)
 
     /** Like [changes], but until [close]: returns changes from the moment the flow is collected, or [after] a cursor. */
     @JvmOverloads
-    fun watch(prefix: String = "", after: String? = null, cursor: String? = null): Flow<Record> =
-        watched { blocking.watch(prefix, after, cursor) }
+    fun watch(prefix: String = "", after: String? = null): Flow<Record> =
+        watched { blocking.watch(prefix, after) }
 
     /**
      * Re-hashes all data, or one [collection], and compares it with the stored hashes and signatures. Writes nothing.

@@ -7,7 +7,7 @@ import blockdb.ffi.NativeWarning
  * and checks have only a message.
  *
  * @property code `unfit_values` or `unknown_field`. For a followed table also `before_history`, `gap`, `migration`,
- * `erased_revision`, `follower_behind`, `after_history` or `unknown_coverage`. For a declaration `earlier_schema`,
+ * `erased_revision`, `follower_behind` or `after_history`. For a declaration `earlier_schema`,
  * `index_not_created` or `index_failed`, and for a `watch` `feed_interrupted`. Later versions can add more. It is empty if the
  * warning has no code
  * @property message a sentence for people

@@ -37,9 +37,7 @@ class RecordsTest {
 
         val cursor = db.changes("notes").first().cursor
         assertEquals(listOf(second), db.changes("notes", after = cursor).toList())
-        assertEquals(listOf(second), db.changes("notes", cursor = cursor).toList())
         assertEquals(second, db.watch("notes", after = cursor).first())
-        assertFailsWith<BlockDBException.InvalidArgument> { db.changes(after = cursor, cursor = cursor).toList() }
     }
 
     @Test

@@ -190,18 +190,13 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
 
     /** See [blockdb.Database.changes]. */
     @JvmOverloads
-    fun changes(prefix: String = "", after: String? = null, cursor: String? = null): Records =
-        Records { native.changes(prefix, startOf(after, cursor)) }
+    fun changes(prefix: String = "", after: String? = null): Records =
+        Records { native.changes(prefix, after) }
 
     /** See [blockdb.Database.watch]. */
     @JvmOverloads
-    fun watch(prefix: String = "", after: String? = null, cursor: String? = null): Watch =
-        Watch(crossing { native.watch(prefix, startOf(after, cursor)) })
-
-    private fun startOf(after: String?, cursor: String?): String? {
-        if (after != null && cursor != null) throw BlockDBException.invalid("after and cursor are both given; use only after")
-        return after ?: cursor
-    }
+    fun watch(prefix: String = "", after: String? = null): Watch =
+        Watch(crossing { native.watch(prefix, after) })
 
     /** See [blockdb.Database.verify]. */
     fun verify(
