@@ -303,8 +303,7 @@ impl HttpCall {
         self.body_bytes = bytes.len();
         let decode = move || (parsing_bytes(&bytes), decode_body(bytes));
         let (parsing_bytes, text) = self.run_json_conversion(self.body_bytes, decode).await;
-        let text =
-            text.map_err(|error| Error::invalid(format!("the body is {}", error.detail())))?;
+        let text = text?;
         self.app.reserve_for_parsing(parsing_bytes).await?;
         Ok(text)
     }

@@ -79,3 +79,18 @@ fn the_cursor_of_a_record_in_place_of_that_of_a_page_gets_advice() {
     let refused = server.get(&format!("/v1/collections/events/changes?cursor={cursor}"));
     assert!(refused.expect_problem(400).1.contains("`after`"));
 }
+
+#[test]
+fn a_body_that_is_not_utf_8_is_refused() {
+    let (server, _events) = TestServer::start_with_events_collection();
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    for (body, expected) in [
+        (utf16("\u{FEFF}{\"document\":{}}"), "the body is UTF-16; send it as UTF-8"),
+        (utf16("{\"document\":{}}"), "the body is UTF-16; send it as UTF-8"),
+        (b"{\"key\":\"\xFC\"}".to_vec(), "the body is not UTF-8: byte 0xFC at position 8"),
+    ] {
+        let response = server.send("POST", "/v1/collections/events/records", &[JSON], &body);
+        let (_, detail) = response.expect_problem(400);
+        assert!(detail.contains(expected), "{detail}");
+    }
+}

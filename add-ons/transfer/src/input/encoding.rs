@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 
+use blockdb::unstable::text::{ByteOrder, detect_utf16};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
 /// Code pages of Windows that have another name in the standard.
@@ -20,15 +21,12 @@ const CODE_PAGE_ALIASES: [(&str, &str); 6] = [
 pub struct Encoding(pub(super) &'static encoding_rs::Encoding);
 
 impl Encoding {
-    /// Detects the encoding of a JSON text that begins with `first_bytes`: by its byte-order mark, or by a zero among the
-    /// first two bytes, which cannot occur in UTF-8 JSON.
+    /// UTF-16 if a text that begins with `first_bytes` has this encoding, and otherwise UTF-8.
     pub(crate) fn detect(first_bytes: &[u8]) -> Encoding {
-        Encoding(match first_bytes {
-            [0xFF, 0xFE, ..] => UTF_16LE,
-            [0xFE, 0xFF, ..] => UTF_16BE,
-            [character, 0, ..] if *character != 0 => UTF_16LE,
-            [0, character, ..] if *character != 0 => UTF_16BE,
-            _ => UTF_8,
+        Encoding(match detect_utf16(first_bytes) {
+            Some(ByteOrder::LittleEndian) => UTF_16LE,
+            Some(ByteOrder::BigEndian) => UTF_16BE,
+            None => UTF_8,
         })
     }
 

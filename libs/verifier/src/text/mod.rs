@@ -1,8 +1,7 @@
 //! Text that people write and read: files, durations, and bytes as hexadecimal digits.
 //!
-//! [`decode_text`] reads text files as editors and shells save them: in UTF-8 with or without a byte-order mark, or in
-//! UTF-16, which Windows PowerShell writes with `>`. Everything that reads a text of the caller's,
-//! JSON, keys or checkpoints, decodes it here.
+//! Bytes become text here. [`decode_text`] reads text files as editors and shells save them: in UTF-8 with or without a
+//! byte-order mark, or in UTF-16, which Windows PowerShell writes with `>`. The bodies of requests must be UTF-8.
 
 pub mod duration;
 mod hexadecimal;
@@ -37,6 +36,25 @@ pub fn check_not_file_name(content_name: &str, content: &[u8]) -> Result<()> {
     }
 }
 
+/// The order of the two bytes of a unit of UTF-16.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ByteOrder {
+    LittleEndian,
+    BigEndian,
+}
+
+/// The byte order of a text that begins with `first_bytes`, or `None` if it is not UTF-16. A text without byte-order mark
+/// is recognised if it begins with ASCII, because the texts that BlockDB reads contain no zero.
+#[doc(hidden)]
+pub fn detect_utf16(first_bytes: &[u8]) -> Option<ByteOrder> {
+    match first_bytes {
+        [0xFF, 0xFE, ..] | [1..=0xFF, 0, ..] => Some(ByteOrder::LittleEndian),
+        [0xFE, 0xFF, ..] | [0, 1..=0xFF, ..] => Some(ByteOrder::BigEndian),
+        _ => None,
+    }
+}
+
 /// The text in `bytes`, without byte-order mark. `invalid_argument` if it is neither UTF-8 nor UTF-16.
 ///
 /// ```
@@ -48,33 +66,30 @@ pub fn check_not_file_name(content_name: &str, content: &[u8]) -> Result<()> {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>> {
-    let is_little_endian = match bytes {
-        // A mark alone is not text.
-        [0xFF, 0xFE, _, ..] => Some(true),
-        [0xFE, 0xFF, _, ..] => Some(false),
-        // Texts that are read here begin with ASCII and hold no zero.
-        [first, 0, ..] if *first != 0 => Some(true),
-        [0, second, ..] if *second != 0 => Some(false),
-        _ => None,
+    let read_unit = match detect_utf16(bytes) {
+        Some(ByteOrder::LittleEndian) => u16::from_le_bytes,
+        Some(ByteOrder::BigEndian) => u16::from_be_bytes,
+        None => {
+            let text = strip_bom(bytes);
+            return str::from_utf8(text).map(Cow::Borrowed).map_err(|it| not_utf8_error(text, it));
+        }
     };
-    let Some(is_little_endian) = is_little_endian else {
-        let text = strip_bom(bytes);
-        let text = std::str::from_utf8(text).map_err(|error| not_utf8_error(text, error))?;
-        return Ok(Cow::Borrowed(text));
-    };
-    let utf16_units = bytes.chunks(2).map(|pair| match (pair, is_little_endian) {
-        ([first_byte, second_byte], true) => u16::from_le_bytes([*first_byte, *second_byte]),
-        ([first_byte, second_byte], false) => u16::from_be_bytes([*first_byte, *second_byte]),
-        // Half a unit: a surrogate alone is refused below.
-        _ => 0xD800,
-    });
-    let text: std::result::Result<String, _> = char::decode_utf16(utf16_units).collect();
-    let mut text =
-        text.map_err(|_| Error::invalid("damaged UTF-16; save the text again, best as UTF-8"))?;
-    if text.starts_with('\u{FEFF}') {
-        text.remove(0);
+    let (pairs, odd_byte) = bytes.as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(read_unit).collect();
+    match String::from_utf16(units.strip_prefix(&[0xFEFF]).unwrap_or(&units)) {
+        Ok(text) if odd_byte.is_empty() => Ok(Cow::Owned(text)),
+        _ => Err(Error::invalid("damaged UTF-16; save the text again, best as UTF-8")),
     }
-    Ok(Cow::Owned(text))
+}
+
+/// The JSON body of a request without byte-order mark. It refuses UTF-16, because programs exchange JSON in UTF-8
+/// (RFC 8259 section 8.1).
+#[doc(hidden)]
+pub fn utf8_body(body: &[u8]) -> Result<&[u8]> {
+    match detect_utf16(body) {
+        Some(_) => Err(Error::invalid("the body is UTF-16; send it as UTF-8")),
+        None => Ok(strip_bom(body)),
+    }
 }
 
 /// A file in PEM as UTF-8, without byte-order mark. Comments around its blocks may have any encoding, so bytes that
@@ -85,7 +100,8 @@ pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The error for `text`, which is not UTF-8 at the position in `utf8_error`.
-pub(crate) fn not_utf8_error(text: &[u8], utf8_error: std::str::Utf8Error) -> Error {
+#[doc(hidden)]
+pub fn not_utf8_error(text: &[u8], utf8_error: std::str::Utf8Error) -> Error {
     let offset = utf8_error.valid_up_to();
     let byte = text.get(offset).copied().unwrap_or_default();
     Error::invalid(format!(
@@ -114,6 +130,8 @@ mod tests {
             assert_eq!(decode_text(&bytes).unwrap(), text);
         }
         assert_eq!(decode_text(b"").unwrap(), "");
+        assert_eq!(decode_text(b"\xFF\xFE").unwrap(), "");
+        assert!(decode_text(b"\xFF\xFE\x00\xDC").is_err());
         assert!(decode_text(&utf16_le[..utf16_le.len() - 1]).is_err());
         let error = decode_text(b"{\"name\":\"N\xFA\xF1ez\"}").unwrap_err();
         assert!(error.detail().contains("not UTF-8: byte 0xFA at position 10"), "{error}");

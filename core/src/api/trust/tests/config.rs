@@ -49,7 +49,7 @@ fn errors_name_the_setting_and_the_file() {
     let key_line = database_key().verifier().to_string();
     disk.write_file("/etc/empty", "# nothing\n");
     disk.write_file("/etc/wrong", format!("{key_line}\nhello\n"));
-    disk.write_file("/etc/binary", b"\xff\xfe");
+    disk.write_file("/etc/binary", b"\xff\xff");
     disk.write_file("/etc/huge", vec![b'#'; crate::limits::VERIFIER_KEYS_BYTES_MAX as usize + 1]);
     let damaged = key_line.replace("shop+", "shop+0");
     let cases = [
