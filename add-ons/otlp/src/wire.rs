@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use blockdb::unstable::text::escape_invalid_utf8;
 use blockdb::{Error, Result};
 use prost::encoding::decode_varint;
 
@@ -104,18 +105,9 @@ impl<'a> WireField<'a> {
         }
     }
 
-    /// The value of a `string`. A byte that is not UTF-8 becomes `\xNN`.
+    /// The value of a `string`. A byte that is not UTF-8 becomes `\xnn`.
     pub fn text(self) -> Result<Cow<'a, str>> {
-        let bytes = self.bytes()?;
-        if let Ok(text) = str::from_utf8(bytes) {
-            return Ok(Cow::Borrowed(text));
-        }
-        let mut text = String::with_capacity(bytes.len());
-        for chunk in bytes.utf8_chunks() {
-            text.push_str(chunk.valid());
-            text.extend(chunk.invalid().escape_ascii().map(char::from));
-        }
-        Ok(Cow::Owned(text))
+        Ok(escape_invalid_utf8(self.bytes()?, |byte| format!(r"\x{byte:02x}")))
     }
 
     fn wrong_type_error(self) -> Error {

@@ -7,6 +7,7 @@ mod scalars;
 use std::borrow::Cow;
 use std::fmt;
 
+use blockdb::unstable::text::{escape_invalid_utf8, utf8_body};
 use blockdb::{Error, Result};
 use prost::encoding::{WireType, encode_key};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -43,9 +44,9 @@ pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<ConvertedRequest> {
         Signal::Logs => MessageType::LogsRequest,
         Signal::Traces => MessageType::TracesRequest,
     };
-    // One byte that is not UTF-8 must not cost the whole request.
-    let text = blockdb::unstable::text::decode_text(body)
-        .unwrap_or_else(|_| escape_invalid_utf8(body).into());
+    // One byte that is not UTF-8 must not cost the whole request. It becomes `\xnn` in a string, and the parser refuses
+    // it elsewhere. The keys of the records depend on this text, so another spelling would store a retry twice.
+    let text = escape_invalid_utf8(utf8_body(body)?, |byte| format!(r"\\x{byte:02x}"));
     let mut out = ConvertedRequest::default();
     let mut parser = serde_json::Deserializer::from_str(&text);
     let parsed = parser.deserialize_map(MessageVisitor { out: &mut out, message_type, depth: 0 });
@@ -55,16 +56,6 @@ pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<ConvertedRequest> {
         Error::invalid(format!("the body is not valid OTLP in JSON: {detail}"))
     })?;
     Ok(out)
-}
-
-/// Writes each byte that is not UTF-8 as `\xNN` in a string of JSON. Outside a string, the parser refuses it.
-fn escape_invalid_utf8(body: &[u8]) -> String {
-    let mut text = String::with_capacity(body.len());
-    for chunk in body.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\\\x{byte:02x}")));
-    }
-    text
 }
 
 /// Converts the fields of one message.

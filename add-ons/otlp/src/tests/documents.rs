@@ -198,6 +198,18 @@ fn values_that_no_document_can_contain_get_another_form() {
 }
 
 #[test]
+fn json_keeps_invalid_bytes_as_text_and_must_not_be_utf_16() {
+    let mut request = json_logs_request(r#"{"body": {"stringValue": "caf?"}}"#);
+    *request.iter_mut().find(|byte| **byte == b'?').unwrap() = 0xE9;
+    assert_eq!(
+        parse_single_document(Signal::Logs, Encoding::Json, &request),
+        json_log_document(r#"{"body": {"stringValue": "caf\\xe9"}}"#)
+    );
+    let error = OtlpBatch::read(Signal::Logs, Encoding::Json, b"{\0}\0").err().unwrap();
+    assert!(error.detail().contains("UTF-16"), "{error}");
+}
+
+#[test]
 fn malformed_values_in_json_are_kept_and_reported() {
     let record = r#"{"timeUnixNano": -5, "traceId": "q6ur+w==", "severity_number": "SEVERITY_NUMBER_INFO", "flags": null,
         "body": {"stringValue": "cut \ud83d"}, "attributes": [{"key": "big", "value": {"intValue": 100000000000000000000}},

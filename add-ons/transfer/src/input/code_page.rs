@@ -1,8 +1,10 @@
 //! Decides about text with bytes that are invalid in UTF-8. A few of them are stray bytes, such as a client can write into a log.
 //! They are stored as `\xFC`. Many of them mean that the file is in a code page.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use blockdb::unstable::text::escape_invalid_utf8;
 use blockdb::{Error, Result};
 use encoding_rs::{BIG5, EUC_KR, GBK, SHIFT_JIS, UTF_8, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
 
@@ -211,12 +213,9 @@ fn encoding_choices(
 }
 
 /// Replaces each invalid byte by `backslash`, `x` and its digits. Returns `None` if the text has none.
-pub fn escape_invalid_utf8(text: &[u8], backslash: &str) -> Option<String> {
-    std::str::from_utf8(text).err()?;
-    let mut escaped = String::with_capacity(text.len());
-    for chunk in text.utf8_chunks() {
-        escaped.push_str(chunk.valid());
-        escaped.extend(chunk.invalid().iter().map(|byte| format!("{backslash}x{byte:02X}")));
+pub fn escape_stray_bytes(text: &[u8], backslash: &str) -> Option<String> {
+    match escape_invalid_utf8(text, |byte| format!("{backslash}x{byte:02X}")) {
+        Cow::Owned(escaped) => Some(escaped),
+        Cow::Borrowed(_) => None,
     }
-    Some(escaped)
 }

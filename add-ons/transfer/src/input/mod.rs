@@ -31,7 +31,7 @@ use blockdb::{Document, Result};
 
 use crate::files;
 
-pub use code_page::{INVALID_BYTES_NOTE, escape_invalid_utf8};
+pub use code_page::{INVALID_BYTES_NOTE, escape_stray_bytes};
 pub use encoding::Encoding;
 pub use reader::{DocumentReader, ReadAhead, RecordsLocation};
 pub use remembered_options::{DeclaredTableLayout, RememberedReadOptions};

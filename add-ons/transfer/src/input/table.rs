@@ -52,7 +52,7 @@ pub use rows::{Dialect, QuoteError, RowBoundary, TableSample};
 pub use structure::TableStructure;
 pub use types::{Column, ColumnType, format_type_option, is_missing_value_marker};
 
-use crate::input::{INVALID_BYTES_NOTE, MARKDOWN_FENCE, escape_invalid_utf8};
+use crate::input::{INVALID_BYTES_NOTE, MARKDOWN_FENCE, escape_stray_bytes};
 use crate::spreadsheet::headings::{KEY_COLUMN, is_record_metadata_column};
 use crate::spreadsheet::restore;
 
@@ -217,7 +217,7 @@ impl TableReader {
         }
         // With `structure.escapes`, invalid bytes are stored as text such as `\xFC`.
         let backslash = if notation == FieldNotation::PostgresText { r"\\" } else { r"\" };
-        let escaped = escape_invalid_utf8(row, backslash).filter(|_| self.structure.escapes);
+        let escaped = escape_stray_bytes(row, backslash).filter(|_| self.structure.escapes);
         self.notes.extend(escaped.as_ref().map(|_| INVALID_BYTES_NOTE.to_owned()));
         let row = escaped.as_ref().map_or(row, String::as_bytes);
         // Each of several joined files can begin with a byte-order mark.

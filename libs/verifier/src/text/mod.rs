@@ -99,6 +99,20 @@ pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
         .map_or_else(|_| strip_bom(bytes).to_vec(), |text| text.into_owned().into_bytes())
 }
 
+/// The text in `bytes`, with the result of `escape` for each byte that is not UTF-8. It is borrowed if there is none.
+#[doc(hidden)]
+pub fn escape_invalid_utf8(bytes: &[u8], escape: impl Fn(u8) -> String) -> Cow<'_, str> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return Cow::Borrowed(text);
+    }
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().copied().map(&escape));
+    }
+    Cow::Owned(text)
+}
+
 /// The error for `text`, which is not UTF-8 at the position in `utf8_error`.
 #[doc(hidden)]
 pub fn not_utf8_error(text: &[u8], utf8_error: std::str::Utf8Error) -> Error {
@@ -135,5 +149,12 @@ mod tests {
         assert!(decode_text(&utf16_le[..utf16_le.len() - 1]).is_err());
         let error = decode_text(b"{\"name\":\"N\xFA\xF1ez\"}").unwrap_err();
         assert!(error.detail().contains("not UTF-8: byte 0xFA at position 10"), "{error}");
+    }
+
+    #[test]
+    fn only_invalid_bytes_are_escaped() {
+        let escape = |bytes| escape_invalid_utf8(bytes, |byte| format!("<{byte:02x}>"));
+        assert!(matches!(escape("Müller".as_bytes()), Cow::Borrowed("Müller")));
+        assert_eq!(escape(b"M\xFCller \xC3\xA4 \xE2\x82"), "M<fc>ller ä <e2><82>");
     }
 }

@@ -10,12 +10,12 @@ use crate::collection_setup::CollectionSetup;
 use crate::import::dotted_names;
 use crate::import::export_formats::{self, SourceFormat, dynamodb, journald, mongodb};
 use crate::import::identity::added_fields;
-use crate::input::escape_invalid_utf8;
+use crate::input::escape_stray_bytes;
 
 impl InputParser {
     /// Parses one text of the input. In a bulk request, it may be an action instead of a document.
     pub fn parse_text(&self, text: &[u8]) -> Result<ParsedText> {
-        self.parse_valid_utf8(text).or_else(|error| match escape_invalid_utf8(text, r"\\") {
+        self.parse_valid_utf8(text).or_else(|error| match escape_stray_bytes(text, r"\\") {
             Some(text) => Ok(ParsedText {
                 has_escaped_bytes: true,
                 ..self.parse_valid_utf8(text.as_bytes())?
