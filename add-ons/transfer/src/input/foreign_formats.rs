@@ -62,7 +62,7 @@ pub fn binary_format_error(first_bytes: &[u8]) -> Option<Error> {
 /// The error for text that is not JSON, if its format can be detected from the beginning.
 pub fn text_format_error(beginning: &[u8]) -> Option<Error> {
     let text = String::from_utf8_lossy(beginning);
-    let text = text.trim_start_matches('\u{FEFF}').trim_start();
+    let text = text.trim_start();
     if text.starts_with('<') {
         return Some(unsupported_format_error("XML or HTML", "write it as JSON lines first"));
     }

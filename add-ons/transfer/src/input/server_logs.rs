@@ -32,8 +32,7 @@ pub fn log_format_error(beginning: &[u8]) -> Option<Error> {
             "the lines have a text before their JSON; remove it, and import the result: sed -n 's/^[^{]*{/{/p' FILE > NEW_FILE",
         ));
     }
-    detect_log_kind(text.trim_start_matches('\u{FEFF}').trim_start())
-        .map(|(kind, converter)| log_error(kind, converter))
+    detect_log_kind(text.trim_start()).map(|(kind, converter)| log_error(kind, converter))
 }
 
 /// The error for lines of text. `kind` names them.

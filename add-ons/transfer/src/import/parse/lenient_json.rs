@@ -38,8 +38,7 @@ pub fn parse_document(text: &[u8], options: &ParseOptions) -> blockdb::Result<(D
 /// The JSON to store for `text`. `is_valid` decides whether a small document can be stored as it is. Returns `None` if
 /// `text` is not a JSON object.
 fn rewrite_json(text: &[u8], is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
-    let text =
-        escape_lone_surrogates(std::str::from_utf8(blockdb::unstable::text::strip_bom(text)).ok()?);
+    let text = escape_lone_surrogates(std::str::from_utf8(text).ok()?);
     rewrite_object(text.trim(), 1, is_valid)
 }
 
