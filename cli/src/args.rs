@@ -5,11 +5,11 @@ use std::ops::{Deref, DerefMut};
 
 use blockdb::LogBound;
 use blockdb::unstable::collections::is_reserved_name;
+pub use blockdb::unstable::text::shell_quote;
 #[cfg(feature = "server")]
 pub use blockdb_command::options::DB_DEFAULT;
 pub use blockdb_command::options::option_parser;
 use blockdb_command::options::{GlobalOptions, without_empty_env_vars};
-pub use blockdb_command::output::shell_quote;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::collection::{collections, configure, create, describe, drop, index, schema};

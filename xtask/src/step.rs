@@ -209,12 +209,7 @@ impl TaskStep {
 
 /// Quotes a word for a shell, if necessary.
 pub fn shell_quote(word: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@".contains(c);
-    if !word.is_empty() && word.chars().all(is_safe) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    shlex::try_quote(word).expect("the arguments of a process have no zero byte").into_owned()
 }
 
 #[cfg(test)]
@@ -224,6 +219,6 @@ mod tests {
     #[test]
     fn a_printed_command_survives_the_shell() {
         let step = TaskStep::new("doc", ["doc"]).env("RUSTDOCFLAGS", "-D warnings").arg("it's");
-        assert_eq!(step.shell_line(), r"RUSTDOCFLAGS='-D warnings' cargo doc 'it'\''s'");
+        assert_eq!(step.shell_line(), r#"RUSTDOCFLAGS='-D warnings' cargo doc "it's""#);
     }
 }

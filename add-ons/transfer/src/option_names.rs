@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::fmt::{self, Display};
 
+use blockdb::unstable::text::shell_quote;
 use serde_json::Value;
 
 thread_local! {
@@ -246,15 +247,6 @@ pub fn dry_run_option_name() -> &'static str {
 /// Chooses between the text for the command and the one for programs.
 pub fn cli_or_library_text(cli_text: &'static str, library_text: &'static str) -> &'static str {
     if Caller::current() == Caller::Command { cli_text } else { library_text }
-}
-
-/// A text as one word of a shell command.
-fn shell_quote(text: &str) -> String {
-    let is_plain = |it: char| it.is_alphanumeric() || "/.,:_-@%+".contains(it);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 fn camel_case(name: &str) -> String {

@@ -4,12 +4,13 @@
 use std::path::PathBuf;
 
 use blockdb::Result;
+use blockdb::unstable::text::shell_quote;
 use blockdb_arguments::output_path::check_output_path;
 use blockdb_server::setup::{self, InitOptions};
 use clap::Args;
 
 use crate::options::GlobalOptions;
-use crate::output::{OutputFormat, escape_control_chars, print_note, shell_quote};
+use crate::output::{OutputFormat, escape_control_chars, print_note};
 
 /// What the operator does with each part of the folder.
 const FOLDER_CONTENTS: [(&str, &str); 5] = [

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 #[cfg(feature = "server")]
 use blockdb::Reads;
+use blockdb::unstable::text::shell_quote;
 #[cfg(feature = "server")]
 use blockdb_server::setup::ServerFolder;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args};
 
-use crate::output::{OutputFormat, shell_quote};
+use crate::output::OutputFormat;
 
 /// Without the client, an address is refused before this option has an effect.
 #[cfg(not(feature = "server"))]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use blockdb::api::remote::Credentials;
 use blockdb::unstable::node::cluster_bootstrap;
+use blockdb::unstable::text::shell_quote;
 use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
     JoinRequest, PEER_ADDRESS_DEFAULT, check_advertised_address, check_peer_address,
@@ -14,7 +15,7 @@ use blockdb_server::{Config, ConfigSources, NodeFolder};
 use clap::Args;
 
 use crate::options::GlobalOptions;
-use crate::output::{print_note, shell_quote};
+use crate::output::print_note;
 use crate::server_folder::{check_folder_owner, has_master_key};
 
 /// Start a server for the database, with HTTP and gRPC

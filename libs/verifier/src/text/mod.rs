@@ -1,14 +1,17 @@
-//! Text that people write and read: files, durations, and bytes as hexadecimal digits.
+//! Text that people write and read: files, durations, words for a shell, and bytes as hexadecimal digits.
 //!
 //! Bytes become text here. [`decode_text`] reads text files as editors and shells save them: in UTF-8 with or without a
 //! byte-order mark, or in UTF-16, which Windows PowerShell writes with `>`. The bodies of requests must be UTF-8.
 
 pub mod duration;
 mod hexadecimal;
+mod shell;
 
 use std::borrow::Cow;
 
 pub use self::hexadecimal::{hex, unhex};
+#[doc(hidden)]
+pub use self::shell::shell_quote;
 use crate::error::{Error, Result};
 
 /// The byte-order mark in UTF-8 (RFC 3629 section 6).
