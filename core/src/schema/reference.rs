@@ -4,10 +4,13 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::percent_decode_str;
+
 use super::parse::Subschemas;
 use super::subschema::{JsonPointer, PointerStep, SchemaLocation, SubschemaId};
 use super::violations::{ViolationList, truncate_with_ellipsis};
 use crate::limits::{SCHEMA_DEPTH_MAX, VIOLATION_FOUND_CHARS_MAX};
+use crate::text::unhex;
 
 /// Resolves every `$ref`. Invalid ones are reported and then treated as absent.
 pub(super) fn resolve(subschemas: &mut Subschemas<'_>, violations: &mut ViolationList) {
@@ -173,23 +176,10 @@ fn resolve_pointer(subschemas: &Subschemas<'_>, text: &str) -> Result<SubschemaI
     Ok(id)
 }
 
+/// Returns `None` for a `%` without two digits, which the library would keep, and if the result is not UTF-8.
 fn percent_decoded(text: &str) -> Option<Cow<'_, str>> {
-    if !text.contains('%') {
-        return Some(Cow::Borrowed(text));
-    }
-    let mut decoded = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        decoded.push(match byte {
-            b'%' => hex_digit(bytes.next()?)? << 4 | hex_digit(bytes.next()?)?,
-            other => other,
-        });
-    }
-    String::from_utf8(decoded).ok().map(Cow::Owned)
-}
-
-fn hex_digit(byte: u8) -> Option<u8> {
-    char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
+    let has_digits = text.split('%').skip(1).all(|rest| rest.get(..2).and_then(unhex).is_some());
+    percent_decode_str(text).decode_utf8().ok().filter(|_| has_digits)
 }
 
 fn unescape_pointer_token(token: &str) -> Option<Cow<'_, str>> {

@@ -51,6 +51,7 @@ pub mod backups {
         ARCHIVE_SETTINGS_FILE, ArchiveStore, ObjectStore, ObjectStoreFactory,
         check_store_capabilities, is_archive_object,
     };
+    pub use crate::backup::direct::objects::sha256_hex;
     pub use crate::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
     pub use crate::backup::lineage::{OWNER_FILE, SUCCESSOR_LINK_FILE, behind_original_error};
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};

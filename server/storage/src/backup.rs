@@ -29,12 +29,10 @@ mod scrub;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use blockdb::unstable::backups::BackupHead;
-use blockdb::unstable::text::hex;
+use blockdb::unstable::backups::{BackupHead, sha256_hex};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
@@ -195,10 +193,6 @@ fn backup_replaced_error(storage: &ObjectStorage) -> Error {
 
 fn corrupt_error(storage: &ObjectStorage, name: &str, detail: &str) -> Error {
     Error::corrupt(Path::new(&format!("{storage}/{name}")), 0, detail)
-}
-
-fn sha256_hex(bytes: &[u8]) -> String {
-    hex(digest(&SHA256, bytes).as_ref())
 }
 
 /// A backup folder that is to be stored.

@@ -5,6 +5,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
 
+use blockdb::unstable::system::Backoff;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use hyper::{Method, Request, StatusCode};
@@ -16,8 +17,8 @@ use url::Url;
 
 use crate::s3_transport;
 
-/// The pause before the first retry of a request. Each further one is twice as long.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The pauses before the retries of a request.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// The characters that a signature needs encoded in a path
 /// (<https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv-create-signed-request.html>).
 const PATH_ENCODE_SET: &AsciiSet =
@@ -95,13 +96,13 @@ impl SignedClient {
         headers: &[(&str, &str)],
         advice: &str,
     ) -> Result<(StatusCode, Bytes)> {
-        let mut pause = RETRY_DELAY;
+        let mut pause = RETRY_BACKOFF.next_delay(None);
         for _ in 0..self.retries {
             match self.send_once(&method, url, headers, advice).await {
                 Err(error) if error.code() == Code::Unavailable => sleep(pause).await,
                 response => return response,
             }
-            pause *= 2;
+            pause = RETRY_BACKOFF.next_delay(Some(pause));
         }
         self.send_once(&method, url, headers, advice).await
     }

@@ -32,7 +32,9 @@ mod watermark;
 mod writer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use blockdb::unstable::system::Backoff;
 use blockdb::{Code, Db, Error, Result};
 
 use crate::client::{Connection, ConnectionMode, quote_identifier};
@@ -48,8 +50,10 @@ use copies::ActiveCopies;
 use prepare::prepare;
 use standby::ResyncState;
 
-const BACKOFF_MS_MIN: u64 = 100;
-const BACKOFF_MS_MAX: u64 = 3200;
+/// How often a waiting follower checks for a request to stop, or for its lock.
+const POLL_INTERVAL_MS: u64 = 100;
+const RECONNECT_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_millis(3200));
 /// How long the session of a follower that has just ended may keep its lock.
 const LOCK_RELEASE_WAIT_MS_MAX: u64 = 2000;
 /// The journal records the new file of a rewritten table, so that a later `SET NOT NULL` does not look like a conversion.
@@ -94,7 +98,7 @@ impl<'a> FollowerContext<'a> {
     fn run(self) -> Result<()> {
         let mut resync =
             if self.settings.resync { ResyncState::Requested } else { ResyncState::NotNeeded };
-        let mut delay_ms = BACKOFF_MS_MIN;
+        let mut delay = RECONNECT_BACKOFF.next_delay(None);
         let mut copies = ActiveCopies::default();
         loop {
             let error = match self.run_session(&mut resync, &mut copies) {
@@ -107,16 +111,12 @@ impl<'a> FollowerContext<'a> {
             if !error.code().retryable() && !is_dropped {
                 return Err(error);
             }
-            delay_ms = if self.was_following() {
-                BACKOFF_MS_MIN
-            } else {
-                BACKOFF_MS_MAX.min(delay_ms * 2)
-            };
+            delay = RECONNECT_BACKOFF.next_delay((!self.was_following()).then_some(delay));
             self.progress.enter_blocked_phase(
                 FollowerPhase::Connecting,
                 &format!("{}; trying again", error.detail()),
             );
-            self.sleep_unless_stopped(delay_ms);
+            self.sleep_unless_stopped(delay.as_millis() as u64);
         }
     }
 
@@ -185,9 +185,9 @@ impl<'a> FollowerContext<'a> {
     }
 
     fn sleep_unless_stopped(self, duration_ms: u64) {
-        (0..duration_ms / BACKOFF_MS_MIN)
+        (0..duration_ms / POLL_INTERVAL_MS)
             .take_while(|_| !self.is_stopped())
-            .for_each(|_| sleep_ms(BACKOFF_MS_MIN));
+            .for_each(|_| sleep_ms(POLL_INTERVAL_MS));
     }
 
     fn statement_supervisor(self, server: &'a ServerInfo) -> StatementSupervisor<'a> {
@@ -241,8 +241,8 @@ pub fn remove(db: Option<&Db>, settings: &Settings) -> Result<RemovalReport> {
         if waited_ms >= LOCK_RELEASE_WAIT_MS_MAX {
             return Err(transient_error(format!("a follower uses the slot {name}; stop it first")));
         }
-        sleep_ms(BACKOFF_MS_MIN);
-        waited_ms += BACKOFF_MS_MIN;
+        sleep_ms(POLL_INTERVAL_MS);
+        waited_ms += POLL_INTERVAL_MS;
     }
     let identity = ServerInfo::read(&mut conn)?.identity;
     let was_slot_removed = slot::remove(&mut conn, &name)?;

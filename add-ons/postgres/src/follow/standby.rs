@@ -4,7 +4,7 @@
 
 use blockdb::{Code, Result};
 
-use super::{BACKOFF_MS_MIN, FollowerContext};
+use super::{FollowerContext, POLL_INTERVAL_MS};
 use crate::client::Connection;
 use crate::exclusion_patterns::Exclusion;
 use crate::history::followed_table::FollowedTable;
@@ -70,7 +70,7 @@ pub(super) fn wait_for_lock(
         if *resync == ResyncState::Delegated {
             server::emit_watermark(conn)?;
         }
-        follower.sleep_unless_stopped(5 * BACKOFF_MS_MIN);
+        follower.sleep_unless_stopped(5 * POLL_INTERVAL_MS);
     }
 }
 

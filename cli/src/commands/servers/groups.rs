@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use blockdb::unstable::system::Backoff;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::node::cluster::{
     AddGroupsRequest, GroupAdminRequest, GroupStatus, GroupsResponse, PlaceStatus, PlannedStep,
@@ -23,6 +24,7 @@ const GROUP_TABLE_HEADINGS: [&str; 6] =
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A waiting command prints its reason after this time, and at most this often.
 const NOTE_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 #[derive(Subcommand, Debug)]
 pub enum GroupOp {
@@ -315,7 +317,7 @@ impl PollBackoff {
     pub fn new(format: OutputFormat) -> Self {
         Self {
             format,
-            delay: Duration::from_millis(10),
+            delay: POLL_BACKOFF.next_delay(None),
             printed_at: Instant::now(),
             printed_reason: String::new(),
         }
@@ -329,7 +331,7 @@ impl PollBackoff {
             reason.clone_into(&mut self.printed_reason);
         }
         std::thread::sleep(self.delay);
-        self.delay = (self.delay * 3 / 2).min(Duration::from_millis(500));
+        self.delay = POLL_BACKOFF.next_delay(Some(self.delay));
     }
 }
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::{BackupBucket, BackupHead};
 use crate::disk::compression::Compression;
@@ -42,7 +42,7 @@ impl_binary_field!(ObjectPacker { prefix, key });
 
 /// The SHA-256 of `bytes` in hexadecimal digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes)[..])
+    hex(digest(&SHA256, bytes).as_ref())
 }
 
 impl ObjectPacker {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use blockdb::proof::{CheckStatus, KeyKind, LeafKind, Positions, RemovalKind};
 use blockdb::unstable::checker::{ErasureEntry, RetentionEventKind, SignedLog};
 use blockdb::{Db, Result, Trust};
+use quick_xml::escape::partial_escape;
 
 use super::journal::{Finding, FindingAcceptance, FindingKind, Journal, Severity};
 use super::{Audit, AuditorFolder};
@@ -33,7 +34,7 @@ impl AuditorFolder {
              <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
              <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}</h1>\n\
              <p class=\"verdict {class}\">Verdict: {}</p>\n",
-            escape_html(&assessment.headline())
+            partial_escape(assessment.headline())
         );
         page += &table(&[], self.summary_rows(audit)?);
 
@@ -249,13 +250,9 @@ fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
         for cell in row {
             let is_short = cell.split(' ').all(|word| word.chars().count() <= SHORT_CELL_CHARS_MAX);
             html += if is_short { "<td class=\"short\">" } else { "<td>" };
-            html += &escape_html(&cell);
+            html += &partial_escape(&cell);
         }
         html += "\n";
     }
     html + "</table>\n"
-}
-
-fn escape_html(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
