@@ -298,12 +298,16 @@ pub fn pack_linux_wheel(
     std::fs::copy(cli_binary, prepare_packaged_cli_path(&package, cli_binary)?)?;
     add_metadata(python, &staged, &workspace::root())?;
     // Maturin has described a wheel for this machine.
-    let tag = format!("cp310-abi3-{platform_tag}");
+    let info = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info"));
+    write_wheel_tag(&info, &format!("cp310-abi3-{platform_tag}"))?;
+    pack_wheel(python, &staged, out)
+}
+
+/// Writes the file that names the platform of a wheel to its folder `dist_info`.
+pub fn write_wheel_tag(dist_info: &Path, tag: &str) -> anyhow::Result<()> {
     let text =
         format!("Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: {tag}\n");
-    let file = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info/WHEEL"));
-    std::fs::write(file, text)?;
-    pack_wheel(python, &staged, out)
+    Ok(std::fs::write(dist_info.join("WHEEL"), text)?)
 }
 
 /// Builds the wheel for Windows or macOS with maturin, which knows how to link with their Python, and adds the command.
@@ -361,8 +365,8 @@ fn unpack_wheel(python: &Path, built: &Path) -> anyhow::Result<PathBuf> {
     only_file(&unpacked)
 }
 
-/// Packs the content of a wheel again, and writes the wheel to the folder `out`.
-fn pack_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
+/// Packs the content of a wheel, and writes the wheel to the folder `out`.
+pub fn pack_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
     python_module_step("python pack wheel", python, "wheel")
         .args(["pack".to_owned(), "--dest-dir".to_owned(), path_arg(out), path_arg(staged)])
         .run()

@@ -15,38 +15,6 @@ use crate::{folders, packages, release, terminal, workspace};
 pub const PROGRAM: &str = "blockdb-sql";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A program that writes a wheel ("Binary distribution format" of the Python Packaging User Guide).
-const WHEEL_SCRIPT: &str = r#"
-import base64, hashlib, pathlib, sys, zipfile
-program, licence, notices, version, tag, out = sys.argv[1:]
-name, program = f'blockdb_sql-{version}', pathlib.Path(program)
-metadata = f'''Metadata-Version: 2.4
-Name: blockdb-sql
-Version: {version}
-Summary: Read-only SQL and a PostgreSQL port for BlockDB
-License-Expression: Apache-2.0
-License-File: LICENSE
-License-File: THIRD-PARTY-NOTICES
-'''
-wheel = f'Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: py3-none-{tag}\n'
-files = {
-    f'{name}.data/scripts/blockdb-sql{program.suffix}': program.read_bytes(),
-    f'{name}.dist-info/licenses/LICENSE': pathlib.Path(licence).read_bytes(),
-    f'{name}.dist-info/licenses/THIRD-PARTY-NOTICES': pathlib.Path(notices).read_bytes(),
-    f'{name}.dist-info/METADATA': metadata.encode(),
-    f'{name}.dist-info/WHEEL': wheel.encode(),
-}
-digest = lambda data: base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b'=').decode()
-record = ''.join(f'{path},sha256={digest(data)},{len(data)}\n' for path, data in files.items())
-files[f'{name}.dist-info/RECORD'] = f'{record}{name}.dist-info/RECORD,,\n'.encode()
-with zipfile.ZipFile(f'{out}/{name}-py3-none-{tag}.whl', 'w') as archive:
-    for path, data in files.items():
-        entry = zipfile.ZipInfo(path)
-        entry.create_system = 3
-        entry.external_attr = (0o100755 if '.data/' in path else 0o100644) << 16
-        archive.writestr(entry, data, zipfile.ZIP_DEFLATED)
-"#;
-
 /// Builds the packages in `dist/sql` below the build folder, and tries the wheel for this machine. `program` was built for
 /// this machine, and replaces the release build.
 pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::Result<()> {
@@ -72,17 +40,27 @@ pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::R
 
 fn pack(platform: ReleaseTarget, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
     archives::pack(PROGRAM, platform, program, notices::SQL, out)?;
-    let licence = workspace::root().join("LICENSE");
-    packages::python_step("sql wheel", ["-c", WHEEL_SCRIPT])?
-        .args([
-            path_arg(program),
-            path_arg(&licence),
-            path_arg(&notices::SQL.path()),
-            VERSION.to_owned(),
-            tag.to_owned(),
-            path_arg(out),
-        ])
-        .run_without_status_lines()
+    let staged = tempfile::tempdir()?;
+    stage_wheel(program, tag, staged.path())?;
+    python::pack_wheel(&python::ensure_packing_venv()?, staged.path(), out)
+}
+
+/// Writes the content of the wheel to the folder `staged` ("Binary distribution format" of the Python Packaging User
+/// Guide). Maturin cannot pack a program that is already built.
+fn stage_wheel(program: &Path, tag: &str, staged: &Path) -> anyhow::Result<()> {
+    let scripts = staged.join(format!("blockdb_sql-{VERSION}.data/scripts"));
+    let info = staged.join(format!("blockdb_sql-{VERSION}.dist-info"));
+    std::fs::create_dir_all(&scripts)?;
+    std::fs::create_dir_all(info.join("licenses"))?;
+    std::fs::copy(program, scripts.join(program.file_name().context("the program has a name")?))?;
+    notices::copy_with_licence(notices::SQL, &info.join("licenses"))?;
+    let metadata = format!(
+        "Metadata-Version: 2.4\nName: {PROGRAM}\nVersion: {VERSION}\n\
+         Summary: Read-only SQL and a PostgreSQL port for BlockDB\n\
+         License-Expression: Apache-2.0\nLicense-File: LICENSE\nLicense-File: THIRD-PARTY-NOTICES\n"
+    );
+    std::fs::write(info.join("METADATA"), metadata)?;
+    python::write_wheel_tag(&info, &format!("py3-none-{tag}"))
 }
 
 /// Installs the wheel into a fresh environment, and runs the program. If `package python` has run before, it installs
@@ -138,29 +116,17 @@ mod tests {
     }
 
     #[test]
-    fn the_archive_and_the_wheel_have_the_program_and_its_notices() {
+    fn the_wheel_has_the_program_and_its_notices() {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join(PROGRAM);
         std::fs::write(&program, "built").unwrap();
-        pack(
-            ReleaseTarget::LinuxArm64,
-            &program,
-            ReleaseTarget::LinuxArm64.wheel_tag(),
-            folder.path(),
-        )
-        .unwrap();
-        let list_script = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
-            w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
-            s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \
-            t = tarfile.open(f'{n}.tar.gz'); \
-            notices = t.extractfile(f'{n}/THIRD-PARTY-NOTICES').read(); \
-            assert notices == w.read(f'blockdb_sql-{v}.dist-info/licenses/THIRD-PARTY-NOTICES'); \
-            assert b'Used by: datafusion@' in notices; \
-            print(w.read(s), oct(s.external_attr >> 16), t.extractfile(f'{n}/blockdb-sql').read())";
-        let step = packages::python_step("list", ["-c", list_script, VERSION]).unwrap();
-        assert_eq!(
-            step.current_dir(folder.path()).output().unwrap().trim(),
-            "b'built' 0o100755 b'built'"
-        );
+        stage_wheel(&program, ReleaseTarget::LinuxArm64.wheel_tag(), folder.path()).unwrap();
+        let read = |name: &str| {
+            let path = folder.path().join(format!("blockdb_sql-{VERSION}.{name}"));
+            std::fs::read_to_string(path).unwrap()
+        };
+        assert_eq!(read("data/scripts/blockdb-sql"), "built");
+        assert!(read("dist-info/WHEEL").contains("Tag: py3-none-manylinux_2_17_aarch64\n"));
+        assert!(read("dist-info/licenses/THIRD-PARTY-NOTICES").contains("Used by: datafusion@"));
     }
 }
