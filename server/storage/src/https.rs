@@ -224,3 +224,6 @@ impl PostClient {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
