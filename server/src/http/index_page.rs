@@ -41,15 +41,15 @@ pub fn render(routes: &[Route], has_console: bool) -> String {
         let method = &route.method;
         let path = path_template(&route.path);
         page += &format!("<details id=\"{}\"><summary><b>{method}</b>", route.name);
-        page += &format!(" {path}</summary><p>{}</p><table>", partial_escape(&route.summary));
+        page += &format!(" {path}</summary><p>{}</p><table>", partial_escape(&*route.summary));
         for param in &route.params {
             let name = &param.name;
-            let description = partial_escape(&param.description);
+            let description = partial_escape(&*param.description);
             page += &format!("<tr><td><code>{name}</code><td>{description}");
         }
         for response in &route.responses {
             let status = response.status;
-            let description = partial_escape(&response.description);
+            let description = partial_escape(&*response.description);
             page += &format!("<tr><td>{status}<td>{description}");
         }
         page.push_str("</table></details>\n");
