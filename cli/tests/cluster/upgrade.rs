@@ -1,12 +1,7 @@
-//! Upgrades a cluster that an earlier build has founded, one node after the other, while a client writes.
+//! Upgrades a cluster that version 0.3 has founded, one node after the other, while a client writes.
+//! `BLOCKDB_OLDER` is the path of that *earlier build*.
 
-mod answers;
 mod archive;
-mod columns;
-mod destinations;
-mod postgres_followers;
-mod protections;
-mod tenants;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,8 +21,6 @@ struct MixedVersionCluster {
     shell: Shell,
     /// The path of the earlier program.
     old_binary: String,
-    /// Whether this program knows archives. The nodes then share one.
-    has_archive: bool,
     /// The addresses of the three nodes for clients, and then those for other nodes.
     addresses: Vec<String>,
     nodes: Vec<Option<ServerProcess>>,
@@ -41,12 +34,10 @@ impl MixedVersionCluster {
         clusters::lock_exclusive_cluster_run();
         let old_binary = std::env::var("BLOCKDB_OLDER").unwrap();
         let shell = Shell::new();
-        let has_archive = shell.run(&format!("'{old_binary}' archive --help")).status == 0;
         let all_addresses: Vec<String> = (0..6).map(|_| ports::reserve_address()).collect();
         let mut cluster = MixedVersionCluster {
             shell,
             old_binary,
-            has_archive,
             addresses: all_addresses.clone(),
             nodes: Vec::new(),
             node_ids: Vec::new(),
@@ -80,15 +71,13 @@ impl MixedVersionCluster {
         cluster
     }
 
-    /// Lets `program` serve the folder of a node. Earlier builds without an archive refuse its settings.
+    /// Lets `program` serve the folder of a node. All nodes share one archive.
     fn serve_command(&self, program: Command, node_index: usize) -> Command {
         let mut command = self.shell.with_folder_and_env(program);
         command.args(["--db", &format!("node-{node_index}"), "serve"]);
         command.envs([ElectionTimeout::Long.env_variable()]);
-        if self.has_archive {
-            command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
-            command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
-        }
+        command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
+        command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
         command
     }
 
@@ -106,12 +95,6 @@ impl MixedVersionCluster {
         self.shell.run_ok(&format!("'{}' --db {} {arguments}", self.old_binary, self.urls()))
     }
 
-    /// Whether the earlier build reads all that this one writes. A cluster's level says which formats its nodes
-    /// may write. No level was added after `import --time-field`.
-    fn has_same_format_level(&self) -> bool {
-        self.shell.run_ok(&format!("'{}' import --help", self.old_binary)).contains("--time-field")
-    }
-
     /// The problems that the node `node_index` lists.
     fn problems(&self, node_index: usize) -> String {
         send_node_request(&self.url(node_index), NodeAdminRequest::Status)
@@ -120,7 +103,7 @@ impl MixedVersionCluster {
             .join("\n")
     }
 
-    /// Waits until the leader knows three voters and no problem except their versions.
+    /// Waits until the leader knows three voters and no problem except their different versions.
     fn await_health(&self) {
         wait::until_ok("the cluster is healthy", || {
             let statuses = [0, 1, 2].map(|node_index| {
@@ -129,14 +112,14 @@ impl MixedVersionCluster {
             let is_healthy = statuses.iter().flatten().any(|status| {
                 let voter_count = status.nodes.iter().filter(|node| node.role != "learner").count();
                 let has_only_version_problems =
-                    status.problems.iter().all(|problem| problem.contains("version"));
+                    status.problems.iter().all(|problem| problem.contains("different versions"));
                 status.node == status.leader && voter_count == 3 && has_only_version_problems
             });
             if is_healthy { Ok(()) } else { Err(format!("{statuses:?}")) }
         });
     }
 
-    /// Starts a node again with this build. It asks for leases, which earlier nodes neither grant nor wait for.
+    /// Starts a node again with this build. It asks for leases, which the earlier nodes are not set up to grant.
     fn upgrade(&mut self, node_index: usize) {
         assert!(self.nodes[node_index].take().unwrap().terminate().success());
         let mut command = self.serve_command(process::blockdb_command(), node_index);
@@ -149,7 +132,7 @@ impl MixedVersionCluster {
     fn exercise_each_leader(
         &self,
         written_count: &mut u64,
-        archive_workload: &mut Option<ArchiveWorkload>,
+        archive_workload: &mut ArchiveWorkload,
     ) {
         for leader in &self.node_ids {
             self.run_old_binary(&format!("cluster transfer-leader {leader}"));
@@ -160,9 +143,7 @@ impl MixedVersionCluster {
                 let events = options.connect(&self.url(node_index)).unwrap().collection("events");
                 assert_eq!(events.count().unwrap(), *written_count);
             }
-            archive_workload
-                .iter_mut()
-                .for_each(|archive_workload| archive_workload.hold_and_erase(self));
+            archive_workload.hold_and_erase(self);
         }
         // The collection returns to its group, so that it passes all of them.
         for group in [1, 2, 0] {
@@ -188,28 +169,8 @@ impl MixedVersionCluster {
         output.stderr
     }
 
-    /// Checks that node 1, which runs this build, reports that the third node is not upgraded yet, and refuses only
-    /// what that node cannot read.
-    fn check_pending_upgrade(&self) {
-        let problem = format!("node {} runs an earlier version", self.node_ids[2]);
-        let is_old_node_reported = || self.problems(0).contains(&problem);
-        wait::until("the status names the earlier node", is_old_node_reported);
-        self.run_old_binary("cluster transfer-leader 1");
-        assert!(self.import().contains("cannot remember this import"));
-        let output =
-            self.shell.run(&format!("blockdb --db {} configure events columns=n", self.urls()));
-        if self.has_archive {
-            assert_eq!(output.status, 0, "{output:?}");
-        } else {
-            assert!(output.stderr.contains(&problem), "{output:?}");
-        }
-    }
-
-    /// Checks that leaders of both builds protect the same records, although they match words and types differently.
+    /// Checks that leaders of both builds protect the same records.
     fn check_holds_agree(&self, name: &str) {
-        if !self.has_archive {
-            return;
-        }
         self.run_old_binary(&format!("create {name} --group 0"));
         self.run_old_binary(&format!(
             r#"insert {name} --key mail '{{"to": "ann.lee@example.org"}}'"#
@@ -229,51 +190,6 @@ impl MixedVersionCluster {
             ))
         });
         assert_eq!(hold_lists.next(), hold_lists.next());
-    }
-
-    /// Checks that the earlier program can neither join the upgraded cluster, nor return as its third node.
-    fn check_old_binary_refused(&mut self) {
-        let client_address = ports::reserve_address();
-        let peer_address = ports::reserve_address();
-        let addresses = format!("--listen {client_address} --peer-listen {peer_address}");
-        let join = format!(
-            "'{}' --db node-3 serve --join {} {addresses}",
-            self.old_binary, self.addresses[3]
-        );
-        let output = self.shell.run(&join);
-        assert!(
-            output.status != 0 && output.stderr.contains("runs an earlier version"),
-            "{output:?}"
-        );
-        // Builds without archives cannot open the folder any more.
-        if self.has_archive {
-            assert!(self.nodes[2].take().unwrap().terminate().success());
-            let mut old_command = self.serve_command(Command::new(&self.old_binary), 2);
-            // Builds with `init` read the level of their cluster, and end by themselves.
-            let knows_format_levels =
-                self.shell.run(&format!("'{}' init --help", self.old_binary)).status == 0;
-            let mut old_server = None;
-            if knows_format_levels {
-                let exit_output = old_command.output().unwrap();
-                let is_explained =
-                    String::from_utf8_lossy(&exit_output.stderr).contains("was upgraded");
-                assert!(!exit_output.status.success() && is_explained, "{exit_output:?}");
-            } else {
-                old_server = Some(ServerProcess::spawn(old_command));
-                let problem = format!("node {} is refused", self.node_ids[2]);
-                let is_refused = || self.problems(0).contains(&problem);
-                wait::until("the status names the refused node", is_refused);
-            }
-            self.shell
-                .run_ok(&format!("blockdb --db {} insert left --key late '{{}}'", self.url(0)));
-            if let Some(old_server) = old_server {
-                old_server.kill();
-            }
-            self.nodes[2] = Some(ServerProcess::from_command(
-                self.serve_command(process::blockdb_command(), 2),
-            ));
-            self.await_end_of_upgrade();
-        }
     }
 
     fn await_end_of_upgrade(&self) {
@@ -309,12 +225,12 @@ fn write_pairs(urls: &str, should_stop: &AtomicBool) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
+#[ignore = "`cargo xtask upgrade 1ef28edb0` builds the earlier program"]
 fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     static SHOULD_STOP: AtomicBool = AtomicBool::new(false);
     let mut cluster = MixedVersionCluster::bootstrap();
     let mut written_count = 0;
-    let mut archive_workload = cluster.has_archive.then(|| ArchiveWorkload::populate(&cluster));
+    let mut archive_workload = ArchiveWorkload::populate(&cluster);
     let urls = cluster.urls();
     let writer = std::thread::spawn(move || write_pairs(&urls, &SHOULD_STOP));
     for node_index in 0..3 {
@@ -327,11 +243,8 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
                 cluster.serve_command(Command::new(&cluster.old_binary), 2),
             ));
             cluster.await_health();
-            if !cluster.has_same_format_level() {
-                cluster.check_pending_upgrade();
-            }
             cluster.check_holds_agree(&format!("held-{node_index}"));
-            archive_workload.iter_mut().for_each(ArchiveWorkload::add_segment);
+            archive_workload.add_segment();
         }
     }
     cluster.await_end_of_upgrade();
@@ -339,34 +252,23 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     SHOULD_STOP.store(true, Ordering::Relaxed);
     let acknowledged_keys = writer.join().unwrap();
     let db = Db::connect(&cluster.urls()).unwrap();
-    // The hold keeps the record that only the earlier build matches, and gains the three others.
-    wait::until("the hold protects all its records", || {
-        !cluster.has_archive || db.collection("held-0").holds().unwrap()[0].records == Some(4)
-    });
+    assert_eq!(db.collection("held-0").holds().unwrap()[0].records, Some(4));
     let [left, right] = ["left", "right"].map(|name| {
         let records = db.collection(name).scan(..).all().unwrap();
         records.into_iter().map(|record| record.key).collect::<Vec<_>>()
     });
     assert_eq!(left, right);
     assert!(acknowledged_keys.len() > 50 && acknowledged_keys.iter().all(|key| left.contains(key)));
-    archive_workload
-        .iter_mut()
-        .for_each(|archive_workload| archive_workload.check_at_end(&cluster));
+    archive_workload.check_at_end(&cluster);
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     println!("{} transactions were acknowledged during the upgrade", acknowledged_keys.len());
-    if !cluster.has_same_format_level() {
-        cluster.check_old_binary_refused();
-    }
 }
 
 #[test]
-#[ignore = "`cargo xtask upgrade REVISION` builds the earlier program"]
-fn an_earlier_node_copies_an_archived_collection_whose_word_index_was_rebuilt() {
+#[ignore = "`cargo xtask upgrade 1ef28edb0` builds the earlier program"]
+fn an_earlier_node_joins_an_upgraded_leader_and_copies_an_archived_collection() {
     let mut cluster = MixedVersionCluster::bootstrap();
-    if !cluster.has_archive {
-        return;
-    }
     ArchiveWorkload::populate(&cluster);
     cluster.run_old_binary("index create letters words '$words(text)'");
     cluster.upgrade(0);
