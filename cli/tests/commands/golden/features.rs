@@ -88,10 +88,7 @@ fn columns_words_maps_answers_and_evidence_stay_valid() {
         shell.run_ok(&format!("{check} absent.answer --key p-99 --newest"));
         shell.run_ok(&format!("{check} evidence.html"));
 
-        // These commands only read, so they use the files of the earlier build.
-        let plan = &shell.run_json(r#"find visits '{"page": 3}' --explain"#, 0)[0];
-        assert!(plan["plan"]["column_rows"].as_u64().unwrap() > 4000, "{plan}");
-        // Its word index lacks numbers, so it is not used before it is rebuilt.
+        // The word index of the earlier build lacks numbers, so it is not used before a writer rebuilds it.
         let search = r#"blockdb find payments '{"note": {"$words": "Brücke1"}}' --explain"#;
         assert!(!shell.run_ok(search).contains("by_words"));
 

@@ -303,25 +303,17 @@ impl BinaryField for NumberRange {
     }
 
     fn decode_from(input: &mut &[u8]) -> Option<Self> {
-        let mut offset_minutes = None;
         let scale = match u8::decode_from(input)? {
             0 => NumberScale::Integers,
             1 => NumberScale::Amounts { whole_as_integers: BinaryField::decode_from(input)? },
             2 => NumberScale::Timestamps,
-            // The first version of the files counts these times in UTC.
-            3 => {
-                let (digits, offset): (u8, Option<u16>) = BinaryField::decode_from(input)?;
-                offset_minutes = offset.map(u16::cast_signed);
-                NumberScale::TimeTexts(TimeNotation::rfc_3339(digits, offset_minutes)?)
-            }
             4 => NumberScale::TimeTexts(BinaryField::decode_from(input)?),
             5 => NumberScale::DecimalTexts {
                 decimals_min: u8::decode_from(input).filter(|it| *it <= AMOUNT_DECIMALS_MAX)?,
             },
             _ => return None,
         };
-        let (lowest, step, step_count): (i64, _, _) = BinaryField::decode_from(input)?;
-        let lowest = lowest.checked_add(i64::from(offset_minutes.unwrap_or(0)) * MINUTE_NANOS)?;
+        let (lowest, step, step_count) = BinaryField::decode_from(input)?;
         NumberRange { scale, lowest, step, step_count }.validate()
     }
 }

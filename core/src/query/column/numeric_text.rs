@@ -83,18 +83,6 @@ impl TimeNotation {
             .filter(|_| is_valid_time)
     }
 
-    /// The notation of RFC 3339, with `Z` or an offset.
-    pub(super) fn rfc_3339(digits: u8, offset_minutes: Option<i16>) -> Option<TimeNotation> {
-        let zone = offset_minutes.map_or("Z".to_owned(), |offset| {
-            let sign = if offset < 0 { '-' } else { '+' };
-            let magnitude = offset.unsigned_abs();
-            format!("{sign}{:02}:{:02}", magnitude / 60, magnitude % 60)
-        });
-        TimeNotation::detect(&format!("1970-01-01T00:00:00{zone}"))?
-            .with_fraction_digits_min(digits)
-            .filter_valid()
-    }
-
     pub(super) fn with_fraction_digits_min(self, digits: u8) -> TimeNotation {
         TimeNotation { fraction_digits_min: digits, ..self }
     }

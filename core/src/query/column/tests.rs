@@ -49,15 +49,16 @@ fn detected_scale(values: &[Value]) -> Option<NumberScale> {
 #[test]
 fn numbers_and_times_of_one_notation_need_no_dictionary() {
     let amounts = |whole_as_integers| Some(NumberScale::Amounts { whole_as_integers });
-    let time_texts =
-        |digits, offset| TimeNotation::rfc_3339(digits, offset).map(NumberScale::TimeTexts);
     let same_notation = |text| Some(NumberScale::TimeTexts(TimeNotation::detect(text).unwrap()));
     let decimals = |digits| Some(NumberScale::DecimalTexts { decimals_min: digits });
     let cases: [(&[Value], _); 23] = [
         (&["2026-01-31".into(), "1969-12-31".into()], same_notation("2000-01-01")),
         (&["2026-01-31 12:00:00".into()], same_notation("2000-01-01 00:00:00")),
         (&["2026-01-31 12:00:00.25+01".into()], same_notation("2000-01-01 00:00:00.00+01")),
-        (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], time_texts(0, None)),
+        (
+            &["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()],
+            same_notation("2000-01-01T00:00:00Z"),
+        ),
         (&["2026-02-30".into()], None),
         (&["12.50".into(), "-0.05".into(), "9000000000000.00".into()], decimals(2)),
         (&["12.25".into(), "12.5".into(), "3".into()], decimals(0)),
@@ -69,12 +70,18 @@ fn numbers_and_times_of_one_notation_need_no_dictionary() {
         (&[12.into(), 19.99.into()], amounts(true)),
         (&[12.0.into(), 0.000_001.into()], amounts(false)),
         (&[Timestamp::from_micros(-5).into()], Some(NumberScale::Timestamps)),
-        (&["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()], time_texts(0, None)),
+        (
+            &["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()],
+            same_notation("2000-01-01T00:00:00Z"),
+        ),
         (
             &["2026-01-31T12:00:00.250Z".into(), "2026-01-31T12:00:01.000Z".into()],
-            time_texts(3, None),
+            same_notation("2000-01-01T00:00:00.000Z"),
         ),
-        (&["2026-01-31T00:10:00.000001-00:30".into()], time_texts(6, Some(-30))),
+        (
+            &["2026-01-31T00:10:00.000001-00:30".into()],
+            same_notation("2000-01-01T00:00:00.000000-00:30"),
+        ),
         (&["2026-01-31T12:00:00Z".into(), "2026-01-31T12:00:00+00:00".into()], None),
         (&["9999-01-31T12:00:00Z".into()], None),
         (&[12.into(), 12.0.into()], None),

@@ -23,8 +23,8 @@ use crate::shard::open_collection::OpenCollection;
 /// No column is longer. A longer file is not read.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Ends the name of a file. Releases that know only the first version ignore such a name, and delete the file.
-const VERSION_SUFFIX: &str = "_2";
+/// Ends the name of a file. Stored files of version 1 lack it, so readers ignore them, and a writer deletes them.
+const NAME_SUFFIX: &str = "_2.col";
 
 /// Gives each file a unique key in the block cache.
 static NEXT_CACHE_KEY: AtomicU64 = AtomicU64::new(0);
@@ -43,7 +43,6 @@ pub struct ColumnFile {
     pub seqs: Range<u64>,
     /// How many of them were erased before the file was made.
     pub erased_count: u64,
-    is_format_v1: bool,
     /// Identifies the file in the block cache.
     cache_key: u64,
     /// The length of the file, cached at its first use.
@@ -85,7 +84,6 @@ impl ColumnFile {
             field_id,
             seqs,
             erased_count,
-            is_format_v1: false,
             cache_key,
             file_bytes,
             summary,
@@ -96,22 +94,20 @@ impl ColumnFile {
 
     /// The file with this name; `None` if it is not the name of a column file.
     pub(super) fn from_name(name: &str) -> Option<Self> {
-        let mut parts = name.strip_suffix(".col")?.split('_');
+        let mut parts = name.strip_suffix(NAME_SUFFIX)?.split('_');
         let field_id = u64::from_str_radix(parts.next()?, 16).ok()?;
         let mut next_number = || parts.next()?.parse::<u64>().ok();
         let first_seq = next_number()?;
         let rows = next_number()?;
         let erased_count = next_number()?;
         let file = ColumnFile::new(field_id, first_seq..first_seq.checked_add(rows)?, erased_count);
-        let file = ColumnFile { is_format_v1: parts.next().is_none(), ..file };
         (rows > 0 && file.name() == name).then_some(file)
     }
 
     pub(super) fn name(&self) -> String {
         let ColumnFile { field_id, seqs, erased_count, .. } = self;
         let rows = self.row_count();
-        let version = if self.is_format_v1 { "" } else { VERSION_SUFFIX };
-        format!("{field_id:016x}_{:012}_{rows}_{erased_count}{version}.col", seqs.start)
+        format!("{field_id:016x}_{:012}_{rows}_{erased_count}{NAME_SUFFIX}", seqs.start)
     }
 
     pub(super) fn field_id_and_first_seq(&self) -> (u64, u64) {
@@ -136,11 +132,6 @@ impl ColumnFile {
     /// Whether the file is known to omit some values, which a query must then read from the records.
     pub fn has_omitted_values(&self) -> bool {
         self.summary.get().is_some_and(|summary| summary.has_omitted_values)
-    }
-
-    /// Whether a new file may have more values. The first version has none from the objects of arrays.
-    pub(super) fn is_outdated(&self) -> bool {
-        self.is_format_v1 && self.has_omitted_values()
     }
 
     /// The length of the file. 0 if it has been deleted.

@@ -137,6 +137,6 @@ impl Planner<'_> {
     /// The end of the leaves of a stripe that a column has.
     fn covered_end_seq(&self, name: &str, seqs: &Range<u64>) -> u64 {
         let file = self.files.get(&(field_id(name), seqs.start));
-        file.filter(|file| !file.is_outdated()).map_or(seqs.start, |file| file.seqs.end)
+        file.map_or(seqs.start, |file| file.seqs.end)
     }
 }

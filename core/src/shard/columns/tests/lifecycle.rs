@@ -235,25 +235,45 @@ fn a_stripe_without_values_changes_no_extreme_and_hides_no_unread_value() {
     }
 }
 
-#[test]
-fn a_file_of_the_first_version_is_used() {
+/// A closed database whose columns of the field `name` have the names of version 1.
+fn disk_with_first_version_files() -> SimDisk {
     let disk = SimDisk::new();
     let db = open_db(&disk);
-    create_filled_collection(&db, "kind");
+    create_filled_collection(&db, "name");
     db.close().unwrap();
     for file in column_files(&disk) {
         let version1_path = file.to_str().unwrap().replace("_2.col", ".col");
         disk.write_file(std::path::Path::new(&version1_path), disk.read_file(&file));
-        crate::disk::Vfs::unlink(&disk, &file).unwrap();
+        disk.unlink(&file).unwrap();
     }
+    disk
+}
+
+#[test]
+fn files_of_the_first_version_are_ignored_by_a_reader_and_replaced_by_a_writer() {
+    let disk = disk_with_first_version_files();
+    let old_files = column_files(&disk);
+    let reader = test_options(&disk, &SimClock::new(0)).read_only(true).open("/db").unwrap();
+    assert_eq!(reader.collection("e").find(doc! { "name": SECRET }).unwrap().count().unwrap(), 1);
+    assert_eq!((column_files(&disk), fault_messages(&reader)), (old_files.clone(), vec![]));
+    reader.close().unwrap();
+
     let db = open_db(&disk);
-    let files = column_files(&disk);
+    let used_columns =
+        || used_columns_and_read_count(&db.collection("e"), doc! { "name": SECRET }).0;
+    used_columns();
     db.wait_until_idle().unwrap();
-    assert_eq!(
-        used_columns_and_read_count(&db.collection("e"), doc! { "kind": 7 }),
-        (vec!["kind".to_owned()], 12)
-    );
-    assert_eq!((column_files(&disk), fault_messages(&db)), (files, vec![]));
+    assert_eq!(used_columns(), ["name"]);
+    assert!(column_files(&disk).iter().all(|file| !old_files.contains(file)));
+}
+
+#[test]
+fn an_erasure_deletes_the_files_of_the_first_version() {
+    let disk = disk_with_first_version_files();
+    assert!(has_secret(&disk));
+    let db = open_db(&disk);
+    erase(&db.collection("e"), &["k123"]).unwrap();
+    assert!(!has_secret(&disk));
 }
 
 #[test]
@@ -356,7 +376,7 @@ fn a_file_that_has_missed_an_erasure_is_deleted_at_the_next_opening() {
     let bytes = disk.read_file(&first_file);
     erase(&events, &["k123"]).unwrap();
     db.close().unwrap();
-    // A release that does not know columns leaves them alone.
+    // The folder gets a file from before the erasure back.
     column_files(&disk).iter().for_each(|file| disk.unlink(file).unwrap());
     disk.write_file(&first_file, bytes);
     let db = open_db(&disk);
