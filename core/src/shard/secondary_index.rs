@@ -156,14 +156,6 @@ impl SecondaryIndex {
         entry
     }
 
-    /// Returns the keys that outdated tables may have for a document instead of those of [`index_keys_of_record`].
-    pub fn outdated_keys(&self, document: &Document) -> Result<Vec<Vec<u8>>> {
-        if !self.is_outdated() {
-            return Ok(Vec::new());
-        }
-        self.fields.legacy_keys(&document.try_to_object()?)
-    }
-
     /// Returns the index keys of a document. There are none if the index is sparse and the document has none of its
     /// fields. With `accepts_oversized_values`, a document that does not fit gets [`OVERSIZED_VALUES_KEY`].
     fn keys(

@@ -26,8 +26,6 @@ pub(crate) struct IndexCheck {
     watermark_seq: u64,
     expected_sum: EntrySum,
     is_sum_unknown: bool,
-    /// Whether the tables can have keys in the form of an earlier version.
-    is_outdated: bool,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
@@ -49,8 +47,8 @@ pub(crate) fn begin_checks(
         built_end_seq: manifest.index_tables(index.id).built_end_seq,
         watermark_seq: manifest.watermark_seq,
         expected_sum: EntrySum::default(),
-        is_sum_unknown: is_behind_files && !is_stored(index),
-        is_outdated: index.is_outdated(),
+        // An outdated index has other keys. No query uses it, and it is rebuilt from the ledger.
+        is_sum_unknown: index.is_outdated() || is_behind_files && !is_stored(index),
         erasures: view.collection.erasures.load_full(),
     };
     indexes.iter().map(new_check).collect()
@@ -106,14 +104,6 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
             leaf.actor.as_deref(),
         ) {
             Ok(keys) => {
-                // Outdated tables have other keys for this record, unless it was written after the upgrade.
-                let has_elements = keys.iter().any(|(_, keys)| keys.has_array_element_values);
-                let differs_from_legacy_keys = || {
-                    let object = document.try_to_object();
-                    object.is_ok_and(|object| check.index.fields.differs_from_legacy(&object))
-                };
-                entries.are_unknown |=
-                    check.is_outdated && (has_elements || differs_from_legacy_keys());
                 for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
                     entries.sum.add(key, leaf.seq, leaf.seq);
                 }

@@ -1,10 +1,8 @@
 //! The keys that earlier versions gave a document. Their paths did not reach names with dots, and before that they did
-//! not reach the objects of arrays either. Their tables stay until the database is opened for writing, and the records
-//! that they accepted must remain valid.
+//! not reach the objects of arrays either. The stored records that they accepted must remain valid.
 
 use super::{IndexField, IndexFields, Target};
 use crate::document::{Object, Value};
-use crate::error::Result;
 
 impl IndexFields {
     /// Whether `document` has values under names with dots, or words, that earlier versions did not index.
@@ -16,20 +14,6 @@ impl IndexFields {
             current.values_in(document, &Value::Null) != legacy.values_in(document, &Value::Null)
         };
         self.value_fields.iter().zip(&self.to_legacy().value_fields).any(differs)
-    }
-
-    /// The keys that any earlier version gave the document. Those versions had no index with `$actor`.
-    pub fn legacy_keys(&self, document: &Object) -> Result<Vec<Vec<u8>>> {
-        if let Some(words) = &self.word_fields {
-            return Ok(words.legacy_keys(document));
-        }
-        let legacy = self.to_legacy();
-        let (mut index_keys, has_array_objects) =
-            legacy.keys_without_array_objects(document, &Value::Null)?;
-        if has_array_objects {
-            index_keys.keys.extend(legacy.keys_with_array_objects(document, &Value::Null).keys);
-        }
-        Ok(index_keys.keys)
     }
 
     pub(super) fn to_legacy(&self) -> IndexFields {

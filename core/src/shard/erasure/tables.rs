@@ -145,11 +145,8 @@ fn find_affected_tables(
         };
         // A record without valid index keys has no entries in indexes.
         let document = Document::from_trusted(body);
-        let mut keys_by_index =
+        let keys_by_index =
             index_keys_of_record(indexes, &document, actor.as_deref()).unwrap_or_default();
-        for (index, (_, keys)) in indexes.iter().zip(&mut keys_by_index) {
-            keys.keys.extend(index.outdated_keys(&document)?);
-        }
         let mut entries: Vec<(usize, &[u8])> = Vec::new();
         for (set_index, (_, keys)) in keys_by_index.iter().enumerate() {
             entries.extend(keys.keys.iter().map(|key| (set_index, &key[..])));
@@ -168,17 +165,18 @@ fn find_affected_tables(
             }
         }
     }
-    // The keys of the unreadable records are unknown, so scan the tables for their sequence
-    // numbers.
+    // The keys of the unreadable records are unknown, and so are all keys in an outdated index. So scan the tables for
+    // their sequence numbers.
     let searched_set_count = table_sets.len() - usize::from(!collection.has_personal_keys);
-    for (set_index, set) in table_sets.iter().enumerate().take(if unreadable_seqs.is_empty() {
-        0
-    } else {
-        searched_set_count
-    }) {
+    for (set_index, set) in table_sets.iter().enumerate().take(searched_set_count) {
+        let is_outdated = indexes.get(set_index).is_some_and(|index| index.is_outdated());
+        let seqs = if is_outdated { erased_seqs } else { &unreadable_seqs };
+        if seqs.is_empty() {
+            continue;
+        }
         for level in 0..set.level_count() {
             for table in set.level(level) {
-                if has_any_entry(table, &unreadable_seqs, cancel)? {
+                if has_any_entry(table, seqs, cancel)? {
                     affected.insert((set_index, level as u8, table.meta().number));
                 }
             }
