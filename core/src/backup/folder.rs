@@ -79,7 +79,7 @@ impl<'a> FolderBackup<'a> {
         let mut sources = BTreeMap::new();
         for id in restart_point.ledger_positions.keys() {
             let source = &snapshot.state.collections[id].collection.ledger;
-            let end_seq = if uses_references { source.referenceable_end_seq()? } else { 0 };
+            let end_seq = if uses_references { source.archived_end_seq()? } else { 0 };
             if snapshot.state.collections[id].descriptor.status == CollectionStatus::Purged {
                 source.mark_purged();
             }

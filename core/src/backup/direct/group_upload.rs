@@ -132,7 +132,7 @@ pub fn find_changes(
         let new_seqs = previous.end_seq..if current.is_purged { 0 } else { current.end_seq };
         let erased =
             erased_positions(collection, |seq| new_seqs.contains(&seq), 0, previous.end_seq)?;
-        Ok(Some((erased.runs().to_vec(), collection.ledger.referenceable_end_seq()?)))
+        Ok(Some((erased.runs().to_vec(), collection.ledger.archived_end_seq()?)))
     })
 }
 

@@ -30,7 +30,7 @@ impl_binary_field!(SegmentReference { stub, tile_hashes_by_level });
 
 /// The archived part of a log that a backup copies.
 pub struct BackupSourceArchive<'a> {
-    /// See [`Ledger::referenceable_end_seq`]. 0 if the backup must have no references.
+    /// The number of leaves for which there are references. 0 if the backup must have no references.
     pub end_seq: u64,
     /// See [`Ledger::newest_reference_at`].
     pub reference_at: Box<dyn Fn(u64) -> Result<Option<SegmentReference>> + 'a>,
@@ -79,13 +79,6 @@ impl SegmentReference {
 }
 
 impl Ledger {
-    /// The number of leaves for which [`Ledger::reference_at`] has references. The oldest format lacks the tiles for
-    /// them.
-    pub fn referenceable_end_seq(&self) -> Result<u64> {
-        let end_seq = self.archived_end_seq()?;
-        Ok(if end_seq > 0 && self.files.tree().stores_all_upper_levels()? { end_seq } else { 0 })
-    }
-
     /// Like [`Ledger::reference_at`], but names the objects that readers use: the newest ones, in their current
     /// object store. A stub can stay outdated for ever, for example after the settings have returned to an earlier
     /// object store.
@@ -105,7 +98,7 @@ impl Ledger {
     pub fn reference_at(&self, seq: u64) -> Result<Option<SegmentReference>> {
         let files = &*self.files;
         let archived = self.files.archived_segments();
-        if seq >= self.referenceable_end_seq()? {
+        if seq >= self.archived_end_seq()? {
             return Ok(None);
         }
         files.with_view(|view| {

@@ -3,8 +3,6 @@
 //! halfway between those of tlog-tiles.
 
 use super::*;
-use crate::disk::header::{FileHeader, FileKind};
-use crate::error::Code;
 use crate::ledger::LedgerFaultKind;
 
 /// Adds blocks of small and long documents.
@@ -42,31 +40,6 @@ fn a_new_ledger_stores_no_leaf_hashes_and_an_older_one_continues_to_store_them()
         let original_files = fixture.files();
         ledger.rebuild_tiles().expect("sound leaves");
         assert_eq!(fixture.files(), original_files);
-    }
-}
-
-#[test]
-fn an_older_version_refuses_a_new_ledger_and_names_the_reason() {
-    for stores_leaf_hashes in STORES_LEAF_HASHES_CASES {
-        let fixture = LedgerFixture::new(3_000, 512);
-        let ledger = fixture.create(stores_leaf_hashes);
-        append_blocks(&ledger, [9, 9]);
-        for number in 1..=ledger.position().segment_number {
-            let path = ledger.files.segment_path(number);
-            let bytes = fixture.disk.read_file(&path);
-            let header =
-                FileHeader { kind: FileKind::LedgerSegment, owner_id: COLLECTION_ID, number };
-            // Earlier versions know no features of segments.
-            let result = header.check(bytes.first_chunk().expect("a file header"), &path);
-            // Only the format of earlier versions stores leaf hashes.
-            if stores_leaf_hashes {
-                result.expect("readable by every version")
-            } else {
-                let error = result.expect_err("a newer format");
-                assert_eq!(error.code(), Code::Unsupported, "{error}");
-                assert!(error.to_string().contains("needs a newer BlockDB"), "{error}");
-            }
-        }
     }
 }
 

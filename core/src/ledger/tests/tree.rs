@@ -2,6 +2,8 @@
 //! tree levels halfway between those of tlog-tiles, and the *leaf level* has the hashes of the leaves.
 
 use super::*;
+use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
+use crate::error::Code;
 use crate::proof::{
     consistency_path, inclusion_path, root_at, verify_consistency, verify_inclusion,
 };
@@ -147,38 +149,23 @@ fn proofs_are_made_of_the_tiles() {
     tiles.tile(0, 0, 257).expect_err("more than a tile");
 }
 
-/// A ledger from before half levels were introduced. It keeps its format until a repair adds them.
 #[test]
-fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
+fn a_ledger_without_half_levels_is_refused() {
     let fixture = LedgerFixture::new(1 << 20, 4096);
     let ledger = fixture.create(true);
-    ledger.files.file_headers.half_level_presence.set(false);
-    append_block(&ledger, 400, |seq| SampleLeaf::record_with_body_bytes(seq, 10));
-    let ledger = fixture.open(ledger.sync().expect("a working disk"));
-    assert_eq!(ledger.truncate_to_position().expect("nothing to cut"), 0);
-    append_block(&ledger, 4000, |seq| SampleLeaf::record_with_body_bytes(seq, 10));
-    let tile_names = || {
-        let mut names =
-            ledger.files.file_names(&ledger_dir().join("tiles")).expect("a working disk");
-        names.sort();
-        names
-    };
-    assert_eq!(tile_names(), ["0.dat", "1.dat"]);
-    assert_verifies(&ledger);
-    let leaves = leaf_hashes(&ledger);
-    let size = ledger.position().end_seq;
-    let prove_all = || {
-        let root = naive_root(&leaves);
-        let tiles = ledger.tiles();
-        for index in (0..size).step_by(31) {
-            let path = inclusion_path(&tiles.proof_source(), index, size).expect("whole");
-            verify_inclusion(&leaves[index as usize], index, size, &path, &root).expect("a proof");
-        }
-    };
-    prove_all();
-    ledger.rebuild_tiles().expect("sound leaves");
-    assert_eq!(tile_names(), ["0.dat", "0.half.dat", "1.dat", "1.half.dat"]);
-    assert_tree(&fixture, &ledger);
-    prove_all();
-    assert_verifies(&ledger);
+    append_block(&ledger, 100, |seq| SampleLeaf::record_with_body_bytes(seq, 10));
+    let position = ledger.sync().expect("a working disk");
+    let [leaf_level, half_level] = [0, 1].map(|level| ledger.files.tile_path(level));
+    let header = FileHeader { kind: FileKind::Tiles, owner_id: COLLECTION_ID, number: 0 };
+    let mut bytes = fixture.disk.read_file(&leaf_level);
+    bytes[..HEADER_BYTES].copy_from_slice(&header.encode());
+    fixture.disk.write_file(&leaf_level, bytes);
+    crate::disk::Vfs::unlink(&fixture.disk, &half_level).expect("a working disk");
+
+    let ledger = fixture.open(position);
+    let read_error = ledger.files.tree().frontier(position.end_seq).map(drop).expect_err("refused");
+    for error in [read_error, ledger.truncate_to_position().expect_err("refused")] {
+        assert_eq!(error.code(), Code::Unsupported, "{error}");
+        assert!(error.detail().contains("before the first release"), "{error}");
+    }
 }

@@ -46,7 +46,7 @@ impl LevelWriter {
         close_and_remove_file(files, &temporary_path)?;
         let file =
             files.pool().vfs().create(&temporary_path, false).during("create", &temporary_path)?;
-        let buffer = files.file_headers.encode_tile_header(level, true).to_vec();
+        let buffer = files.file_headers.encode_tile_header(level).to_vec();
         debug_assert_eq!(buffer.len(), HEADER_BYTES);
         Ok(LevelWriter { path, temporary_path, file, buffer, offset: 0 })
     }
@@ -113,9 +113,7 @@ impl TileRebuild<'_> {
             level_writer.flush()?;
             level_writer.file.sync_data().during("sync", &level_writer.temporary_path)?;
         }
-        // Rename the lowest level last, because its header states whether there are half levels (stored hashes of
-        // half tiles).
-        for level_writer in self.level_writers.values().rev() {
+        for level_writer in self.level_writers.values() {
             files.pool().evict(&level_writer.path);
             vfs.rename(&level_writer.temporary_path, &level_writer.path)
                 .during("rename", &level_writer.path)?;
@@ -125,7 +123,6 @@ impl TileRebuild<'_> {
         for level in (0..LEVELS_MAX).filter(|level| !self.level_writers.contains_key(level)) {
             close_and_remove_file(files, &files.tile_path(level))?;
         }
-        files.file_headers.half_level_presence.set(true);
         files.tree().invalidate_cache();
         vfs.sync_dir(&dir).during("sync folder", &dir)
     }

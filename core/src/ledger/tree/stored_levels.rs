@@ -1,10 +1,9 @@
 //! The levels of its Merkle tree that a ledger stores. New ledgers store all levels above the leaves:
 //! `leaf_hashes.rs` computes the hashes of leaves from the blocks. Ledgers of earlier versions also
-//! store the leaf level, and the first of them no *half levels*: those halfway between the levels of
-//! tlog-tiles.
+//! store the leaf level. *Half levels* are those halfway between the levels of tlog-tiles.
 //!
-//! A ledger keeps the levels with which it began, so that the version that created it can still read
-//! it. The file headers name them. All segments of a ledger must agree.
+//! A ledger keeps the levels with which it began, because a change would rewrite all its segments.
+//! The file headers name them. All segments of a ledger must agree.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use super::tiles::{MerkleTree, hash_count, hash_offset};
 use crate::disk::VfsFile;
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::{AtomicU8, Ordering};
 use crate::ledger::files::LedgerFiles;
 use crate::ledger::read::buffered_file::FileWindow;
@@ -25,8 +24,8 @@ const FEATURE_NO_LEAF_LEVEL: u32 = 1;
 const FEATURE_REWRITTEN: u32 = 2;
 /// Feature flag of a stub: the file does not have the blocks of its segment, but names their objects in an archive.
 const FEATURE_ARCHIVED: u32 = 4;
-/// Feature flag of tile files. With it, the ledger also stores the levels between those of
-/// tlog-tiles; without them, proofs must hash whole tiles.
+/// Feature flag of tile files. The ledger also stores the levels between those of tlog-tiles. All
+/// releases set it, and a file without it is refused.
 const FEATURE_HALF_LEVELS: u32 = 1;
 /// All feature flags of segments.
 const SEGMENT_FEATURES: u32 = FEATURE_NO_LEAF_LEVEL | FEATURE_REWRITTEN | FEATURE_ARCHIVED;
@@ -48,11 +47,9 @@ pub(in crate::ledger) struct LedgerFileHeaders {
     collection_id: [u8; 16],
     /// Whether there is a file of leaf hashes.
     pub leaf_level_presence: LevelPresence,
-    /// Whether there are files of half levels.
-    pub half_level_presence: LevelPresence,
 }
 
-/// Whether a ledger stores certain levels. This is unknown until a file header was read.
+/// Whether a ledger stores its leaf level. This is unknown until a file header was read.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LevelPresence(AtomicU8);
 
@@ -84,32 +81,19 @@ impl MerkleTree<'_> {
         Ok(self.files.file_headers.leaf_level_presence.get() == Some(true))
     }
 
-    /// Whether the ledger stores every level above the leaves, and not only those of tlog-tiles.
-    pub fn stores_all_upper_levels(&self) -> Result<bool> {
-        if !self.stores_leaf_hashes()? {
-            return Ok(true);
-        }
-        if let Some(cached) = self.files.file_headers.half_level_presence.get() {
-            return Ok(cached);
-        }
-        if self.files.current_view().end.end_seq == 0 {
-            return Ok(true);
-        }
-        let path = self.files.tile_path(0);
-        let has_half_levels = self.files.file_headers.check_tile_header(
-            0,
-            &*self.files.open_existing(&path)?,
-            &path,
-        )?;
-        self.files.file_headers.half_level_presence.set(has_half_levels);
-        Ok(has_half_levels)
-    }
-
     /// Whether the ledger stores the hashes of `level`.
     pub fn has_level(&self, level: u8) -> Result<bool> {
-        match level {
-            0 => self.stores_leaf_hashes(),
-            _ => Ok(level.is_multiple_of(2) || self.stores_all_upper_levels()?),
+        Ok(level > 0 || self.stores_leaf_hashes()?)
+    }
+
+    /// Returns `error`, which a tile file has caused, unless the ledger has no half levels. Then the
+    /// file is not damaged, and the refusal of this format is returned.
+    pub fn explain_tile_error(&self, error: Error) -> Error {
+        let path = self.files.tile_path(0);
+        let file = self.files.open_existing(&path);
+        match file.and_then(|file| self.files.file_headers.check_tile_header(0, &*file, &path)) {
+            Err(refusal) if refusal.code() == Code::Unsupported => refusal,
+            _ => error,
         }
     }
 
@@ -156,11 +140,7 @@ impl LedgerFiles {
 
 impl LedgerFileHeaders {
     pub fn new(collection_id: [u8; 16]) -> LedgerFileHeaders {
-        LedgerFileHeaders {
-            collection_id,
-            leaf_level_presence: LevelPresence::default(),
-            half_level_presence: LevelPresence::default(),
-        }
+        LedgerFileHeaders { collection_id, leaf_level_presence: LevelPresence::default() }
     }
 
     fn segment_header(&self, number: u32) -> FileHeader {
@@ -207,19 +187,22 @@ impl LedgerFileHeaders {
         FileHeader { kind: FileKind::Tiles, owner_id: self.collection_id, number }
     }
 
-    /// The file header of `level`. `has_half_levels` states whether the ledger stores half levels.
-    pub fn encode_tile_header(&self, level: u8, has_half_levels: bool) -> [u8; HEADER_BYTES] {
-        self.tile_header(level).encode_with_features(if has_half_levels {
-            FEATURE_HALF_LEVELS
-        } else {
-            0
-        })
+    /// The file header of `level`.
+    pub fn encode_tile_header(&self, level: u8) -> [u8; HEADER_BYTES] {
+        self.tile_header(level).encode_with_features(FEATURE_HALF_LEVELS)
     }
 
-    /// Checks the file header of `level`. Returns whether the ledger stores half levels.
-    pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile, path: &Path) -> Result<bool> {
+    /// Checks the file header of `level`. Returns `unsupported` if the ledger has no half levels.
+    pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile, path: &Path) -> Result<()> {
         let features =
             self.tile_header(level).read_with_features(FEATURE_HALF_LEVELS, file, path)?;
-        Ok(features & FEATURE_HALF_LEVELS != 0)
+        if features & FEATURE_HALF_LEVELS == 0 {
+            let detail = format!(
+                "{} has a format from before the first release; run `blockdb repair` with version 0.3",
+                path.display()
+            );
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+        Ok(())
     }
 }

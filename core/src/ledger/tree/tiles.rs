@@ -289,16 +289,10 @@ impl<'a> MerkleTree<'a> {
 
     /// `count` hashes of `level`, starting at `first`, without the cache.
     fn tile_hashes(&self, level: u8, first: u64, count: u64) -> Result<Vec<Hash>> {
-        if self.has_level(level)? {
-            return self.read_tile_hashes(level, first, count);
+        match self.has_level(level)? {
+            true => self.read_tile_hashes(level, first, count),
+            false => self.leaf_hashes(first, count),
         }
-        if level == 0 {
-            return self.leaf_hashes(first, count);
-        }
-        // A ledger without half levels. The level below is one of tlog-tiles.
-        let child_hashes =
-            self.read_tile_hashes(level - 1, first * HALF_TILE_WIDTH, count * HALF_TILE_WIDTH)?;
-        Ok(level_above(child_hashes))
     }
 
     /// Compares `hashes` with those of a stored level, starting at `first`.
@@ -324,7 +318,7 @@ impl<'a> MerkleTree<'a> {
             return Ok(hashes);
         }
         let path = self.files.tile_path(level);
-        let file = self.files.open_existing(&path)?;
+        let file = self.files.open_existing(&path).map_err(|it| self.explain_tile_error(it))?;
         let offset = hash_offset(first);
         let read_result = file.read_exact_at(hashes.as_flattened_mut(), offset);
         read_result.reading(&path, offset, "the tile file ends too early")?;

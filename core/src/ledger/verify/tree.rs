@@ -323,7 +323,7 @@ impl<'a> TreeChecker<'a> {
     }
 }
 
-/// The stored root of a group of leaves. A ledger without half levels stores only its leaves.
+/// The stored root of a group of leaves. If that cannot be read, the stored hashes of the leaves give it.
 fn group_root(levels: &mut [LevelReader], group: u64) -> Result<Option<Hash>> {
     if let Some(root) = levels[1].hash(group)? {
         return Ok(Some(root));

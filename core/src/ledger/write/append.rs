@@ -195,10 +195,7 @@ impl Appender {
         self.dirty.levels.insert(level);
         let mut bytes = Vec::with_capacity(HEADER_BYTES + hashes.len() * 32);
         if first_index == 0 {
-            let stores_all_upper_levels = files.tree().stores_all_upper_levels()?;
-            bytes.extend_from_slice(
-                &files.file_headers.encode_tile_header(level, stores_all_upper_levels),
-            );
+            bytes.extend_from_slice(&files.file_headers.encode_tile_header(level));
         }
         let skipped_count = usize::from(seeded_bug!("skip_tile") && block_id % 2 == 1);
         bytes.extend_from_slice(hashes[..hashes.len() - skipped_count].as_flattened());

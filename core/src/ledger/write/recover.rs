@@ -173,7 +173,8 @@ impl<'a> Truncator<'a> {
         }
         for level in 0..LEVELS_MAX {
             if let Some(size) = self.files.tree().tile_file_bytes(level, self.end.end_seq)? {
-                removed_bytes += self.truncate_file(&self.files.tile_path(level), size)?;
+                let result = self.truncate_file(&self.files.tile_path(level), size);
+                removed_bytes += result.map_err(|it| self.files.tree().explain_tile_error(it))?;
             }
         }
         Ok(removed_bytes)

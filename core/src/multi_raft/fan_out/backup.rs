@@ -51,7 +51,7 @@ impl GroupCall for GetSegmentReferenceCall {
 
     fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
         let ledger = &context.shard().collection(self.id)?.ledger;
-        Ok((ledger.referenceable_end_seq()?, ledger.newest_reference_at(self.seq)?))
+        Ok((ledger.archived_end_seq()?, ledger.newest_reference_at(self.seq)?))
     }
 }
 
