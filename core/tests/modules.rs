@@ -498,7 +498,6 @@ const FOLLOWED_COLLECTION_USERS: &[&str] = &[
     "core/src/shard/apply.rs",
     "core/src/shard/derived_files/maps/commitment.rs",
     "core/src/shard/maps/proof_metadata.rs",
-    "core/src/shard/replica/feature_checks.rs",
     "core/src/transaction/branch_commit.rs",
     "core/src/transaction/commit.rs",
     "core/src/transaction/session/reads.rs",

@@ -1,7 +1,7 @@
 //! Changes of tokens, roles and tenants. Each is a record of the system collection that names the user who made it.
 //!
 //! Tokens refer to roles and tenants by name, and a name can be used again. So the tokens are changed before a name
-//! is removed. Nodes of earlier releases understand these records too.
+//! is removed.
 
 use std::time::Duration;
 

@@ -500,7 +500,7 @@ impl Archive {
                 }
                 Some(None) => "does not reach it; check its settings and its alerts",
                 None if has_objects(store, folder)? => continue,
-                None => "does not respond, or has an earlier version",
+                None => "does not respond",
             };
             let detail =
                 format!("no segment moves to {}, because node {node} {reason}", store.address());

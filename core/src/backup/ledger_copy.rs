@@ -316,7 +316,6 @@ fn copy_and_archive(
         destination,
         may_create: true,
         may_lack_erasures: false,
-        should_renew_keys: true,
         cancel: &|| Ok(()),
     };
     let mut bytes = 0;

@@ -347,7 +347,6 @@ impl CollectionDescriptor {
     pub fn settings_with_holds(&self) -> Object {
         let mut settings = self.settings.to_object();
         if !self.holds.is_empty() {
-            // Older programs refuse a setting that they do not know, instead of ignoring the holds.
             let holds = self.holds.iter().map(|hold| Value::Object(hold.to_object()));
             settings.insert(LEGAL_HOLDS_FIELD, Value::Array(holds.collect()));
         }

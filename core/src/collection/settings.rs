@@ -316,7 +316,7 @@ impl CollectionSettings {
         object.insert("flush_bytes", Value::Int(self.flush_bytes as i64));
         object.insert("flush_interval_ms", Value::Int(self.flush_interval_ms as i64));
         object.insert("description", optional(&self.description));
-        // Older programs refuse these settings, so they are only written if they are used.
+        // These settings are only written if they are used.
         for (key, days) in
             [("retain_min_days", self.retain_min_days), ("retain_max_days", self.retain_max_days)]
         {

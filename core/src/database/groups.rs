@@ -229,8 +229,7 @@ impl Database {
         Ok(options)
     }
 
-    /// Creates group `number`, which must not be 0, unless it exists. Earlier programs refuse a database with several
-    /// groups.
+    /// Creates group `number`, which must not be 0, unless it exists.
     #[doc(hidden)]
     pub fn create_group(&self, number: u32) -> Result<Arc<Database>> {
         self.check_writable()?;

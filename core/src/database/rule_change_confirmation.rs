@@ -42,7 +42,7 @@ pub(crate) fn check_not_destructive(
     let now_us = latest_possible_time_us(shard);
     let proposed_view = CollectionView { descriptor: proposed.clone().into(), ..view.clone() };
     let count_expired = |view: &CollectionView| {
-        RetentionChecker::at_time(view, shard, now_us)?.expiry_forecast(0).map(|it| it.record_count)
+        RetentionChecker::at_time(view, now_us)?.expiry_forecast(0).map(|it| it.record_count)
     };
     let days = proposed.settings.retain_max_days;
     let record_count = if current.settings.is_retention_shortened_by(days) {
@@ -59,7 +59,7 @@ pub(crate) fn check_not_destructive(
     }
     if proposed.holds.len() < current.holds.len() {
         let count_postponed =
-            |view: &CollectionView| count_unprotected_postponed_records(view, shard, now_us);
+            |view: &CollectionView| count_unprotected_postponed_records(view, now_us);
         let record_count = count_postponed(&proposed_view)?.saturating_sub(count_postponed(view)?);
         if record_count > 0 {
             return Err(unconfirmed_error(&format!(
@@ -68,7 +68,7 @@ pub(crate) fn check_not_destructive(
         }
     }
     check_event_time(current, &proposed.settings)?;
-    match count_newly_hidden(view, &proposed.settings, shard, now_us)? {
+    match count_newly_hidden(view, &proposed.settings, now_us)? {
         0 => Ok(()),
         record_count => Err(unconfirmed_error(&format!(
             "this ended_field would hide {record_count} records of collection {name:?} that are under a legal hold from scans, \
@@ -97,7 +97,6 @@ fn check_event_time(current: &CollectionDescriptor, proposed: &CollectionSetting
 fn count_newly_hidden(
     view: &CollectionView,
     proposed: &CollectionSettings,
-    shard: &Shard,
     now_us: i64,
 ) -> Result<u64> {
     let current = &view.descriptor.settings.ended_field;
@@ -109,7 +108,7 @@ fn count_newly_hidden(
     if let Some(current) = current {
         hidden_filter = hidden_filter.and(Filter::exists(&FieldPath::parse(current)?, false));
     }
-    RetentionChecker::at_time(view, shard, now_us)?.count_held(&hidden_filter)
+    RetentionChecker::at_time(view, now_us)?.count_held(&hidden_filter)
 }
 
 fn unconfirmed_error(effect: &str) -> Error {

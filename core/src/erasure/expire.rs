@@ -9,7 +9,6 @@ use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::postponed;
 use crate::shard::erasure::purge::{DROPPED_COLLECTION_RETENTION, is_purge_due};
 use crate::shard::erasure::removal::finish_erasures;
@@ -79,11 +78,9 @@ impl Eraser<'_> {
             report.dropped_collections +=
                 u64::from(is_purge_due(&view.descriptor, DROPPED_COLLECTION_RETENTION, now_us));
             if view.descriptor.status == CollectionStatus::Live {
-                report.records += RetentionChecker::at_time(view, self.shard, now_us)?
-                    .expiry_forecast(0)?
-                    .record_count;
                 report.records +=
-                    postponed::count_unprotected_postponed_records(view, self.shard, now_us)?;
+                    RetentionChecker::at_time(view, now_us)?.expiry_forecast(0)?.record_count;
+                report.records += postponed::count_unprotected_postponed_records(view, now_us)?;
             }
         }
         Ok(report)
@@ -93,8 +90,6 @@ impl Eraser<'_> {
         self.group_handle.check_writable()?;
         let shard = &**self.shard;
         let admin_op = AdminOp::begin(shard)?.with_actor(actor);
-        // Nodes below the feature level `Archives` do not support an expiry on request.
-        shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "expiry")?;
         let now_us = self.confirmed_time_us()?;
         let clock_at = Timestamp::from_micros(now_us).to_string();
         shard.clock_guard().trust_local_clock()?;

@@ -125,7 +125,7 @@ impl Eraser<'_> {
     /// Returns what the retention rules of a collection will erase within the next `days` days.
     pub fn upcoming_expiry(&self, name: &str, days: u64) -> Result<ExpiryForecast> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        RetentionChecker::at_time(&view, self.shard, self.shard.env.commit_clock.now_us())?
+        RetentionChecker::at_time(&view, self.shard.env.commit_clock.now_us())?
             .expiry_forecast(days)
     }
 }

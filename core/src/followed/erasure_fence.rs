@@ -1,7 +1,7 @@
 //! Orders the commit of a follower with erasures. A follower leaves out the changes of erased
 //! rows, but a row can be erased between this decision and the commit. So after its writes, whose locks keep
 //! further erasures out, it reads a reserved key: the fence. This read fails if an erasure that the follower
-//! has not seen concerns one of the writes. A server of an earlier version finds no such record.
+//! has not seen concerns one of the writes.
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};

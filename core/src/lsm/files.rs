@@ -55,7 +55,7 @@ impl TableFiles {
         }
     }
 
-    /// Sets whether the blocks use the [repeat encoding](super::block). Earlier versions cannot read it.
+    /// Sets whether the blocks use the [repeat encoding](super::block).
     pub fn with_repeat_encoding(self, has_repeat_encoding: bool) -> Self {
         TableFiles { has_repeat_encoding, ..self }
     }

@@ -70,7 +70,7 @@ pub struct IndexTables {
     /// The live tables, unordered.
     pub tables: Vec<TableMeta>,
     /// Whether the tables have entries for values in the objects of arrays, and in fields with dots in their names.
-    /// False if no path of the index can reach such a value, so that earlier versions can read the manifest.
+    /// False if no path of the index can reach such a value.
     pub has_array_and_dotted_values: bool,
     /// Whether this is a word index whose tables include numbers, and words that follow an escape.
     pub has_numbers_and_escaped_words: bool,

@@ -7,7 +7,6 @@ use crate::error::{Error, Result};
 use crate::raft::consensus::PRIMARY_GROUP;
 use crate::raft::membership::members;
 use crate::raft::membership::retirement::RetirementReason;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::epoch::EpochWritePermit;
 use crate::shard::member::{MemberState, ReplicaIdentity};
 use crate::shard::metrics::EffortStats;
@@ -84,9 +83,9 @@ impl Database {
         self.shard.signer.store_replicated_notes(&self.shard, deadline_us)
     }
 
-    /// Whether the cluster has the feature level of this program. The level says which formats a node can read.
+    /// Whether the cluster has recorded the feature level of this program. The level says which formats a node can read.
     pub fn has_current_feature_level(&self) -> bool {
-        self.shard.env.feature_levels.all_nodes_support(FeatureLevel::CURRENT)
+        self.shard.env.feature_levels.is_current_level_recorded()
     }
 
     /// Notes the level with which each member has just answered, and raises that of the cluster if this is due.

@@ -16,7 +16,6 @@ use crate::shard::Shard;
 use crate::shard::commit::admin_op::add_admin_leaf;
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::retention::RetentionChecker;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::state::CollectionView;
@@ -86,7 +85,6 @@ pub fn erase(
     let collection = &view.collection;
     // The permit must be taken before the state is read (`shard/epoch.rs`).
     let permit = shard.write_permit()?;
-    shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "an erasure")?;
     let mut lock_owner = locks.new_owner();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
     let find_records = || {

@@ -48,8 +48,9 @@ pub mod members {
 pub mod peers {
     pub use crate::raft::peer::{
         ENCRYPTED_FILES_HEADER, NODE_DNS_NAME, NodeCertificate, PeerChannelCache, PeerConnection,
-        PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, Recipient, RestartRequest,
-        decode_log_report, identity_target, new_channel, new_peer_client,
+        PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, PeerVersions, Recipient,
+        RestartRequest, check_version_of_leader, decode_log_report, identity_target, new_channel,
+        new_peer_client,
     };
     pub use crate::raft::state_transfer::ledger_comparison::ledger_ends;
 }

@@ -29,7 +29,7 @@ pub struct Target {
     /// The node's number.
     #[prost(uint64, tag = "2")]
     pub node: u64,
-    /// Number of the Raft group. Nodes of earlier versions have only group 0.
+    /// Number of the Raft group.
     #[prost(uint32, tag = "3")]
     pub group: u32,
 }
@@ -137,7 +137,7 @@ pub struct CompareResponse {
     /// Ids of the collections whose ledgers differ. Ledgers that are shorter on the receiving node are not compared.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub differing: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// The condition of the receiving node. Nodes of earlier versions do not send it.
+    /// The condition of the receiving node.
     #[prost(message, optional, tag = "2")]
     pub report: ::core::option::Option<NodeReport>,
 }
@@ -147,7 +147,7 @@ pub struct NodeReport {
     /// Wall-clock time of the node, in microseconds since 1970-01-01T00:00:00Z.
     #[prost(int64, tag = "1")]
     pub time_us: i64,
-    /// Version of the node's program.
+    /// Version of the node's program. The other nodes refuse a version before 0.3.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
     /// True if the node was prepared for maintenance with `Drain`.
@@ -156,7 +156,7 @@ pub struct NodeReport {
     /// Problems that the node has found in its own health checks, such as a full disk.
     #[prost(string, repeated, tag = "4")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The protections in the settings of the node, and those that fail on it, as JSON. Nodes of earlier versions do not send it.
+    /// The protections in the settings of the node, and those that fail on it, as JSON.
     #[prost(string, tag = "5")]
     pub protections: ::prost::alloc::string::String,
     /// True if the node has too little space on its disk for new records.
@@ -211,7 +211,7 @@ pub struct AppendResponse {
     /// Set by a light node: the id of the only collection that it stores.
     #[prost(bytes = "bytes", tag = "4")]
     pub only: ::prost::bytes::Bytes,
-    /// Index of the newest log entry that the follower has applied. Nodes of earlier versions do not send it.
+    /// Index of the newest log entry that the follower has applied. The leader refuses a node that does not send it.
     #[prost(uint64, optional, tag = "5")]
     pub applied: ::core::option::Option<u64>,
 }
@@ -317,13 +317,13 @@ pub struct JoinRequest {
     #[prost(bool, tag = "3")]
     pub learner: bool,
     /// Random id of the folder, 16 bytes. It stays the same if the node joins again after an interrupted copy. The new
-    /// member then replaces the earlier one. Nodes of earlier versions do not send it.
+    /// member then replaces the earlier one.
     #[prost(bytes = "bytes", tag = "4")]
     pub folder: ::prost::bytes::Bytes,
     /// See `RecallRequest.level`.
     #[prost(uint64, tag = "5")]
     pub level: u64,
-    /// True if the node has no master key. An encrypted cluster refuses it. Nodes of earlier versions do not send it.
+    /// True if the node has no master key. An encrypted cluster refuses it.
     #[prost(bool, tag = "6")]
     pub unencrypted: bool,
 }
@@ -340,7 +340,7 @@ pub struct JoinResponse {
 pub struct CopyNeededRequest {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// The vote that elected the leader. Leaders of earlier versions send only `target`.
+    /// The vote that elected the leader.
     #[prost(message, optional, tag = "2")]
     pub vote: ::core::option::Option<Vote>,
     /// The last entry that the leader has deleted from its log.
@@ -355,8 +355,8 @@ pub struct RecallRequest {
     /// The entry that set the members which the node knows.
     #[prost(message, optional, tag = "2")]
     pub members: ::core::option::Option<LogId>,
-    /// What the program of the node can read (`core/src/shard/environment/feature_level.rs`). Nodes of earlier versions send 0. A node below
-    /// the level of the cluster is refused with `INVALID_ARGUMENT`.
+    /// What the program of the node can read (`core/src/shard/environment/feature_level.rs`). A node below the level of
+    /// the cluster is refused with `INVALID_ARGUMENT`.
     #[prost(uint64, tag = "3")]
     pub level: u64,
 }
@@ -379,7 +379,7 @@ pub struct RecallResponse {
     /// The last entry that the node has acknowledged to this leader.
     #[prost(message, optional, tag = "6")]
     pub acknowledged: ::core::option::Option<LogId>,
-    /// What the program of this node can read. Nodes of earlier versions send 0.
+    /// What the program of this node can read.
     #[prost(uint64, tag = "7")]
     pub level: u64,
 }
@@ -470,15 +470,14 @@ pub struct NodeStatus {
     /// `leader`, `voter`, `learner` or `light`. A light node has only the system collection of group 0.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
-    /// Number of log entries that the node has not applied yet. Only the leader knows it, for the other nodes. For a node
-    /// of an earlier version, it counts only the entries that the node has not stored.
+    /// Number of log entries that the node has not applied yet. Only the leader knows it, for the other nodes.
     #[prost(uint64, optional, tag = "5")]
     pub behind: ::core::option::Option<u64>,
     /// Time since the leader last received a response from the node, in milliseconds. Only the leader knows it.
     #[prost(uint64, optional, tag = "6")]
     pub silent_ms: ::core::option::Option<u64>,
     /// Index of the newest log entry that the node has applied. Each node knows it for itself. The leader also knows it for
-    /// the other nodes, except for those of earlier versions.
+    /// the other nodes.
     #[prost(uint64, optional, tag = "7")]
     pub applied: ::core::option::Option<u64>,
     /// The age of the oldest log entry that the node has not applied, in milliseconds. It is accurate to about a second.

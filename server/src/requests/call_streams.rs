@@ -84,7 +84,7 @@ impl CallStreams {
         // A client does not count its idle streams among the requests of a connection.
         let streams_needed = CONNECTION_REQUESTS_MAX + STREAMABLE_METHODS.len() as u32;
         let has_capacity = self.context().config.load().limits.streams_max >= streams_needed;
-        // A proxy has to see each call, and a node of an earlier version would pass the offer on as its own.
+        // A proxy or a forwarding node has to see each call.
         let headers = request.headers();
         has_capacity
             && !headers.contains_key(FORWARDED_HEADER)

@@ -244,7 +244,7 @@ fn await_first_node(request_path: &Path, dir: &Path, options: &Options) -> Resul
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    let detail = "the running server has not become a node; its log names the cause. If it has an earlier version, stop it, and repeat this command";
+    let detail = "the running server has not become a node; its log names the cause";
     Err(Error::new(Code::Locked, detail))
 }
 

@@ -153,13 +153,6 @@ fn the_leadership_goes_only_to_a_node_that_has_applied_its_log() {
 }
 
 #[test]
-fn a_node_that_reports_no_position_can_lead_when_it_has_stored_the_log() {
-    let test = StalledFollower::after_writes(2);
-    test.cluster.network.state().nodes_without_position.insert(test.follower);
-    assert_eq!(test.choose_successor(&[test.follower]).unwrap(), test.follower);
-}
-
-#[test]
 fn a_node_applies_its_stored_backlog_after_a_restart() {
     let mut test = StalledFollower::after_writes(3);
     test.cluster.crash(test.follower, None);

@@ -67,8 +67,6 @@ pub struct NetworkState {
     pub read_indexes: BTreeMap<NodeId, Weak<ReadIndex<Types, SimNetworkFactory>>>,
     /// For each node, how far the others have applied the log according to their responses.
     applied_positions: BTreeMap<NodeId, AppliedPositions>,
-    /// Nodes that do not report their applied position, like those of earlier versions.
-    pub nodes_without_position: BTreeSet<NodeId>,
     /// Blocked links.
     pub blocked_links: BTreeSet<Link>,
     /// Messages per thousand that break their connection.
@@ -121,7 +119,6 @@ impl SimNetwork {
             logs_and_rejoin_gates: BTreeMap::new(),
             read_indexes: BTreeMap::new(),
             applied_positions: BTreeMap::new(),
-            nodes_without_position: BTreeSet::new(),
             blocked_links: BTreeSet::new(),
             connection_breaks_per_thousand: 0,
             delay_ms_max: 1,
@@ -326,8 +323,7 @@ impl RaftNetworkV2<Types> for SimConnection {
             if has_entries && log.wait_for_backlog().await.is_err() {
                 return Err(RaftError::Fatal(Fatal::Stopped));
             }
-            let reports_position = !network.state().nodes_without_position.contains(&to);
-            Ok((response, reports_position.then(|| log.applied_index())))
+            Ok((response, log.applied_index()))
         };
         let (response, applied_index) = self.call(&option, admits, append).await?;
         self.network.applied_positions(from).record(to, applied_index);

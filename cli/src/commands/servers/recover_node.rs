@@ -132,7 +132,7 @@ pub fn rejoin(is_confirmed: bool, cli: &Cli, output: &mut Output) -> CommandResu
     let node = identity.node_id;
     let dir_name = dir.display();
     let address = match &quorum_probe {
-        QuorumProbe::Running(status) if is_same_cluster(identity, &status.cluster) => {
+        QuorumProbe::Running(status) if status.cluster[..] == identity.display_id() => {
             return Err(still_has_majority_error(identity, status, dir).into());
         }
         QuorumProbe::Running(status) => {
@@ -175,12 +175,6 @@ fn print_log_ends(
     Ok(output.write_rows(&["group", "term", "entry"], log_ends.map(row).collect())?)
 }
 
-/// Whether the cluster id `cluster` of a status is that of the node `identity`. Nodes of earlier versions report the
-/// secret id.
-fn is_same_cluster(identity: ReplicaIdentity, cluster: &[u8]) -> bool {
-    [identity.display_id(), identity.cluster_id].iter().any(|cluster_id| cluster == cluster_id)
-}
-
 /// Queries the peers of the node in `dir`, to learn whether its cluster, or a recovered successor of it, has a
 /// majority.
 fn probe_peers(cli: &Cli, dir: &Path, options: &Options) -> Result<(ReplicaIdentity, QuorumProbe)> {
@@ -192,7 +186,7 @@ fn probe_peers(cli: &Cli, dir: &Path, options: &Options) -> Result<(ReplicaIdent
     let is_related = |cluster: &[u8]| {
         let cluster_id = <[u8; 16]>::try_from(cluster).unwrap_or_default();
         has_successor
-            || is_same_cluster(identity, cluster)
+            || cluster == identity.display_id()
             || is_successor_cluster(cluster_id, identity.display_id())
     };
     Ok((identity, probe_quorum(is_related, &urls, &cli.connect_options()?)?))
@@ -211,7 +205,7 @@ fn still_has_majority_error(
     let replace_advice = format!(
         "delete the folder {dir_name}. To use the machine again, let it join with `cluster invite` or `blockdb --db {dir_name} serve --join ADDRESS`"
     );
-    let advice = match is_same_cluster(identity, &status.cluster) {
+    let advice = match status.cluster[..] == identity.display_id() {
         true if status.nodes.iter().any(|it| it.node == node) => {
             format!("start node {node} with `blockdb --db {dir_name} serve`")
         }

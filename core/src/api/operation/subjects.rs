@@ -179,7 +179,7 @@ impl Operation for ExportSubject {
     }
 }
 
-/// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
+/// The argument `on` for these patterns. It is empty for all collections.
 fn pattern_strings(patterns: Vec<CollectionPattern>) -> Vec<String> {
     if patterns.iter().any(CollectionPattern::matches_all_collections) {
         Vec::new()

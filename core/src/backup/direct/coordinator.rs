@@ -29,7 +29,6 @@ use crate::ledger::{ObjectCheckDepth, SegmentReference};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::log_generation::SealedSnapshot;
 
 /// The most logs or gaps that one call to a group names.
@@ -126,8 +125,6 @@ pub fn run_direct_backup(
     let mut run = BackupRun::begin(&root_shard.env, leaders, attempt)?;
     // The size of a bucket is unknown.
     run.uses_references = run.env.archive.settings().should_back_up_references(run.has_references);
-    run.can_copy_archived =
-        root_shard.env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives);
     let error = match run.run_to_completion() {
         Err(error) if error.code() == Code::Unavailable && run.has_unsaved_progress => error,
         result => return result,
@@ -153,8 +150,6 @@ struct BackupRun<'a> {
     has_references: bool,
     /// Whether this backup replaces its copies of archived segments by references.
     uses_references: bool,
-    /// Whether all leaders can copy archived segments. Earlier versions always refer to them.
-    can_copy_archived: bool,
     /// Whether pieces were sent since the progress was stored.
     has_unsaved_progress: bool,
     /// When the progress is stored next, in monotonic microseconds.
@@ -183,7 +178,6 @@ impl<'a> BackupRun<'a> {
             report: BackupReport::default(),
             has_references: false,
             uses_references: false,
-            can_copy_archived: false,
             has_unsaved_progress: false,
             next_save_us: env.host.clock.monotonic_us() + PROGRESS_INTERVAL_US,
         };
@@ -398,10 +392,9 @@ impl<'a> BackupRun<'a> {
             })
         };
         for (_, source) in &snapshot.collections {
-            let keeps_references = self.uses_references || !self.can_copy_archived;
             let id = source.descriptor.id;
             for (first_seq, piece) in self.catalog_log_mut(id).pieces.clone() {
-                if piece.is_archive_reference() && !(keeps_references && is_valid(&piece)?) {
+                if piece.is_archive_reference() && !(self.uses_references && is_valid(&piece)?) {
                     self.catalog_log_mut(id).pieces.remove(&first_seq);
                 }
             }
@@ -434,7 +427,7 @@ impl<'a> BackupRun<'a> {
             let responses = self.leaders.upload_gaps(
                 self.attempt.bucket,
                 &self.packer,
-                self.uses_references || !self.can_copy_archived,
+                self.uses_references,
                 calls,
             );
             // The pieces of the other groups count, also if one group has failed.

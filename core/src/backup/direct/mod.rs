@@ -95,7 +95,7 @@ pub struct UploadedBackup {
     pub head: BackupHead,
     /// All its objects, with their lengths.
     pub objects: BTreeMap<String, u64>,
-    /// Whether some of them are copies of objects of the archive, which earlier versions cannot read.
+    /// Whether some of them are copies of objects of the archive.
     pub has_archived_copies: bool,
     /// The time of its newest state, in microseconds since the epoch.
     pub time_us: i64,

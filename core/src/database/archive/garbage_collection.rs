@@ -28,7 +28,6 @@ use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::outdated_object_names;
 use crate::shard::Shard;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::sorting::SizeOptimizedSort;
 
 /// What to do with the archive of a database.
@@ -277,11 +276,6 @@ impl ArchiveManager<'_> {
                 "give take_over or clean; folder needs both, and confirm needs clean",
             ));
         }
-        let levels = &self.shard.env.feature_levels;
-        levels.check_all_support(
-            FeatureLevel::OwnedArchives,
-            "taking over or cleaning the archive",
-        )?;
         let mut report = ArchiveReport::default();
         if *take_over && folder.is_none() {
             self.take_over(&mut report)?;

@@ -43,8 +43,6 @@ pub struct SegmentUploadOptions<'a> {
     pub may_create: bool,
     /// Whether objects may lack documents whose erasures this ledger does not have yet.
     pub may_lack_erasures: bool,
-    /// Whether it replaces objects of an earlier upload that lack the master key of the folder.
-    pub should_renew_keys: bool,
     /// Called between the steps. An error ends the upload.
     pub cancel: &'a dyn Cancellation,
 }
@@ -289,7 +287,8 @@ impl SegmentUpload<'_> {
             to_erase: &contents.erased,
             allowed_missing: &allowed_missing,
             expected_blocks: Some((blocks, contents)),
-            should_renew_key: self.options.should_renew_keys,
+            // Objects of an earlier upload can lack the master key of the folder.
+            should_renew_key: true,
             may_write: self.options.may_create,
             generation_min: 1,
         };

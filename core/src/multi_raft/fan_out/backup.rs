@@ -157,8 +157,7 @@ struct BackedUpCollection<'a> {
 }
 
 impl BackedUpCollection<'_> {
-    /// Calls [`GetSegmentReferenceCall`], if this node has an archive. Nodes of earlier versions do not know the call, and have no
-    /// archived segments.
+    /// Calls [`GetSegmentReferenceCall`], if this node has an archive.
     fn archive_reference(self, seq: u64) -> Result<(u64, Option<SegmentReference>)> {
         let BackedUpCollection { router, group, source: SourceCollection { descriptor, .. } } =
             self;
@@ -170,7 +169,6 @@ impl BackedUpCollection<'_> {
             Err(error) if error.code() == Code::CollectionNotFound => {
                 router.with_group_of(&descriptor.name, |group| router.call(group, &call))
             }
-            Err(error) if error.code() == Code::Unsupported => Ok((0, None)),
             response => response,
         }
     }

@@ -88,16 +88,6 @@ impl UploadPiecesCall {
     }
 }
 
-/// Adds advice to the error of a leader that does not know these calls.
-fn add_upgrade_advice(group: u32, error: Error) -> Error {
-    match error.code() {
-        Code::Unsupported => error.note(format!(
-            "set backup.copy until all nodes of group {group} run a version that sends backups without a local copy"
-        )),
-        _ => error,
-    }
-}
-
 impl BackupLeaders for Arc<GroupRouter> {
     fn take_snapshot(&self, excluded_groups: &[u32]) -> Result<BackupSnapshot> {
         self.seal_for_backup(excluded_groups)
@@ -105,7 +95,6 @@ impl BackupLeaders for Arc<GroupRouter> {
 
     fn find_changes(&self, group: u32, changed_logs: Vec<ChangedLog>) -> Result<Vec<LogChanges>> {
         self.call(group, &CompareLogsCall { grown_logs: changed_logs })
-            .map_err(|error| add_upgrade_advice(group, error))
     }
 
     fn upload_gaps(
@@ -115,7 +104,6 @@ impl BackupLeaders for Arc<GroupRouter> {
         references_archived_segments: bool,
         gaps: Vec<(u32, Vec<MissingBlockRange>)>,
     ) -> Vec<Result<PieceBatch>> {
-        let groups: Vec<u32> = gaps.iter().map(|(group, _)| *group).collect();
         let calls = gaps.into_iter().map(|(group, gaps)| {
             let address = bucket.address().to_owned();
             (group, UploadPiecesCall { address, packer: packer.clone(), gaps })
@@ -129,13 +117,10 @@ impl BackupLeaders for Arc<GroupRouter> {
                 LEADER_WAIT_TIMEOUT,
             ),
         };
-        let responses = responses.into_iter().zip(groups);
-        let to_piece_batch =
-            |(response, group): (Result<(PieceBatch, Option<String>)>, u32)| match response {
-                Ok((piece_batch, None)) => Ok(piece_batch),
-                Ok((_, Some(outage))) => Err(Error::new(Code::Unavailable, outage)),
-                Err(error) => Err(add_upgrade_advice(group, error)),
-            };
-        responses.map(to_piece_batch).collect()
+        let to_piece_batch = |response: Result<(PieceBatch, Option<String>)>| match response? {
+            (piece_batch, None) => Ok(piece_batch),
+            (_, Some(outage)) => Err(Error::new(Code::Unavailable, outage)),
+        };
+        responses.into_iter().map(to_piece_batch).collect()
     }
 }

@@ -34,7 +34,6 @@ define_rpc_messages! {
     /// Records that a node is drained for maintenance.
     struct AnnounceMaintenanceCall as "Announce" { node: u64, }
     /// Whether the replica of a node has all collections of its group.
-    /// Nodes also infer the level of an earlier program from this call (`raft/peer/feature_level.rs`).
     struct IsFullReplicaCall as "IsWhole" {}
 }
 
@@ -62,11 +61,7 @@ impl GroupCall for IsFullReplicaCall {
 impl GroupRouter {
     /// Tells the cluster that this node is about to stop for maintenance, so that it is not replaced.
     pub fn announce_maintenance(self: &Arc<Self>) -> Result<()> {
-        match self.call(0, &AnnounceMaintenanceCall { node: self.node_id }) {
-            // A leader of an earlier version replaces no nodes.
-            Err(error) if error.code() == Code::Unsupported => Ok(()),
-            result => result,
-        }
+        self.call(0, &AnnounceMaintenanceCall { node: self.node_id })
     }
 
     fn group_zero_replica(&self) -> Result<Arc<HostedReplica>> {
@@ -149,7 +144,7 @@ impl SilentNodeReplacer {
         survey: &ClusterSurvey,
         now_us: u64,
     ) -> BTreeMap<u64, ObservedNode> {
-        // A node of an earlier version may follow the log without knowing the request of the survey.
+        // A node that follows the log still runs, even if it has missed the survey.
         let is_silent =
             |node: &u64| survey.self_report(*node).is_none() && !members.caught_up.contains(node);
         let with_silent_since =

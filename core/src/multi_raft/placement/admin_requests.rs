@@ -9,7 +9,6 @@ use super::plan::{self, PlacementStep, REPLICAS_PER_NODE_MAX};
 use crate::collection::name::{is_reserved_name, validate_collection_name};
 use crate::error::{Code, Error, Result};
 use crate::multi_raft::rpc::router::{GroupRouter, lost_group_advice};
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::placement::move_steps::check_indexes_ready;
 use crate::shard::state::directory::{CollectionMove, GroupRecord, MovePhase, Placement};
 
@@ -36,23 +35,14 @@ pub struct NewGroups {
 impl GroupRouter {
     /// Records new groups, and returns their numbers. They can be used as soon as they are bootstrapped.
     pub fn add_groups(self: &Arc<Self>, request: &NewGroups) -> Result<Vec<u32>> {
-        self.group_zero_database
-            .shard
-            .env
-            .feature_levels
-            .check_all_support(FeatureLevel::Archives, "a new group")?;
         let survey = self.survey()?;
-        // If there are groups, all nodes know them.
+        // A node that is known to be down blocks only the first groups.
         let must_respond = |node: u64| {
             survey.directory.groups.is_empty() || !survey.is_down_and_excluded_from_placement(node)
         };
         for (node, report) in survey.reports.iter().filter(|(node, _)| must_respond(**node)) {
-            // An earlier version would show only the collections of group 0.
             if let Err(error) = report {
-                let detail = format!(
-                    "all nodes must run, with a version that knows groups; node {node}: {}",
-                    error.detail()
-                );
+                let detail = format!("all nodes must run; node {node}: {}", error.detail());
                 return Err(Error::new(Code::PreconditionFailed, detail));
             }
         }

@@ -188,7 +188,7 @@ impl GroupRouter {
             .collect()
     }
 
-    /// Returns the folder of this node for a group. From now on, earlier versions refuse the node's folder.
+    /// Returns the folder of this node for a group.
     pub fn replica_folder(&self, group: u32) -> Result<ReplicaFolder> {
         let shard = &self.group_zero_database.shard;
         shard.sealer.add_group(&shard.env, group)?;

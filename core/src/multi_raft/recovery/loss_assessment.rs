@@ -251,9 +251,7 @@ impl RecoveryPlan {
         // Each call goes to the replica of group 0 on a node.
         let calls: Vec<_> = running.map(|node| (*node, 0, ExamineSurvivorCall { group })).collect();
         for ((node, ..), response) in calls.iter().zip(router.call_nodes(&calls)) {
-            // An earlier version could not apply the record of the recovery.
-            let advice =
-                || format!("node {node} must respond, with a version that recovers groups");
+            let advice = || format!("node {node} must respond");
             let (survivor, open_transactions) = response.map_err(|error| error.note(advice()))?;
             transactions.extend(open_transactions);
             let is_relevant = |it: &SurvivorReport| {

@@ -35,7 +35,6 @@ use self::loss_assessment::RecoveryPlan;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::multi_raft::rpc::router::GroupRouter;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::log_generation::next_generation;
 use crate::shard::state::directory::{GroupRecord, GroupRecoveryRecord};
 
@@ -51,9 +50,6 @@ impl RecoveryPlan {
         accepts_loss: bool,
         erasures: Option<&str>,
     ) -> Result<()> {
-        let feature_levels = &router.group_zero_database.shard.env.feature_levels;
-        feature_levels
-            .check_responding_nodes_support(FeatureLevel::Archives, "the recovery of a group")?;
         let group_id = self.group;
         let best = self.best_replica();
         let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));

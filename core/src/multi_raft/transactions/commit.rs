@@ -27,7 +27,6 @@ use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
 use crate::multi_raft::rpc::router::{LEADER_WAIT_TIMEOUT, is_outcome_unknown};
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::prepared::{PrepareParams, PrepareVote, PreparedInfo, TxnVerdict};
 
 /// A transaction after its commit point.
@@ -124,19 +123,7 @@ impl TxnCoordinator {
         let calls: Vec<_> =
             progress.branches.iter().map(|(group, node)| (*node, *group, call())).collect();
         let result: Result<()> = self.router.call_nodes(&calls).into_iter().collect();
-        // An earlier node cannot read this call, and no collection has an owner while there is one.
-        if self
-            .router
-            .group_zero_database
-            .shard
-            .env
-            .feature_levels
-            .all_nodes_support(FeatureLevel::FollowerOwnedCollections)
-        {
-            result.map_err(conflict_if_branch_lost)
-        } else {
-            Ok(())
-        }
+        result.map_err(conflict_if_branch_lost)
     }
 
     fn check_all_branches(&self, progress: &TxnProgress) -> Result<()> {

@@ -15,11 +15,6 @@ impl Filter {
         let legacy = self.with_legacy_words();
         if legacy == self { self } else { Filter(FilterNode::or([self.0, legacy.0])) }
     }
-
-    /// Whether the filter has `$regex` or `$cidr`.
-    pub(crate) fn has_regex_or_cidr(&self) -> bool {
-        self.0.has_regex_or_cidr()
-    }
 }
 
 impl FilterNode {
@@ -41,14 +36,5 @@ impl FilterNode {
             FilterNode::Condition(..) => self.clone(),
             FilterNode::Words(path, phrase) => FilterNode::Words(path.clone(), phrase.to_legacy()),
         }
-    }
-
-    fn has_regex_or_cidr(&self) -> bool {
-        self.any_condition(&|node| match node {
-            FilterNode::Condition(_, ValueTest::ElemMatch(elem_match)) => {
-                elem_match.node.has_regex_or_cidr()
-            }
-            node => matches!(node, FilterNode::Condition(_, ValueTest::Matches(_))),
-        })
     }
 }

@@ -11,21 +11,21 @@ use crate::raft::types::{GroupTypeConfig, NodeId};
 
 /// The last applied entry of each node of one group, as the node has last reported it. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct AppliedPositions(Arc<Mutex<BTreeMap<NodeId, Option<u64>>>>);
+pub struct AppliedPositions(Arc<Mutex<BTreeMap<NodeId, u64>>>);
 
 impl AppliedPositions {
-    /// Records a response of `node`. A node of an earlier version reports no position.
-    pub fn record(&self, node: NodeId, applied_index: Option<u64>) {
+    /// Records a response of `node`.
+    pub fn record(&self, node: NodeId, applied_index: u64) {
         self.0.lock().insert(node, applied_index);
     }
 
     /// Returns the position in the last response of `node`.
     pub fn reported_by(&self, node: NodeId) -> Option<u64> {
-        self.0.lock().get(&node).copied().flatten()
+        self.0.lock().get(&node).copied()
     }
 
-    /// Returns the last entry that `node` has stored and applied, according to the leader with these `metrics`. If the
-    /// node reports no position, returns the last entry that it has stored. `None` if it has confirmed no entry to this
+    /// Returns the last entry that `node` has stored and applied, according to the leader with these `metrics`. For
+    /// the leader itself, returns the last entry that it has stored. `None` if the node has confirmed no entry to this
     /// leader.
     pub fn progress_of<C: GroupTypeConfig>(
         &self,

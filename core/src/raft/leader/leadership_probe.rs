@@ -1,8 +1,8 @@
 //! The probe with which a leader checks that a voter has not voted for a later leader.
 //!
 //! The probe is a valid AppendEntries request: it adds no entries, and names the first entry of all as committed. A
-//! node of an earlier version passes it to Raft, which gives the same response. This version responds from memory, so
-//! that Raft does not run, and the response does not wait until the node has synced its log.
+//! node responds from memory, so that Raft does not run, and the response does not wait until the node has synced its
+//! log.
 //!
 //! A node notes its vote in memory before it stores it, and stores it before it answers a candidate. So if the
 //! response is that the node has not voted for a later leader, no candidate has its vote yet.

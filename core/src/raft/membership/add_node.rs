@@ -27,7 +27,6 @@ use crate::raft::consensus::RaftNode;
 use crate::raft::peer::{Recipient, identity_target};
 use crate::raft::types::{MemberAddresses, NodeId, TypeConfig};
 use crate::shard::commit::admin_op::AdminOp;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::member::ReplicaIdentity;
 
 /// The most voters that group 0 gets in a cluster with several groups. More would only slow it down.
@@ -88,11 +87,6 @@ pub async fn join(
         && has_max_voters
         && database.shard.current_state().multi_group_directory().is_some()
     {
-        database
-            .shard
-            .env
-            .feature_levels
-            .check_all_support(FeatureLevel::Archives, "a light node")?;
         new_node.role = NodeRole::Light;
     }
     let current_members: BTreeSet<NodeId> = member_records.into_keys().collect();

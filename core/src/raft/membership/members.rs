@@ -165,8 +165,8 @@ pub async fn promote_learners_loop(node: RaftNode<TypeConfig>, database: Arc<Dat
         };
         let last_log_index = metrics.last_log_index.unwrap_or(0);
         let membership = &metrics.membership_config;
-        // A leader of an earlier version changes the voters in two steps. If it is lost between them, every decision
-        // needs a majority of the old and of the new voters, until the next leader makes the second step.
+        // A stored log can end between the two steps in which earlier versions changed the voters. Then every decision
+        // needs a majority of the old and of the new voters, until a leader makes the second step.
         if membership.get_joint_config().len() > 1 {
             let joint_log_id = *membership.log_id();
             if joint_log_id == pending_joint_log_id {

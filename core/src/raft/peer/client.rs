@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use blockdb_proto::cluster as wire;
 use blockdb_proto::cluster::peer_client::PeerClient;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -19,7 +20,8 @@ use tonic::{Request, Status};
 use super::append_client::AppendClient;
 use super::channels::{NodeCertificate, PeerChannelCache};
 use super::convert::{self, Recipient};
-use super::requests::ReadIndexCalls;
+use super::streaming_call::CachedCall;
+use super::versions::PeerVersions;
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
 use crate::raft::leader::applied_positions::AppliedPositions;
@@ -45,6 +47,8 @@ pub struct PeerNetwork {
     shares_channels: bool,
     /// Receives the applied positions in the responses of other nodes.
     applied_positions: AppliedPositions,
+    /// The nodes that are refused because of their versions.
+    versions: PeerVersions,
 }
 
 impl PeerNetwork {
@@ -59,6 +63,7 @@ impl PeerNetwork {
             vote_channels: PeerChannelCache::default(),
             shares_channels: false,
             applied_positions: AppliedPositions::default(),
+            versions: PeerVersions::default(),
         }
     }
 
@@ -79,6 +84,11 @@ impl PeerNetwork {
         PeerNetwork { applied_positions, ..self }
     }
 
+    /// Records the versions of the other nodes in `versions`, and sends no messages of Raft to refused nodes.
+    pub fn with_versions(self, versions: PeerVersions) -> Self {
+        PeerNetwork { versions, ..self }
+    }
+
     /// Creates a connection to the node `target` for short messages.
     pub fn connection_to(&self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
         let node = ReplicaIdentity { node_id: target, ..self.local_node_and_group.node };
@@ -93,9 +103,10 @@ impl PeerNetwork {
             },
             vote_channels: self.vote_channels.clone(),
             append_client: AppendClient::default(),
-            read_index_calls: ReadIndexCalls::default(),
+            read_index_call: None,
             light_node_collection_id: None,
             applied_positions: self.applied_positions.clone(),
+            versions: self.versions.clone(),
         }
     }
 }
@@ -125,7 +136,7 @@ pub struct PeerConnection {
     /// another one.
     recipient: Recipient,
     /// The address on which the other node listens for its peers.
-    pub(super) address: String,
+    address: String,
     /// The current TLS certificate of this node, shared with `PeerNetwork`.
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connection for all requests that do not use `vote_channels`.
@@ -134,13 +145,15 @@ pub struct PeerConnection {
     vote_channels: PeerChannelCache,
     /// Keeps a call open for the AppendEntries requests.
     append_client: AppendClient,
-    /// Keeps a call open for the ReadIndex requests.
-    pub(super) read_index_calls: ReadIndexCalls,
+    /// Keeps a call open for the ReadIndex requests, which the protocol calls `Latest`.
+    pub(super) read_index_call: CachedCall<wire::LatestRequest, wire::LatestResponse>,
     /// Set if the other node is a light node, which stores only the system collection of group 0: the id of that
     /// collection, from its last response.
     light_node_collection_id: Option<CollectionId>,
     /// Receives the applied position in each response, shared with `PeerNetwork`.
     applied_positions: AppliedPositions,
+    /// Whether the other node is refused because of its version, shared with `PeerNetwork`.
+    pub(super) versions: PeerVersions,
 }
 
 fn unreachable_error(detail: impl ToString) -> Unreachable<TypeConfig> {
@@ -161,13 +174,19 @@ impl PeerConnection {
         self.recipient
     }
 
+    /// Fails if the other node is refused because of its version.
     pub(super) fn client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        self.channels
-            .client_for(&self.address, self.certificate.load_full())
-            .map_err(unreachable_error)
+        self.versions.check(self.recipient.node.node_id).map_err(unreachable_error)?;
+        self.client_even_if_refused().map_err(unreachable_error)
+    }
+
+    /// The client for the requests that find out whether a refused node was upgraded.
+    pub(super) fn client_even_if_refused(&self) -> Result<PeerClient<Channel>> {
+        self.channels.client_for(&self.address, self.certificate.load_full())
     }
 
     fn vote_client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
+        self.versions.check(self.recipient.node.node_id).map_err(unreachable_error)?;
         self.vote_channels
             .client_for(&self.address, self.certificate.load_full())
             .map_err(unreachable_error)
@@ -212,7 +231,11 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let certificate = self.certificate.load_full();
         let response = self.append_client.send(client, certificate, wire_request, timeout).await;
         let response = response.map_err(|status| rpc_error_from_status(&status))?;
-        self.applied_positions.record(self.recipient.node.node_id, response.applied);
+        let peer_id = self.recipient.node.node_id;
+        // The acknowledgement of a node before 0.3 never counts, so such a node cannot become a voter.
+        let applied_index =
+            response.applied.ok_or_else(|| rpc_error(&self.versions.refuse(peer_id)))?;
+        self.applied_positions.record(peer_id, applied_index);
         // A light node names its only collection in the field `only`. Other nodes leave the field empty.
         self.light_node_collection_id =
             <[u8; 16]>::try_from(&response.only[..]).ok().map(CollectionId);

@@ -7,12 +7,12 @@ mod channels;
 mod client;
 mod convert;
 mod dispatch;
-mod feature_level;
 mod rejoin_request;
 mod requests;
 mod service;
 mod service_state;
 mod streaming_call;
+mod versions;
 
 pub use channels::{
     NODE_DNS_NAME, NodeCertificate, PeerChannelCache, new_channel, new_peer_client,
@@ -23,3 +23,4 @@ pub use dispatch::PeerDispatcher;
 pub use rejoin_request::decode_log_report;
 pub use service::{ENCRYPTED_FILES_HEADER, PeerService, RestartRequest};
 pub use service_state::PeerServiceState;
+pub use versions::{PeerVersions, check_version_of_leader};

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use blockdb_proto::cluster as wire;
+use blockdb_proto::cluster::peer_client::PeerClient;
 use blockdb_proto::cluster::recall_response::Standing;
+use tonic::transport::Channel;
 use tonic::{Code as Answered, Request, Status};
 
 use super::client::PeerConnection;
@@ -12,6 +14,7 @@ use super::convert::{self, Recipient};
 use super::service::{
     malformed_status, no_replica_status, outdated_peer_status, unavailable_status,
 };
+use super::versions::request_version;
 use crate::error::{Code, Error, Result};
 use crate::raft::consensus::RaftNode;
 use crate::raft::log::encoding::membership_from_bytes;
@@ -95,32 +98,63 @@ pub fn decode_log_report(response: &wire::RecallResponse) -> Result<PeerLogRepor
     })
 }
 
+/// Asks a member what it knows about the node `from`. `members` is the entry that set the members which this node
+/// knows. Returns `None` if the program of the member does not have this request.
+pub(super) async fn send_rejoin_request(
+    client: &mut PeerClient<Channel>,
+    from: wire::Target,
+    members: wire::LogId,
+) -> Result<Option<wire::RecallResponse>> {
+    let mut request = Request::new(wire::RecallRequest {
+        from: Some(from),
+        members: Some(members),
+        level: FeatureLevel::CURRENT.number(),
+    });
+    request.set_timeout(RESPONSE_TIMEOUT);
+    match client.recall(request).await {
+        Ok(response) => Ok(Some(response.into_inner())),
+        Err(status) if status.code() == Answered::Unimplemented => Ok(None),
+        Err(status) => Err(Error::new(Code::Unavailable, status.message())),
+    }
+}
+
 impl PeerConnection {
-    /// Requests what the peer knows about the node `local_member`. A peer of an earlier version does not know the request.
-    /// The result then is that this node is a member.
+    /// Requests what the peer knows about the node `local_member`. Fails with `unsupported` if the peer is refused
+    /// because of its version (`versions.rs`), and with `unavailable` if it does not respond.
     pub async fn request_rejoin_info(
         &self,
         local_member: &MemberState,
     ) -> Result<wire::RecallResponse> {
-        let unavailable_error = |detail: &str| Error::new(Code::Unavailable, detail);
-        let membership_position = &local_member.membership.position;
-        let mut request = Request::new(wire::RecallRequest {
-            from: Some(convert::to_wire_target(Recipient {
-                node: local_member.identity,
-                ..self.recipient()
-            })),
-            members: Some(wire::LogId {
-                term: membership_position.term,
-                index: membership_position.index,
-            }),
-            level: FeatureLevel::CURRENT.number(),
-        });
-        request.set_timeout(RESPONSE_TIMEOUT);
-        let mut client = self.client().map_err(|error| unavailable_error(&error.to_string()))?;
-        match client.recall(request).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) if status.code() == Answered::Unimplemented => Ok(Default::default()),
-            Err(status) => Err(unavailable_error(status.message())),
+        let peer = self.recipient();
+        let peer_id = peer.node.node_id;
+        let from = convert::to_wire_target(Recipient { node: local_member.identity, ..peer });
+        let position = &local_member.membership.position;
+        let members = wire::LogId { term: position.term, index: position.index };
+        let mut client = self.client_even_if_refused()?;
+        let response = send_rejoin_request(&mut client, from, members).await?;
+        let response = response.ok_or_else(|| self.versions.refuse(peer_id))?;
+        if response.standing() != Standing::Member {
+            return Ok(response);
+        }
+        if response.level < FeatureLevel::OLDEST.number() {
+            return Err(self.versions.refuse(peer_id));
+        }
+        if !self.versions.is_accepted(peer_id) {
+            match request_version(&mut client, convert::to_wire_target(peer)).await {
+                Ok(report) => self.versions.record(peer_id, &report)?,
+                // A busy peer must not delay the rejoin. The next request asks again.
+                Err(_) => self.versions.check(peer_id)?,
+            }
+        }
+        Ok(response)
+    }
+
+    /// Returns the number of the other node's feature level. `local_member` is this node.
+    pub async fn feature_level(&self, local_member: &MemberState) -> Result<u64> {
+        let response = self.request_rejoin_info(local_member).await?;
+        match response.standing() {
+            Standing::Member => Ok(response.level),
+            _ => Err(Error::new(Code::Unavailable, "the node is not in the same cluster")),
         }
     }
 }

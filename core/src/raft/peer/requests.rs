@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::client::PeerConnection;
 use super::convert;
-use super::streaming_call::{CachedCall, send_on_stream};
+use super::streaming_call::send_on_stream;
 use crate::collection::CollectionId;
 use crate::database::leader_forwarding::SealPoint;
 use crate::document::Document;
@@ -28,24 +28,14 @@ fn unavailable_error(detail: impl Into<String>) -> Error {
     Error::new(Code::Unavailable, detail)
 }
 
-/// The ReadIndex requests to a leader.
-#[derive(Default)]
-pub(super) struct ReadIndexCalls {
-    /// The protocol calls a ReadIndex request `Latest`, and the streaming call for many of them `LatestEach`.
-    open_call: CachedCall<wire::LatestRequest, wire::LatestResponse>,
-    /// Whether the leader runs an earlier version, which needs a call for each request.
-    is_stream_unsupported: bool,
-}
-
 impl PeerConnection {
     async fn unary_call<Q, A>(
         &self,
         message: Q,
-        time_limit: Duration,
         send: impl AsyncFnOnce(PeerClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A> {
         let mut request = Request::new(message);
-        request.set_timeout(time_limit);
+        request.set_timeout(RESPONSE_TIMEOUT);
         let client = self.client().map_err(|error| unavailable_error(error.to_string()))?;
         let response = send(client, request).await;
         response.map(Response::into_inner).map_err(|status| unavailable_error(status.message()))
@@ -60,7 +50,7 @@ impl PeerConnection {
         Ok(self.request_read_index(ack, 0).await?.applied)
     }
 
-    /// Asks the peer for a lease of this `length`. The node must be the leader. An earlier version grants none.
+    /// Asks the peer for a lease of this `length`. The node must be the leader.
     pub async fn request_lease(
         &mut self,
         ack: VoterAck,
@@ -83,29 +73,16 @@ impl PeerConnection {
         // The term of this node's newest vote is included, so that the leader need not ask for it.
         let ack = ack.map(|VoterAck { node, term }| wire::Support { node, term });
         let message = wire::LatestRequest { target: self.target(), support: ack, lease_ms };
-        if !self.read_index_calls.is_stream_unsupported {
-            let mut client = self.client().map_err(|error| unavailable_error(error.to_string()))?;
-            let start_call = move |requests| async move { client.latest_each(requests).await };
-            // If the caller is cancelled, the call ends. So a response never belongs to an earlier request.
-            let call = send_on_stream(
-                self.read_index_calls.open_call.take(),
-                self.certificate.load_full(),
-                message.clone(),
-                start_call,
-            );
-            let (open_call, response) = timeout(READ_INDEX_TIMEOUT, call)
-                .await
-                .map_err(|_| unavailable_error("the leader has not responded in time"))?;
-            self.read_index_calls.open_call = open_call;
-            match response {
-                Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    self.read_index_calls.is_stream_unsupported = true
-                }
-                response => return response.map_err(|status| unavailable_error(status.message())),
-            }
-        }
-        self.unary_call(message, READ_INDEX_TIMEOUT, async |mut client, it| client.latest(it).await)
+        let mut client = self.client().map_err(|error| unavailable_error(error.to_string()))?;
+        let start_call = move |requests| async move { client.latest_each(requests).await };
+        // If the caller is cancelled, the call ends. So a response never belongs to an earlier request.
+        let certificate = self.certificate.load_full();
+        let call = send_on_stream(self.read_index_call.take(), certificate, message, start_call);
+        let (open_call, response) = timeout(READ_INDEX_TIMEOUT, call)
             .await
+            .map_err(|_| unavailable_error("the leader has not responded in time"))?;
+        self.read_index_call = open_call;
+        response.map_err(|status| unavailable_error(status.message()))
     }
 
     /// Asks the peer to store an event of `user` in the audit log. The node must be the leader.
@@ -114,17 +91,14 @@ impl PeerConnection {
         let user = user.map(str::to_owned);
         // The protocol calls this request `Note`.
         let message = wire::NoteRequest { target, event: event.into_bytes(), user };
-        let call = self
-            .unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| client.note(it).await);
+        let call = self.unary_call(message, async |mut client, it| client.note(it).await);
         call.await.map(drop)
     }
 
     /// Asks the peer to end the blocks of all collections. The node must be the leader.
     pub async fn seal_all_collections(&self) -> Result<SealPoint> {
         let message = wire::EndBlocksRequest { target: self.target() };
-        let call = self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| {
-            client.end_blocks(it).await
-        });
+        let call = self.unary_call(message, async |mut client, it| client.end_blocks(it).await);
         let wire::EndBlocksResponse { applied, time_us, ends } = call.await?;
         let decode_end = |ledger_end: wire::LedgerEnd| {
             let id = <[u8; 16]>::try_from(&ledger_end.collection[..]);
@@ -142,29 +116,27 @@ impl PeerConnection {
     /// Asks the peer to sign all logs. The node must be the leader. Returns the last entry that belongs to this.
     pub async fn sign_logs(&self) -> Result<u64> {
         let message = wire::SignLogsRequest { target: self.target() };
-        let call = self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| {
-            client.sign_logs(it).await
-        });
+        let call = self.unary_call(message, async |mut client, it| client.sign_logs(it).await);
         Ok(call.await?.applied)
     }
 
     /// Returns the collections whose ledgers on the peer differ from those that end at `ends`, and the condition of
-    /// this node.
+    /// this node. Fails with `unsupported` if its version is too old.
     pub async fn compare_ledgers(
         &self,
         ends: Vec<wire::LedgerEnd>,
     ) -> Result<wire::CompareResponse> {
         let message = wire::CompareRequest { target: self.target(), ends };
-        self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| client.compare(it).await)
-            .await
+        let response =
+            self.unary_call(message, async |mut client, it| client.compare(it).await).await?;
+        self.versions.record(self.recipient().node.node_id, &response)?;
+        Ok(response)
     }
 
     /// Asks the peer to transfer the leadership to `node`. The node must be the leader.
     pub async fn request_leadership(&self, node: u64) -> Result<()> {
         let message = wire::WantLeadRequest { target: self.target(), node };
-        let call = self.unary_call(message, RESPONSE_TIMEOUT, async |mut client, it| {
-            client.want_lead(it).await
-        });
+        let call = self.unary_call(message, async |mut client, it| client.want_lead(it).await);
         call.await.map(drop)
     }
 }

@@ -190,8 +190,8 @@ pub(super) fn unavailable_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
-/// Refuses a program below the level of the cluster. With this code, earlier programs show the message and do not try
-/// again.
+/// Refuses a program that is too old for the cluster. With this code, a node that joins shows the message and does not
+/// try again.
 pub(super) fn outdated_peer_status(error: Error) -> Status {
     Status::invalid_argument(error.detail())
 }

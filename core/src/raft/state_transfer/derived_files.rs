@@ -17,7 +17,6 @@ use crate::error::{Code, Error, Result};
 use crate::lsm::manifest::MANIFEST_NAME;
 use crate::lsm::{Table, TableManifest};
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::{Shard, columns};
@@ -48,22 +47,12 @@ pub fn capture_with_restart_point(
     }
     collections.size_optimized_sort_by_key(|collection| collection.id);
     for _ in 0..ATTEMPTS_MAX {
-        let mut snapshots: Vec<DerivedFilesSnapshot> =
+        let snapshots: Vec<DerivedFilesSnapshot> =
             collections.iter().map(DerivedFilesSnapshot::capture).collect();
         let restart_point = shard.restart_point();
         if snapshots.iter().all(|snapshot| {
             DerivedFilesSnapshot::capture(&snapshot.collection).manifest == snapshot.manifest
         }) {
-            // An earlier program refuses such a manifest, after it has deleted its own data. Without one, it rebuilds
-            // the tables.
-            let has_new_word_index = |snapshot: &DerivedFilesSnapshot| {
-                snapshot.manifest.indexes.iter().any(|index| index.has_numbers_and_escaped_words)
-            };
-            snapshots.retain(|snapshot| {
-                !has_new_word_index(snapshot)
-                    // Programs below this level cannot read such word indexes.
-                    || shard.env.feature_levels.all_nodes_support(FeatureLevel::Queries)
-            });
             return Ok((restart_point, snapshots));
         }
     }

@@ -1,5 +1,4 @@
-//! The feature level of a cluster, which says which formats its nodes may write, and the features that wait
-//! for it.
+//! The feature level of a cluster, which says which formats its nodes may write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,9 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::collection::descriptor::LegalHold;
 use crate::disk::simulated::SimDisk;
-use crate::document::Document;
 use crate::error::{Code, Result};
 use crate::host::Host;
 use crate::host::simulated::SimClock;
@@ -20,12 +17,10 @@ use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::feature_level::{FeatureLevel, level_record_key};
 use crate::shard::member::RaftPosition;
 use crate::shard::replica::consensus::Consensus;
-use crate::{CollectionOptions, Db, EraseOptions, IndexOptions, Options, doc};
+use crate::{CollectionOptions, Db, Options, doc};
 
 const DIR: &str = "/db";
 const CLUSTER_ID: [u8; 16] = [7; 16];
-const OLDEST_LEVEL: Option<u64> = Some(FeatureLevel::Records.number());
-const ARCHIVES_LEVEL: Option<u64> = Some(FeatureLevel::Archives.number());
 const CURRENT_LEVEL: Option<u64> = Some(FeatureLevel::CURRENT.number());
 
 /// A group that agrees to everything.
@@ -69,10 +64,6 @@ fn report_levels(db: &Db, node_2_level: Option<u64>, node_3_level: Option<u64>) 
         .unwrap();
 }
 
-fn upgrade_problems(db: &Db) -> String {
-    db.database().shard.env.feature_levels.upgrade_problems(&[1, 2, 3].into()).join("\n")
-}
-
 /// Opens what a crash leaves of the node `db`.
 fn restart(db: &Db, disk: &SimDisk) -> Result<Db> {
     db.database().shard.seal_all()?;
@@ -85,50 +76,31 @@ fn the_level_rises_when_all_nodes_answer_with_it_and_never_falls() {
     let disk = SimDisk::new();
     let db = bootstrap_leader(&disk);
     let levels = &db.database().shard.env.feature_levels;
-    assert!(!levels.all_nodes_support(FeatureLevel::Archives));
-    report_levels(&db, ARCHIVES_LEVEL, None);
-    assert!(!levels.all_nodes_support(FeatureLevel::Archives));
-    assert!(
-        upgrade_problems(&db).contains("node 3 has not reported its version"),
-        "{}",
-        upgrade_problems(&db)
-    );
-    report_levels(&db, None, CURRENT_LEVEL);
-    assert!(levels.all_nodes_support(FeatureLevel::Archives) && levels.cluster_level() == 0);
-    // Node 3 is stopped, and may return with an earlier program.
+    // A stopped node may return with another program, so its last response does not count.
     report_levels(&db, CURRENT_LEVEL, None);
-    assert!(!levels.all_nodes_support(FeatureLevel::CURRENT));
-    levels.check_node_level(Some(3), 0).unwrap();
-    assert!(
-        upgrade_problems(&db).contains("node 3 runs an earlier version"),
-        "{}",
-        upgrade_problems(&db)
-    );
+    report_levels(&db, None, CURRENT_LEVEL);
+    assert_eq!(levels.cluster_level(), 0);
 
     // A later program does not raise the level above that of this one.
-    report_levels(&db, Some(99), CURRENT_LEVEL);
-    report_levels(&db, ARCHIVES_LEVEL, ARCHIVES_LEVEL);
-    report_levels(&db, CURRENT_LEVEL, CURRENT_LEVEL);
-    assert_eq!(
-        (levels.cluster_level(), &*upgrade_problems(&db)),
-        (FeatureLevel::CURRENT.number(), "")
-    );
-    assert!(
-        restart(&db, &disk)
-            .unwrap()
-            .database()
-            .shard
-            .env
-            .feature_levels
-            .all_nodes_support(FeatureLevel::CURRENT)
-    );
+    report_levels(&db, Some(99), Some(99));
+    report_levels(&db, Some(1), Some(1));
+    assert_eq!(levels.cluster_level(), FeatureLevel::CURRENT.number());
+    assert!(levels.upgrade_problems(&[1, 2, 3].into()).is_empty());
+    assert!(restart(&db, &disk).unwrap().database().has_current_feature_level());
+}
 
-    assert!(
-        levels.check_node_level(Some(2), 0).is_err() && levels.check_node_level(None, 0).is_err()
-    );
-    assert!(upgrade_problems(&db).starts_with("node 2 is refused"), "{}", upgrade_problems(&db));
-    levels.check_node_level(Some(2), FeatureLevel::CURRENT.number()).unwrap();
-    assert_eq!(upgrade_problems(&db), "");
+#[test]
+fn a_cluster_with_a_lower_record_or_none_has_all_features_before_its_level_rises() {
+    for recorded_level in [None, Some(2)] {
+        let db = bootstrap_leader(&SimDisk::new());
+        report_levels(&db, recorded_level, recorded_level);
+        assert!(!db.database().has_current_feature_level());
+        let options = CollectionOptions::new().personal_keys(true).set("columns", "n");
+        let people = db.create_collection("people", options).unwrap();
+        people.create_index("by_words", &["$words"], Default::default()).unwrap();
+        report_levels(&db, CURRENT_LEVEL, CURRENT_LEVEL);
+        assert!(db.database().has_current_feature_level());
+    }
 }
 
 #[test]
@@ -141,15 +113,7 @@ fn a_new_cluster_has_its_own_level_and_not_that_of_a_restored_one() {
             recorded_cluster_id,
         )
         .unwrap();
-        assert_eq!(
-            bootstrap_leader(&disk)
-                .database()
-                .shard
-                .env
-                .feature_levels
-                .all_nodes_support(FeatureLevel::CURRENT),
-            has_level
-        );
+        assert_eq!(bootstrap_leader(&disk).database().has_current_feature_level(), has_level);
     }
     let mut recovered = [9; 16];
     recovered[..4].copy_from_slice(&CLUSTER_ID[..4]);
@@ -171,89 +135,4 @@ fn a_program_below_the_level_of_its_cluster_does_not_open_its_folder() {
     bootstrap::bootstrap_node(Path::new(DIR), &options(&disk, 2), 1, CLUSTER_ID, &members).unwrap();
     let error = options(&disk, 3).as_member().open(DIR).unwrap_err();
     assert!(error.code() == Code::Unsupported && error.detail().contains("upgraded"), "{error}");
-}
-
-#[test]
-fn features_are_refused_with_the_number_of_the_node_that_cannot_read_them() {
-    let db = bootstrap_leader(&SimDisk::new());
-    report_levels(&db, CURRENT_LEVEL, OLDEST_LEVEL);
-    let database = db.database();
-    let default_index = IndexOptions::default;
-    let events = db.create_collection("events", CollectionOptions::new()).unwrap();
-    events.insert(("e-1", doc! { "n": 1 })).unwrap();
-    events.create_index("by_n", &["n"], default_index()).unwrap();
-    let configure =
-        |name: &str, value| database.configure("events", &[(name.to_owned(), value)], &None);
-    let set_hold = |name: &str, filter: Document| {
-        let name = name.to_owned();
-        let filter = Some(filter.to_object());
-        let hold = LegalHold { name, keys: Vec::new(), seqs: Vec::new(), filter, set_at_us: 0 };
-        database.eraser().set_hold("events", hold, &None)
-    };
-    set_hold("plain", doc! { "n": 2 }).unwrap();
-    let personal_key_options = CollectionOptions::new().personal_keys(true);
-    let erase_options =
-        EraseOptions { reason: "asked".to_owned(), in_background: true, ..Default::default() };
-    let features: [&dyn Fn() -> Result<()>; 7] = [
-        &|| database.create_collection("people", &personal_key_options, &None).map(drop),
-        &|| configure("columns", "n".into()).map(drop),
-        &|| database.make_provable("events", "by_n", None, &None).map(drop),
-        &|| events.create_index("by_actor", &["$actor"], default_index()).map(drop),
-        &|| events.create_index("by_words", &["$words"], default_index()).map(drop),
-        &|| set_hold("words", doc! { "$words": "bridge" }),
-        &|| {
-            database
-                .eraser()
-                .erase("events", &["e-1"], &erase_options, Default::default())
-                .map(drop)
-        },
-    ];
-    for feature in features {
-        let error = feature().unwrap_err();
-        assert_eq!(error.code(), Code::PreconditionFailed, "{error}");
-        assert!(error.detail().contains("but node 3 runs an earlier version. "), "{error}");
-    }
-    assert!(
-        database
-            .shard
-            .env
-            .feature_levels
-            .check_responding_nodes_support(FeatureLevel::Archives, "a recovery")
-            .is_err()
-    );
-    report_levels(&db, CURRENT_LEVEL, ARCHIVES_LEVEL);
-    features.iter().for_each(|feature| feature().unwrap());
-
-    // Until all nodes match words in the new way, a hold covers the same records on all of them.
-    let set_pattern_hold = || set_hold("pattern", doc! { "n": { "$regex": "a" } });
-    assert_eq!(set_pattern_hold().unwrap_err().code(), Code::PreconditionFailed);
-    events.insert(("e-2", doc! { "order": 4711 })).unwrap();
-    set_hold("number", doc! { "$words": "4711" }).unwrap();
-    let protected_count = || database.eraser().held_record_counts("events").unwrap()["number"];
-    assert_eq!(protected_count(), 0);
-    report_levels(&db, CURRENT_LEVEL, CURRENT_LEVEL);
-    assert_eq!(protected_count(), 1);
-    set_pattern_hold().unwrap();
-}
-
-#[test]
-fn expiry_follows_the_hold_rules_of_the_oldest_node_version() {
-    let db = bootstrap_leader(&SimDisk::new());
-    report_levels(&db, CURRENT_LEVEL, ARCHIVES_LEVEL);
-    let options = CollectionOptions::new().set("retain_max_days", 30);
-    db.create_collection("events", options).unwrap().insert(doc! { "ok": "True" }).unwrap();
-    let name = "case".to_owned();
-    let filter = Some(doc! { "ok": true }.to_object());
-    let hold = LegalHold { name, keys: Vec::new(), seqs: Vec::new(), filter, set_at_us: 0 };
-    db.database().eraser().set_hold("events", hold, &None).unwrap();
-    let expiring_and_held = || {
-        db.database()
-            .eraser()
-            .upcoming_expiry("events", 60)
-            .map(|it| (it.record_count, it.held_count))
-            .unwrap()
-    };
-    assert_eq!(expiring_and_held(), (1, 0));
-    report_levels(&db, CURRENT_LEVEL, CURRENT_LEVEL);
-    assert_eq!(expiring_and_held(), (0, 1));
 }

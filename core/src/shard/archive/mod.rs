@@ -18,7 +18,6 @@ use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{ArchiveDestination, OldestLocalSegment, SegmentUploadOptions};
 use crate::shard::Shard;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::environment::{EventCount, ShardEnv};
 use crate::shard::state::CollectionView;
 use crate::sorting::SizeOptimizedSort;
@@ -244,9 +243,6 @@ impl ArchiveStep<'_> {
         let env = &shard.env;
         let collection = &view.collection;
         let oldest = match collection.ledger.oldest_local_segment()? {
-            _ if !env.feature_levels.all_nodes_support(FeatureLevel::Archives) => {
-                return Ok(ArchiveProgress::Idle);
-            }
             Some(oldest)
                 if is_due_for_archive(
                     env.archive.settings(),
@@ -279,7 +275,6 @@ impl ArchiveStep<'_> {
             destination,
             may_create: shard.is_leader() || leader_timed_out,
             may_lack_erasures: view.descriptor.status == CollectionStatus::MovingIn,
-            should_renew_keys: env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives),
             cancel,
         };
         if self.archiver.failure.lock().is_none() {

@@ -18,11 +18,8 @@ use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::state::CollectionView;
 
-/// How long a follower waits for a leader that cannot log its result, because earlier versions run.
-const LEGACY_LEADER_TIMEOUT_US: u64 = 15_000_000;
 /// Interval at which a waiting follower polls the objects.
 const POLL_INTERVAL_US: u64 = 1_000_000;
 /// The field of the record: the documents of the erasure leaves before this position are in no object.
@@ -38,9 +35,6 @@ pub(in crate::shard) struct PendingArchiveRemoval {
     pub erasure_count: usize,
     /// When the follower began to wait, in monotonic microseconds.
     since_us: u64,
-    /// When the follower last listed the objects. It waits at least `POLL_INTERVAL_US` before the next
-    /// attempt.
-    last_poll_us: u64,
 }
 
 fn clean_position_record_key(id: CollectionId) -> String {
@@ -197,18 +191,10 @@ impl ArchiveStep<'_> {
         let now_us = shard.env.host.clock.monotonic_us();
         let pending = archiver.pending_removal(id);
         let since_us = pending.map_or(now_us, |it| it.since_us);
-        let can_log_clean_position = shard.is_replica()
-            && shard.env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives);
-        let leader_timed_out = now_us
-            >= since_us
-                + if can_log_clean_position { LEADER_TIMEOUT_US } else { LEGACY_LEADER_TIMEOUT_US };
+        let leader_timed_out = now_us >= since_us + LEADER_TIMEOUT_US;
         let may_write =
             shard.is_leader() || leader_timed_out || self.logged_clean_seq(id)? >= end_seq;
-        if !may_write
-            && pending.is_some_and(|it| {
-                can_log_clean_position || now_us < it.last_poll_us + POLL_INTERVAL_US
-            })
-        {
+        if !may_write && pending.is_some() {
             return Ok(false);
         }
 
@@ -221,13 +207,13 @@ impl ArchiveStep<'_> {
             cancel,
         };
         if !ledger.rewrite_objects(&rewrite)? {
-            archiver.pending_removals.lock().insert(
-                id,
-                PendingArchiveRemoval { erasure_count, since_us, last_poll_us: now_us },
-            );
+            archiver
+                .pending_removals
+                .lock()
+                .insert(id, PendingArchiveRemoval { erasure_count, since_us });
             return Ok(false);
         }
-        if can_log_clean_position && shard.is_leader() && self.logged_clean_seq(id)? < end_seq {
+        if shard.is_replica() && shard.is_leader() && self.logged_clean_seq(id)? < end_seq {
             let mut body = Object::new();
             body.insert(CLEAN_BEFORE_FIELD, Value::Int(end_seq as i64));
             // This kind of operation does not wait for long operations on collections, such as a purge.
@@ -270,8 +256,7 @@ impl ArchiveStep<'_> {
         };
         let archive = &shard.env.archive;
         let id = view.collection.id;
-        let may_write = shard.is_leader()
-            && shard.env.feature_levels.all_nodes_support(FeatureLevel::OwnedArchives);
+        let may_write = shard.is_leader();
         let clock = &shard.env.host.clock;
         let started_us = clock.monotonic_us();
         if may_write {
@@ -332,7 +317,7 @@ mod tests {
             .archiver
             .pending_removals
             .lock()
-            .insert(id, PendingArchiveRemoval { erasure_count: 1, since_us: 0, last_poll_us: 0 });
+            .insert(id, PendingArchiveRemoval { erasure_count: 1, since_us: 0 });
         let options = EraseOptions { reason: "asked".into(), ..Default::default() };
         events.erase(&["a"], &options).unwrap();
         // Otherwise all later removals would skip the local files.

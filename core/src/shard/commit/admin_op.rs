@@ -155,7 +155,6 @@ impl<'a> AdminOp<'a> {
         descriptor: &CollectionDescriptor,
         leaf: Option<(LeafKind, &Document)>,
     ) -> Result<()> {
-        self.shard.env.feature_levels.check_descriptor_supported(self.shard, descriptor)?;
         if let Some(current_view) = self.shard.snapshot().live_view(descriptor.id) {
             current_view.descriptor.check_change_of_owned_collection(descriptor)?;
         }

@@ -4,8 +4,8 @@
 //! Each version of the program has a level. When all nodes have reported a higher one, the leader of group 0 records
 //! it in the system collection as the level of the cluster. From then on, the nodes refuse programs with a lower one.
 //!
-//! To write a new format, add a level at the end of the list. Then call [`FeatureLevels::all_nodes_support`] in background work, or
-//! [`FeatureLevels::check_all_support`] in a call of a user.
+//! To write a new format, add a constant with the next number to [`FeatureLevel`], and make it `CURRENT`. Then call
+//! [`FeatureLevels::all_nodes_support`] in background work, or [`FeatureLevels::check_all_support`] in a call of a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,56 +18,27 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::shard::member::ReplicaIdentity;
 use crate::text::hex;
 
-/// The entries, leaves and shared files that a program can read. Each level includes the earlier ones. Its position in
-/// the list is its number in records and messages. Each level also needs a row in `LEVELS`.
+/// The entries, leaves and shared files that a program can read. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FeatureLevel {
-    /// Records, schemas and indexes.
-    Records,
-    /// Erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive.
-    Archives,
-    /// Records of removals from the archive, new keys for its objects, and their copies in backups.
-    OwnedArchives,
-    /// Legal holds with $regex or $cidr, the wider protection of holds, and the setting `time_field`.
-    Queries,
-    /// What collections remember about imports.
-    Imports,
-    /// Collections that only their follower writes.
-    FollowerOwnedCollections,
-}
-
-/// All levels in order, each with what it adds, in the words of `cluster status`.
-const LEVELS: &[(FeatureLevel, &str)] = &[
-    (FeatureLevel::Records, "records, schemas and indexes"),
-    (
-        FeatureLevel::Archives,
-        "erasures, expiry, columns, word indexes, provable collections, new groups, and moves to the archive",
-    ),
-    (
-        FeatureLevel::OwnedArchives,
-        "records of removals from the archive, new keys for its objects, and their copies in backups",
-    ),
-    (
-        FeatureLevel::Queries,
-        "legal holds with $regex or $cidr, the wider protection of holds, and the setting time_field",
-    ),
-    (FeatureLevel::Imports, "what collections remember about imports"),
-    (FeatureLevel::FollowerOwnedCollections, "collections that only their follower writes"),
-];
+pub struct FeatureLevel(u64);
 
 impl FeatureLevel {
+    /// The formats of version 0.3. Nodes refuse programs below this level. So all nodes can read these formats, even
+    /// if the record of their cluster is missing or has a lower number.
+    pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// The level of this program.
-    pub const CURRENT: FeatureLevel = LEVELS[LEVELS.len() - 1].0;
-    /// The highest level of a program that does not state its level.
-    const UNREPORTED_MAX: FeatureLevel = FeatureLevel::Archives;
+    pub const CURRENT: FeatureLevel = FeatureLevel::OLDEST;
+    /// The level that `shard/derived_files/maps/commitment.rs` asks for. All nodes have it.
+    #[expect(non_upper_case_globals, reason = "the name that its two callers use")]
+    pub const Archives: FeatureLevel = FeatureLevel::OLDEST;
 
     /// The number in records and messages. Those of later programs can be higher than all that this one knows.
     pub const fn number(self) -> u64 {
-        self as u64
+        self.0
     }
 }
 
-/// The record with the level of a cluster. Earlier programs ignore its key.
+/// The record with the level of a cluster.
 #[derive(Serialize, Deserialize)]
 pub(in crate::shard) struct LevelRecord {
     pub(in crate::shard) level: u64,
@@ -98,18 +69,6 @@ struct NodeLevels {
     levels: BTreeMap<u64, u64>,
 }
 
-impl NodeLevels {
-    /// Names the `members` that run a program below `level`, and those whose program is unknown.
-    fn describe_outdated(&self, level: FeatureLevel, members: &BTreeSet<u64>) -> Vec<String> {
-        let describe_node = |node: &u64| match self.levels.get(node) {
-            Some(known_level) if *known_level >= level.number() => None,
-            Some(_) => Some(format!("node {node} runs an earlier version")),
-            None => Some(format!("node {node} has not reported its version")),
-        };
-        members.iter().filter_map(describe_node).collect()
-    }
-}
-
 impl FeatureLevels {
     /// The levels for a node of `cluster_id`, or for a database outside a cluster.
     pub fn new(cluster_id: Option<[u8; 16]>) -> Self {
@@ -126,66 +85,16 @@ impl FeatureLevels {
         self.record_key.as_ref().is_some_and(|record_key| record_key.as_bytes() == key)
     }
 
+    /// Whether the record has the level of this program, so that the nodes need not be polled any more.
+    pub(crate) fn is_current_level_recorded(&self) -> bool {
+        self.record_key.is_none() || self.cluster_level() >= FeatureLevel::CURRENT.number()
+    }
+
     /// Whether all nodes can read what belongs to `level`. This sends no request.
     pub fn all_nodes_support(&self, level: FeatureLevel) -> bool {
-        if self.record_key.is_none() || self.cluster_level() >= level.number() {
-            return true;
-        }
-        // A leader that does not report its level records none. So for these levels, the responses of the nodes are
-        // enough.
-        let nodes = self.nodes.lock();
-        level <= FeatureLevel::UNREPORTED_MAX
-            && !nodes.members.is_empty()
-            && nodes.describe_outdated(level, &nodes.members).is_empty()
-    }
-
-    /// Refuses a program that cannot read what the cluster writes. `reported_level` is the level in its request, or 0.
-    /// `node` is its number, unless it is about to join.
-    pub fn check_node_level(&self, node: Option<u64>, reported_level: u64) -> Result<()> {
-        let max_level = if reported_level == 0 {
-            FeatureLevel::UNREPORTED_MAX.number()
-        } else {
-            reported_level
-        };
-        let is_refused = max_level < self.cluster_level();
-        if let Some(node) = node {
-            let known_levels = &mut self.nodes.lock().levels;
-            if reported_level > 0 || is_refused || known_levels.get(&node) > Some(&max_level) {
-                known_levels.insert(node, max_level);
-            }
-        }
-        if is_refused { Err(version_too_old_error(node)) } else { Ok(()) }
-    }
-
-    /// Messages for operators about those of `members` that are refused, or for which an upgrade waits.
-    pub fn upgrade_problems(&self, members: &BTreeSet<u64>) -> Vec<String> {
-        let nodes = self.nodes.lock();
-        let cluster_level = self.cluster_level();
-        let is_refused = |node: &&u64| {
-            nodes.levels.get(node).is_some_and(|known_level| *known_level < cluster_level)
-        };
-        let refused = members.iter().filter(is_refused);
-        let mut problems: Vec<String> =
-            refused.map(|node| version_too_old_error(Some(*node)).detail().to_owned()).collect();
-        let outdated = if nodes.members.is_empty() {
-            Vec::new()
-        } else {
-            nodes.describe_outdated(FeatureLevel::CURRENT, members)
-        };
-        drop(nodes);
-        let blocked_features =
-            LEVELS[1..].iter().filter(|(level, _)| !self.all_nodes_support(*level));
-        let blocked_features: Vec<&str> =
-            blocked_features.map(|(_, description)| *description).collect();
-        if !blocked_features.is_empty() && !outdated.is_empty() {
-            problems.push(format!(
-                "the upgrade is not complete, because {}: upgrade each of these nodes, or remove it if it is lost. Until \
-                 then, these wait: {}",
-                outdated.join(", "),
-                blocked_features.join("; ")
-            ));
-        }
-        problems
+        self.record_key.is_none()
+            || level <= FeatureLevel::OLDEST
+            || self.cluster_level() >= level.number()
     }
 
     /// Fails with `precondition_failed` unless all nodes can read `level`, to which `feature` belongs.
@@ -193,21 +102,53 @@ impl FeatureLevels {
         if self.all_nodes_support(level) {
             return Ok(());
         }
-        let nodes = self.nodes.lock();
-        Err(not_upgraded_error(feature, &nodes.describe_outdated(level, &nodes.members)))
+        let cause = self.describe_nodes_below(level).unwrap_or_else(|| {
+            "the cluster has not confirmed this yet. Try again in a moment".to_owned()
+        });
+        let detail = format!("{feature} needs the newer version on all nodes, but {cause}");
+        Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// [`FeatureLevels::check_all_support`] without the nodes that have never responded. A recovery cannot wait for them.
-    pub fn check_responding_nodes_support(&self, level: FeatureLevel, feature: &str) -> Result<()> {
-        let nodes = self.nodes.lock();
-        let responding_nodes =
-            nodes.members.iter().copied().filter(|node| nodes.levels.contains_key(node));
-        let outdated = nodes.describe_outdated(level, &responding_nodes.collect());
-        drop(nodes);
-        if outdated.is_empty() || self.all_nodes_support(level) {
-            return Ok(());
+    /// Refuses a program that cannot read what the cluster writes. `reported_level` is the level in its request.
+    /// `node` is its number, unless it is about to join.
+    pub fn check_node_level(&self, node: Option<u64>, reported_level: u64) -> Result<()> {
+        if reported_level < FeatureLevel::OLDEST.number() {
+            return Err(unsupported_version_error(&node_name(node), None));
         }
-        Err(not_upgraded_error(feature, &outdated))
+        self.nodes.lock().levels.extend(node.map(|node| (node, reported_level)));
+        if reported_level < self.cluster_level() { Err(level_too_low_error(node)) } else { Ok(()) }
+    }
+
+    /// Messages for operators about those of `members` that are refused, and about the nodes for which an upgrade waits.
+    pub fn upgrade_problems(&self, members: &BTreeSet<u64>) -> Vec<String> {
+        let cluster_level = self.cluster_level();
+        let levels = self.nodes.lock().levels.clone();
+        let is_refused = |node: &&u64| levels.get(node).is_some_and(|level| *level < cluster_level);
+        let refusal = |node: &u64| level_too_low_error(Some(*node)).detail().to_owned();
+        let refusals = members.iter().filter(is_refused).map(refusal);
+        refusals.chain(self.describe_pending_upgrade(FeatureLevel::CURRENT)).collect()
+    }
+
+    /// The message for operators while the features of `level` wait for some nodes.
+    fn describe_pending_upgrade(&self, level: FeatureLevel) -> Option<String> {
+        if self.all_nodes_support(level) {
+            return None;
+        }
+        let cause = self.describe_nodes_below(level)?;
+        Some(format!("the upgrade is not complete, and new features wait, because {cause}"))
+    }
+
+    /// Names the polled nodes that are below `level` or have not responded, with advice. `None` if there are none.
+    fn describe_nodes_below(&self, level: FeatureLevel) -> Option<String> {
+        let nodes = self.nodes.lock();
+        let describe_node = |node: &u64| match nodes.levels.get(node) {
+            Some(known_level) if *known_level >= level.number() => None,
+            Some(_) => Some(format!("node {node} runs an earlier version")),
+            None => Some(format!("node {node} has not reported its version")),
+        };
+        let causes: Vec<String> = nodes.members.iter().filter_map(describe_node).collect();
+        let advice = "Upgrade each of these nodes, or remove it if it is lost";
+        (!causes.is_empty()).then(|| format!("{}. {advice}", causes.join(", ")))
     }
 
     /// Records the level that each member has just reported, including this node. `None` means no response.
@@ -237,26 +178,89 @@ impl FeatureLevels {
     }
 }
 
-fn version_too_old_error(node: Option<u64>) -> Error {
-    let node = node.map_or("the new node".to_owned(), |node| format!("node {node}"));
+fn node_name(node: Option<u64>) -> String {
+    node.map_or("the new node".to_owned(), |node| format!("node {node}"))
+}
+
+fn level_too_low_error(node: Option<u64>) -> Error {
     let detail = format!(
-        "{node} is refused, because it runs an earlier version than the cluster, and cannot read what the other nodes write: \
-         start it with their version"
+        "{} is refused, because it runs an earlier version than the cluster, and cannot read what the other nodes write: \
+         start it with their version",
+        node_name(node)
     );
     Error::new(Code::Unsupported, detail)
 }
 
-/// The error for a `feature` that the `outdated` nodes cannot read.
-fn not_upgraded_error(feature: &str, outdated: &[String]) -> Error {
-    let cause = match outdated {
-        [] => "the cluster has not confirmed this yet. Try again in a moment".to_owned(),
-        _ => {
-            format!(
-                "{}. Upgrade each of these nodes, or remove it if it is lost",
-                outdated.join(", ")
-            )
+/// The refusal of `node`, whose program is from before 0.3. Not every message of such a program names its `version`.
+pub(crate) fn unsupported_version_error(node: &str, version: Option<&str>) -> Error {
+    let version = version.map_or("a version before 0.3".to_owned(), |it| format!("version {it}"));
+    let detail = format!(
+        "{node} is refused, because it runs {version}, and this version works only with nodes of 0.3 or later: upgrade \
+         that node. To upgrade a cluster one node at a time, upgrade all its nodes to 0.3 first"
+    );
+    Error::new(Code::Unsupported, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doc;
+
+    const CURRENT: u64 = FeatureLevel::CURRENT.number();
+    /// The level that the next format will have.
+    const NEXT: FeatureLevel = FeatureLevel(CURRENT + 1);
+
+    fn record_level(levels: &FeatureLevels, level: u64) {
+        levels.apply_level_record(&doc! { "level": level as i64 }, true).unwrap();
+    }
+
+    #[test]
+    fn the_formats_of_version_0_3_need_no_record() {
+        assert_eq!(FeatureLevel::OLDEST.number(), 5);
+        let levels = FeatureLevels::new(Some([7; 16]));
+        for recorded_level in [None, Some(1), Some(4)] {
+            recorded_level.into_iter().for_each(|level| record_level(&levels, level));
+            levels.check_all_support(FeatureLevel::OLDEST, "an erasure").unwrap();
+            assert!(!levels.is_current_level_recorded());
         }
-    };
-    let detail = format!("{feature} needs the newer version on all nodes, but {cause}");
-    Error::new(Code::PreconditionFailed, detail)
+    }
+
+    #[test]
+    fn a_feature_of_the_next_level_waits_for_its_record_and_names_the_nodes() {
+        let levels = FeatureLevels::new(Some([7; 16]));
+        let refusal = || levels.check_all_support(NEXT, "a new format").unwrap_err();
+        levels.record_responses(&[(1, Some(NEXT.0)), (2, Some(CURRENT)), (3, None)].into());
+        let cause = "node 2 runs an earlier version, node 3 has not reported its version";
+        assert_eq!(refusal().code(), Code::PreconditionFailed);
+        assert!(refusal().detail().contains(cause), "{}", refusal());
+        assert!(levels.describe_pending_upgrade(NEXT).unwrap().contains(cause));
+
+        levels.record_responses(&[1, 2, 3].map(|node| (node, Some(NEXT.0))).into());
+        assert!(refusal().detail().contains("Try again"), "{}", refusal());
+        record_level(&levels, NEXT.0);
+        levels.check_all_support(NEXT, "a new format").unwrap();
+        assert_eq!(levels.describe_pending_upgrade(NEXT), None);
+        assert!(FeatureLevels::new(None).all_nodes_support(NEXT));
+    }
+
+    #[test]
+    fn a_node_below_the_record_is_refused_and_listed_until_it_is_upgraded() {
+        let levels = FeatureLevels::new(Some([7; 16]));
+        record_level(&levels, NEXT.0);
+        let problems = || levels.upgrade_problems(&[1, 2].into()).concat();
+        assert_eq!(levels.check_node_level(None, CURRENT).unwrap_err().code(), Code::Unsupported);
+        levels.check_node_level(Some(2), CURRENT).unwrap_err();
+        assert!(problems().starts_with("node 2 is refused"), "{}", problems());
+        levels.check_node_level(Some(2), NEXT.0).unwrap();
+        assert_eq!(problems(), "");
+    }
+
+    #[test]
+    fn a_node_below_the_oldest_level_is_refused_without_a_record() {
+        let levels = FeatureLevels::new(Some([7; 16]));
+        for level in [0, 4] {
+            let error = levels.check_node_level(Some(2), level).unwrap_err();
+            assert!(error.detail().contains("to 0.3 first"), "{error}");
+        }
+    }
 }

@@ -14,7 +14,6 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::trusted_clock::TrustedTimes;
 use crate::proof::assessment::removals::expiry_reason;
 use crate::proof::{Erasure, LeafKind, Positions};
-use crate::shard::Shard;
 use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
@@ -115,18 +114,13 @@ struct ExpiredRecords {
 
 impl ExpiredRecords {
     /// Finds expired records from `from_seq` on.
-    fn find(
-        shard: &Shard,
-        view: &CollectionView,
-        from_seq: u64,
-        times: TrustedTimes,
-    ) -> Result<Self> {
+    fn find(view: &CollectionView, from_seq: u64, times: TrustedTimes) -> Result<Self> {
         let collection = &view.collection;
         let settings = &view.descriptor.settings;
         let end_seq = view.seq_at_time(
             times.time_for_expiry_us.saturating_sub(days_to_us(settings.retain_max_days)),
         )?;
-        let retention = RetentionChecker::at_time(view, shard, times.for_min_age_us)?;
+        let retention = RetentionChecker::at_time(view, times.for_min_age_us)?;
         let erasures = collection.erasures.load_full();
         let mut expired = ExpiredRecords {
             positions: Positions::default(),
@@ -214,7 +208,7 @@ fn erase_expired(admin_op: &AdminOp<'_>, id: CollectionId, from_seq: u64) -> Res
     let Some(times) = shard.clock_guard().trusted_times() else { return Ok(None) };
     let find_expired = |view: &CollectionView| {
         let has_max_age = view.descriptor.settings.retain_max_days > 0;
-        has_max_age.then(|| ExpiredRecords::find(shard, view, from_seq, times)).transpose()
+        has_max_age.then(|| ExpiredRecords::find(view, from_seq, times)).transpose()
     };
     let Some((view, Some(expired))) = admin_op.read_collection(id, find_expired)? else {
         return Ok(None);

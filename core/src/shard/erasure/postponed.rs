@@ -16,7 +16,6 @@ use crate::document::{Document, Object, Value};
 use crate::error::Result;
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
-use crate::shard::Shard;
 use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::{Actor, BatchBuilder};
@@ -167,8 +166,7 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
     }
     let Some(trusted_times) = admin_op.shard.clock_guard().trusted_times() else { return Ok(()) };
     let find_due_records = |view: &CollectionView| {
-        let retention =
-            RetentionChecker::at_time(view, admin_op.shard, trusted_times.for_min_age_us)?;
+        let retention = RetentionChecker::at_time(view, trusted_times.for_min_age_us)?;
         let protected_from_seq = first_protected_seq(view, trusted_times.for_min_age_us)?;
         let mut due_by_request = Vec::new();
         for request in unfinished_requests(view)? {
@@ -210,18 +208,13 @@ pub fn erase_due_records(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()>
 
 /// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`.
 /// Leaves out those that expire at this time anyway.
-pub fn count_unprotected_postponed_records(
-    view: &CollectionView,
-    shard: &Shard,
-    now_us: i64,
-) -> Result<u64> {
+pub fn count_unprotected_postponed_records(view: &CollectionView, now_us: i64) -> Result<u64> {
     let positions = postponed_positions(view)?;
     if positions.is_empty() {
         return Ok(0);
     }
     let positions = positions.restricted_to(0, first_protected_seq(view, now_us)?);
-    let due_seqs =
-        erasable_seqs(view, &positions, &RetentionChecker::at_time(view, shard, now_us)?)?;
+    let due_seqs = erasable_seqs(view, &positions, &RetentionChecker::at_time(view, now_us)?)?;
     let first_unexpired_seq = match view.descriptor.settings.retain_max_days {
         0 => 0,
         days => view.seq_at_time(now_us.saturating_sub(days_to_us(days)))?,

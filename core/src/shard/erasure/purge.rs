@@ -20,7 +20,6 @@ use crate::proof::LeafKind;
 use crate::shard::background::job_scope::JobScope;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::open_collection::OpenCollection;
 use crate::shard::retention_stats::DeletionCounts;
 use crate::shard::{Shard, derived_files};
@@ -108,10 +107,7 @@ impl Purger {
         if now_us < next_us {
             return Ok(self.has_work(shard).then_some(next_us));
         }
-        // The level `Archives` includes erasures and expiry.
-        if shard.clock_guard().trusted_times().is_none()
-            || !shard.env.feature_levels.all_nodes_support(FeatureLevel::Archives)
-        {
+        if shard.clock_guard().trusted_times().is_none() {
             return Ok(self.has_work(shard).then_some(now_us + RETRY_DELAY_US));
         }
         // Do not block: the thread that holds this lock may be waiting for the current thread. Try again later.

@@ -16,7 +16,6 @@ use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::Filter;
 use crate::shard::Shard;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::read::find::to_encoded_record;
 use crate::shard::state::CollectionView;
 
@@ -76,22 +75,16 @@ impl CollectionView {
 }
 
 impl<'v> RetentionChecker<'v> {
-    /// The rules by which `shard` destroys records at the time `now_us`. While a node runs an earlier version, holds
-    /// cover what they cover there, so that the result does not depend on the leader.
-    pub fn at_time(view: &'v CollectionView, shard: &Shard, now_us: i64) -> Result<Self> {
+    /// The rules by which records are destroyed at the time `now_us`.
+    pub fn at_time(view: &'v CollectionView, now_us: i64) -> Result<Self> {
         let event_time_field = view.descriptor.settings.event_time()?;
-        // `$words` matched differently in earlier versions. A record for which a filter is undecided stays held.
-        let make_compatible = |filter: Filter| {
-            if shard.env.feature_levels.all_nodes_support(FeatureLevel::Queries) {
-                filter
-                    .including_legacy_word_matches()
-                    .including_undecided(event_time_field.as_ref())
-            } else {
-                filter.with_legacy_words()
-            }
+        // A stored hold can be from a version in which `$words` matched differently. A record for which a filter is
+        // undecided stays held.
+        let widen = |filter: Filter| {
+            filter.including_legacy_word_matches().including_undecided(event_time_field.as_ref())
         };
         let to_active_hold = |hold: &'v LegalHold| {
-            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(make_compatible);
+            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(widen);
             let keys = view.held_keys(hold)?;
             // If it is unknown what the hold protects, it protects everything.
             let covers_all = hold.covers_all() || keys.is_none();
@@ -112,7 +105,7 @@ impl<'v> RetentionChecker<'v> {
             LOCAL_CLOCK_HINT
         };
         let clock_hint = Some((shard.env.host.clock.wall_us(), hint));
-        Ok(RetentionChecker { clock_hint, ..RetentionChecker::at_time(view, shard, now_us)? })
+        Ok(RetentionChecker { clock_hint, ..RetentionChecker::at_time(view, now_us)? })
     }
 
     /// Succeeds if the record at `seq` may be erased. Otherwise fails with `retained`, and names the rule.

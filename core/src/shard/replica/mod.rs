@@ -2,7 +2,6 @@
 //! writes. Nothing here knows Raft, which is in `raft/`.
 
 pub mod consensus;
-mod feature_checks;
 pub mod light_replica;
 pub mod offline_replay;
 pub mod raft_entry;

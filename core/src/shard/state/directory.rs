@@ -55,14 +55,14 @@ pub struct GroupRecord {
     pub leader_region: Option<String>,
     /// Replaces the setting `cluster.election_ms` for this group.
     pub election_ms: Option<u32>,
-    /// Its last recovery. Earlier versions refuse a record with this field.
+    /// Its last recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<GroupRecoveryRecord>,
     /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their
     /// folders of it.
     #[serde(rename = "is_waiting", skip_serializing_if = "std::ops::Not::not")]
     pub awaits_recovery: bool,
-    /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
+    /// The backup from which it is still to be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<PendingRestore>,
 }

@@ -81,7 +81,7 @@ pub fn acquire(
     };
     let Some(owner) = &last.owner else { return Ok(kept(true)) };
     if owner.is(database) {
-        // An earlier owner of version 0.2 does not read the record, and may have added a backup since.
+        // The stored backups can include one of another owner, because version 0.2 did not read the record.
         let has_foreign_backup = last.backup_generation.is_some_and(|it| it != own_generation);
         return match has_foreign_backup && last.destination.is_ahead_of(database)? {
             true => begin_successor(first, &last.destination, database, owner, None),

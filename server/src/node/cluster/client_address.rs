@@ -13,7 +13,7 @@ use crate::config::proxies::X_FORWARDED_FOR_HEADER;
 use crate::requests::forwarded::{FORWARDED_HEADER, ForwardedFor, ProxiedClientIp};
 use crate::transport::connections::ClientAddress;
 
-/// Proves that a node has written [`FORWARDED_HEADER`]. Nodes of earlier versions do not send it.
+/// Proves that a node has written [`FORWARDED_HEADER`].
 const SIGNATURE_HEADER: HeaderName = HeaderName::from_static("blockdb-forwarded-signature");
 /// The client's address, if the connection does not show it.
 const UNKNOWN_ADDRESS: &str = "unknown";

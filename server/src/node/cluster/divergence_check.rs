@@ -79,13 +79,12 @@ pub async fn compare_ledgers_loop(
             let unconfirmed_ends: Vec<_> = local_ends.iter().filter(is_new).cloned().collect();
             // Without new blocks, the request only asks for the health of the node.
             let sent_us = clock.wall_us();
-            // Nodes that do not answer are reported elsewhere.
+            // Nodes that do not answer or are refused are reported elsewhere.
             let Ok(response) = peer.compare_ledgers(unconfirmed_ends.clone()).await else {
                 continue;
             };
             if let Some(report) = response.report {
-                // An old node sends no time.
-                if voters.contains(node_id) && report.time_us != 0 {
+                if voters.contains(node_id) {
                     voter_times.push((report.time_us, clock.monotonic_us()));
                 }
                 full_voter_count += usize::from(report.disk_full && voters.contains(node_id));

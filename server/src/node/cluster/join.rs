@@ -5,12 +5,16 @@ use std::path::Path;
 
 use blockdb::api::remote::Credentials;
 use blockdb::unstable::node::members::FeatureLevel;
-use blockdb::unstable::node::peers::{ENCRYPTED_FILES_HEADER, NodeCertificate, new_peer_client};
+use blockdb::unstable::node::peers::{
+    ENCRYPTED_FILES_HEADER, NodeCertificate, check_version_of_leader, new_peer_client,
+};
 use blockdb::unstable::node::recovery::ReceivingFolder;
 use blockdb::{Code, Error, Options, Result};
+use blockdb_proto::cluster::peer_client::PeerClient;
 use blockdb_proto::cluster::{CopyPiece, CopyRequest, JoinRequest, Target};
 use tokio::time::{Duration, Instant, sleep, timeout};
 use tonic::service::Interceptor;
+use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 /// Time limit for finding a node that accepts the new one.
@@ -97,7 +101,8 @@ pub async fn join_cluster(
                         addresses_to_try = vec![response.leader_peer_address];
                         break;
                     };
-                    // A leader admits such a node if encryption was given up, or if it has an earlier version.
+                    refuse_old_leader(&mut client, &target).await?;
+                    // A leader admits such a node if encryption was given up.
                     if is_encrypted && is_unencrypted {
                         tracing::warn!(
                             "the data of the cluster is encrypted, but this node has no master key and stores its copy \
@@ -122,6 +127,21 @@ pub async fn join_cluster(
         sleep(RETRY_DELAY).await;
     }
     Err(last_error)
+}
+
+/// Fails if the leader behind `client`, which has added the node `target`, runs a version before 0.3.
+async fn refuse_old_leader(client: &mut PeerClient<Channel>, target: &Target) -> Result<()> {
+    match check_version_of_leader(client, target).await {
+        Err(error) if error.code() == Code::Unsupported => Err(error.note(format!(
+            "the cluster already lists this node; join again after the upgrade, or run `blockdb cluster remove {}`",
+            target.node
+        ))),
+        Err(error) => {
+            tracing::warn!(%error, "the version of the leader is checked after the copy");
+            Ok(())
+        }
+        Ok(()) => Ok(()),
+    }
 }
 
 /// Copies everything from one of the nodes at `addresses` into the folder of node `target`.

@@ -1,10 +1,11 @@
-//! Asks the other members what they know about this node: what it has promised to them before its start, and whether
+//! Asks the other members what they know about this node: its votes and entries from before its start, and whether
 //! it still belongs to the cluster. A removed node gets no log entry about this, and other nodes reject its messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb::Code;
 use blockdb::unstable::Database;
 use blockdb::unstable::node::members::{
     self, NodeId, PeerLogReport, ReplicaIdentity, RetirementReason,
@@ -38,9 +39,9 @@ pub struct MembershipMonitor {
     peers: PeerNetwork,
     /// Shared with the `ClusterNode`. Ending it makes all requests for data fail.
     leader_contact: LeaderContact,
-    /// Members whose address belongs to another cluster now, each with a message for operators. The other cluster may
-    /// continue this one.
-    address_conflicts: Arc<Mutex<BTreeMap<NodeId, String>>>,
+    /// A message for operators about each member whose version is refused, or whose address belongs to another cluster
+    /// now. The other cluster may continue this one.
+    member_problems: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// Locked while the end of the membership is stored.
     retire_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -53,7 +54,7 @@ impl MembershipMonitor {
         peers: PeerNetwork,
         leader_contact: LeaderContact,
     ) -> Self {
-        let address_conflicts = Arc::default();
+        let member_problems = Arc::default();
         let retire_lock = Arc::default();
         MembershipMonitor {
             identity,
@@ -61,27 +62,27 @@ impl MembershipMonitor {
             database,
             peers,
             leader_contact,
-            address_conflicts,
+            member_problems,
             retire_lock,
         }
     }
 
-    /// A message for operators about each member whose address another cluster uses.
+    /// A message for operators about each member that is refused, or whose address another cluster uses.
     pub fn problems(&self) -> Vec<String> {
-        self.address_conflicts.lock().values().cloned().collect()
+        self.member_problems.lock().values().cloned().collect()
     }
 
-    /// Records that another cluster uses the address of the member `node_id`. Logs `problem` if it is new.
-    fn report_address_conflict(&self, node_id: NodeId, problem: String) {
-        let previous = self.address_conflicts.lock().insert(node_id, problem.clone());
+    /// Records a `problem` of the member `node_id`, and logs it if it is new.
+    fn report_problem(&self, node_id: NodeId, problem: String) {
+        let previous = self.member_problems.lock().insert(node_id, problem.clone());
         // All groups of a node find the same problem, so only the first group logs it.
         if previous.as_ref() != Some(&problem) && self.database.status().group == PRIMARY_GROUP {
             tracing::warn!("{problem}");
         }
     }
 
-    /// Asks the member `node_id` what it knows about this node. Returns `None` if it does not answer, or if this node
-    /// does not belong to the cluster any more.
+    /// Asks the member `node_id` what it knows about this node. Returns `None` if it does not answer or is refused, or if
+    /// this node does not belong to the cluster any more.
     pub async fn query_member(&self, node_id: NodeId) -> Option<PeerLogReport> {
         let member =
             members::other_members(&self.raft_node, self.identity.node_id).remove(&node_id)?;
@@ -96,23 +97,27 @@ impl MembershipMonitor {
         peer: &PeerConnection,
     ) -> Option<PeerLogReport> {
         let local_member = self.database.applied_member_state()?;
-        let response = peer.request_rejoin_info(&local_member).await.ok()?;
+        let response = match peer.request_rejoin_info(&local_member).await {
+            Ok(response) => response,
+            Err(error) if error.code() == Code::Unsupported => {
+                self.report_problem(node_id, error.detail().to_owned());
+                return None;
+            }
+            // The status names the nodes that do not answer.
+            Err(_) => return None,
+        };
         let status = response.standing();
         // The other nodes may have been out of reach when the operator recovered one of them.
         let has_leader = status == Found::Continued && self.has_leader().await;
         match status {
             Found::Member => {
-                self.address_conflicts.lock().remove(&node_id);
+                self.member_problems.lock().remove(&node_id);
                 return decode_log_report(&response).ok();
             }
             Found::Removed => self.retire(RetirementReason::Removed).await,
             Found::Continued if !has_leader => self.retire(RetirementReason::Superseded).await,
-            Found::Continued => {
-                self.report_address_conflict(node_id, superseded_problem(node_id, address))
-            }
-            Found::Unrelated => {
-                self.report_address_conflict(node_id, unrelated_problem(node_id, address))
-            }
+            Found::Continued => self.report_problem(node_id, superseded_problem(node_id, address)),
+            Found::Unrelated => self.report_problem(node_id, unrelated_problem(node_id, address)),
         }
         None
     }
@@ -155,7 +160,7 @@ impl MembershipMonitor {
             timer_alignment::wait_for_next_tick(CHECK_INTERVAL).await;
             let others = members::other_members(&self.raft_node, self.identity.node_id);
             peers.retain(|node_id, _| others.contains_key(node_id));
-            self.address_conflicts.lock().retain(|node_id, _| others.contains_key(node_id));
+            self.member_problems.lock().retain(|node_id, _| others.contains_key(node_id));
             let next = others.range(last_queried + 1..).next().or_else(|| others.first_key_value());
             let Some((node_id, member)) = next else { continue };
             last_queried = *node_id;

@@ -192,7 +192,7 @@ impl ClusterNode {
         let local_report = self.peer_state.protections_json();
         let health_by_node = self.peer_health.load();
         let others = health_by_node.iter().map(|(node, health)| (*node, &health.protections_json));
-        // The report of an earlier version is empty.
+        // A report is empty before the first check of its node.
         let parse =
             |(node, report): (u64, &String)| Some((node, serde_json::from_str(report).ok()?));
         others.chain([(self.identity.node_id, &local_report)]).filter_map(parse).collect()

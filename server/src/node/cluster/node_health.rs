@@ -32,8 +32,7 @@ pub struct NodeHealth {
     version: String,
     /// Problems that the node has found in its own health checks.
     problems: Vec<String>,
-    /// Its report on required safeguards such as tokens and backups, as JSON. Empty for an earlier version, and
-    /// before its first check.
+    /// Its report on required safeguards such as tokens and backups, as JSON. Empty before its first check.
     pub protections_json: String,
 }
 
@@ -57,8 +56,7 @@ impl NodeHealth {
         let is_round_trip_short = (0..=ROUND_TRIP_US_MAX).contains(&round_trip_us);
         // The other node has read its clock between the two times, so the middle has the smallest possible error.
         let offset_us = report.time_us.saturating_sub(sent_us + round_trip_us / 2);
-        let clock_offset_ms =
-            (is_round_trip_short && report.time_us != 0).then_some(offset_us / 1_000);
+        let clock_offset_ms = is_round_trip_short.then_some(offset_us / 1_000);
         let NodeReport { drained: is_drained, version, problems, protections, .. } = report;
         NodeHealth { clock_offset_ms, is_drained, version, problems, protections_json: protections }
     }
@@ -174,8 +172,7 @@ mod tests {
         assert_eq!(clock_offset_ms(NOW_US + 100_000, 200_000), Some(0));
         assert_eq!(clock_offset_ms(NOW_US + 7_100_000, 200_000), Some(7_000));
         assert_eq!(clock_offset_ms(NOW_US - 7_000_000, 0), Some(-7_000));
-        // An old node sends no time. The other exchanges are too long, or the own clock was set back meanwhile.
-        assert_eq!(clock_offset_ms(0, 0), None);
+        // The exchange is too long, or the own clock was set back meanwhile.
         assert_eq!(clock_offset_ms(NOW_US, ROUND_TRIP_US_MAX + 1), None);
         assert_eq!(clock_offset_ms(NOW_US, -1), None);
         // A node can send any number.

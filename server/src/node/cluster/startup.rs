@@ -123,7 +123,8 @@ impl ClusterNode {
             is_drained,
             ..
         } = resources;
-        let peers = PeerNetwork::new(identity, tls.node_certificate.clone());
+        let peers = PeerNetwork::new(identity, tls.node_certificate.clone())
+            .with_versions(services.versions().clone());
         let mut level_upgrade =
             FeatureLevelUpgrade::new(identity.node_id, raft_node.clone(), database.clone(), peers);
         raft_thread.spawn(
@@ -201,6 +202,7 @@ impl ClusterNode {
         let raft_database = database.clone();
         let network = |channels: &PeerChannelCache| {
             let peers = PeerNetwork::new(identity, tls.node_certificate.clone())
+                .with_versions(resources.peer_services.versions().clone())
                 .for_group(log.group_number());
             if log.group_number() == PRIMARY_GROUP {
                 peers
@@ -231,7 +233,7 @@ impl ClusterNode {
             .raft_thread
             .run(async move || raft::start_node::<TypeConfig, _, _>(&raft_database, params).await)
             .await?;
-        // The node asks the others what it has promised to them, before it takes part in their decisions.
+        // The node asks the others for its earlier votes and entries, before it takes part in their decisions.
         let rejoin = RejoinTask::begin(node.clone(), log.clone()).await?;
         // Serve the requests of the other nodes, and connect the database to the leader.
         let read_index = Arc::new(ReadIndex::new(

@@ -229,18 +229,11 @@ fn call_error(node: u64, status: &Status) -> Error {
     }
     let mut causes =
         std::iter::successors(std::error::Error::source(status), |cause| cause.source());
-    match status.code() {
-        tonic::Code::Unimplemented => {
-            Error::new(Code::NotLeader, format!("node {node} runs an earlier version"))
-        }
-        _ if causes.any(|cause| cause.is::<tonic::ConnectError>()) => {
-            Error::new(Code::NotLeader, format!("node {node} cannot be reached"))
-        }
-        _ => Error::new(
-            Code::Unavailable,
-            format!("the connection to node {node} failed: {}", status.message()),
-        ),
+    if causes.any(|cause| cause.is::<tonic::ConnectError>()) {
+        return Error::new(Code::NotLeader, format!("node {node} cannot be reached"));
     }
+    let detail = format!("the connection to node {node} failed: {}", status.message());
+    Error::new(Code::Unavailable, detail)
 }
 
 impl GroupTransport for GrpcGroupTransport {

@@ -27,8 +27,7 @@ pub struct KeyPair {
     pub rotation: Option<String>,
     /// The statement by which a later key revoked this pair.
     pub revocation: Option<String>,
-    /// Further statements, if a single one cannot name all logs. Earlier versions do not read them,
-    /// and trust the revoked pair for fewer logs.
+    /// Further statements, if a single one cannot name all logs.
     pub more_revocations: Vec<String>,
 }
 

@@ -53,8 +53,7 @@ fn a_revision_written_during_the_search_keeps_its_key_readable() {
     let view = || shard.snapshot().by_name("logs").unwrap().clone();
     let before = view();
     let expired =
-        ExpiredRecords::find(shard, &before, 0, shard.clock_guard().trusted_times().unwrap())
-            .unwrap();
+        ExpiredRecords::find(&before, 0, shard.clock_guard().trusted_times().unwrap()).unwrap();
     assert_eq!(
         (expired.record_count, expired.newest_revision_seqs.len(), expired.next_seq),
         (2, 2, None)
