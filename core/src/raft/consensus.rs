@@ -91,7 +91,7 @@ pub fn settings_from_timing(timing: &RaftTiming) -> Result<RaftSettings> {
         // A follower that gets no message waits for the maximum, and then for a random time between the two.
         election_timeout_min: election_ms,
         election_timeout_max: 2 * election_ms,
-        // `membership/rejoin.rs` allows elections when the node knows what it has promised to the others.
+        // `membership/rejoin.rs` allows elections when the node knows its earlier votes and entries.
         enable_elect: false,
         // Without it, a node that was disconnected would force an election when it reconnects.
         enable_pre_vote: Some(true),

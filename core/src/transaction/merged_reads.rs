@@ -113,7 +113,7 @@ impl MergeOrder {
     /// Whether the record with the sort key `uncommitted_sort_key` comes before a committed record.
     fn precedes(&self, uncommitted_sort_key: &[u8], committed: &StoredLeaf) -> Result<bool> {
         match self {
-            // Without a sort, no order is promised. Committed records come in the order of their
+            // Without a sort, the order is unspecified. Committed records come in the order of their
             // access path.
             MergeOrder::Sort(sort) if sort.is_empty() => Ok(false),
             _ => Ok(uncommitted_sort_key < &self.sort_key(committed)?[..]),

@@ -3,7 +3,7 @@
 //! faults where possible, and lists everything that it did not check.
 //!
 //! ```text
-//!   keys ──▶ signatures ──▶ promised roots ─┐
+//!   keys ──▶ signatures ──▶ expected roots ─┐
 //!   blocks ──▶ leaves ──▶ tree ──▶ roots ◀──┘     tables.rs, indexes.rs: the expected entries
 //!                  └─────▶ sums ◀── entries       folder.rs: all other files
 //! ```
