@@ -1,5 +1,5 @@
 //! The setup of a collection in an export: settings, schema and indexes. The first record of an export contains it in a
-//! field that earlier programs ignore. `import` applies it to the collection that it creates.
+//! field of its own. `import` applies it to the collection that it creates.
 
 use blockdb::unstable::collections::CollectionSettings;
 use blockdb::{Collection, CollectionInfo, Document, IndexOptions, Result};

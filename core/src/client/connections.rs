@@ -40,7 +40,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 const LOCAL_PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// In a network, a ping can wait behind data for long. So the [`Watchdog`] decides, and this limit is never reached.
 const NETWORK_PING_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// Maximum size of a response's headers. Servers of earlier versions send all violations of a schema in them.
+/// Maximum size of a response's headers. A proxy can add long ones.
 const HEADER_BYTES_MAX: u32 = 256 << 10;
 
 /// The connections to one address. Clones share them.

@@ -62,7 +62,7 @@ pub struct Records {
     /// fails, pass it as `as_of`, or as `until` of `Changes`, to read the rest of the same result.
     #[prost(message, optional, tag = "4")]
     pub snapshot: ::core::option::Option<Place>,
-    /// True in the first message of `Find` with `skip`. A server of an earlier version ignores `skip`, and never sets this.
+    /// True in the first message of `Find` with `skip`. Clients of 0.3 check this.
     #[prost(bool, tag = "5")]
     pub has_skipped: bool,
 }
@@ -79,7 +79,7 @@ pub struct LeftOut {
     /// A sentence with one of the values, and advice.
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
-    /// The kind, such as `unfit_values` or `gap`. Empty from a server of an earlier version.
+    /// The kind, such as `unfit_values` or `gap`.
     #[prost(string, tag = "5")]
     pub code: ::prost::alloc::string::String,
     /// The period that the history of a followed table does not cover, in RFC 3339.
@@ -235,7 +235,7 @@ pub struct Tombstone {
     #[prost(bytes = "bytes", tag = "3")]
     pub root: ::prost::bytes::Bytes,
     /// Whether no file of the database contains the documents any more. False without `purge`, and in a cluster, whose
-    /// nodes remove the documents from their logs in the background. Servers of earlier versions never set it.
+    /// nodes remove the documents from their logs in the background.
     #[prost(bool, tag = "4")]
     pub erased: bool,
 }
@@ -418,7 +418,7 @@ pub struct BulkError {
     pub code: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub detail: ::prost::alloc::string::String,
-    /// The reason, such as `unique_value`. Empty if there is none. Servers of earlier builds do not set it.
+    /// The reason, such as `unique_value`. Empty if there is none.
     #[prost(string, optional, tag = "4")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -586,7 +586,7 @@ pub struct Page {
     pub next_cursor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "3")]
     pub left_out: ::prost::alloc::vec::Vec<LeftOut>,
-    /// True if the query has `skip`. A server of an earlier version ignores `skip`, and never sets this.
+    /// True if the query has `skip`. Clients of 0.3 check this.
     #[prost(bool, tag = "4")]
     pub has_skipped: bool,
 }

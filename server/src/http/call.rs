@@ -269,6 +269,14 @@ impl HttpCall {
         Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
 
+    /// Refuses an `Idempotency-Key`, for routes that can obey it only with some bodies.
+    pub fn refuse_idempotency_key(&self, advice: &str) -> Result<()> {
+        match self.headers.contains_key(IDEMPOTENCY_KEY) {
+            true => Err(unsupported_header_error("idempotency-key", advice)),
+            false => Ok(()),
+        }
+    }
+
     /// The media type of the body without parameters. Empty if the client does not state it.
     pub fn media_type(&self) -> String {
         content_type(&self.headers)

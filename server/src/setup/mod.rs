@@ -249,7 +249,7 @@ fn write_tokens_and_keys(
         };
         folder.write(file, &format!("{}\n", issued.token))?;
     }
-    // Checkpoints of the reserved collections would lock out earlier checkers, and auditors of a part of the database.
+    // Checkpoints of the reserved collections would lock out auditors of a part of the database.
     let keys = format!("{}\n", db.verifier_key()?.trim_end());
     folder.write("logs.txt", &keys)?;
     folder.write("auditor/auditor.key", &auditor_key_file_text(&keys, init_options))

@@ -4,7 +4,7 @@
 //! So the bounds are converted as for a query, and spelled as the map sorts its values. Only the records show whether
 //! the map reads their times like the query, so they are compared for each proof.
 //!
-//! A proof always has the filter of its request, because earlier clients refuse any other. So the database refuses a
+//! A proof always has the filter of its request, because clients of 0.3 refuse any other. So the database refuses a
 //! filter that needs another spelling, and the client asks again with the filter in that error.
 
 use std::sync::Arc;

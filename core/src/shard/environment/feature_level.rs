@@ -28,9 +28,6 @@ impl FeatureLevel {
     pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// The level of this program.
     pub const CURRENT: FeatureLevel = FeatureLevel::OLDEST;
-    /// The level that `shard/derived_files/maps/commitment.rs` asks for. All nodes have it.
-    #[expect(non_upper_case_globals, reason = "the name that its two callers use")]
-    pub const Archives: FeatureLevel = FeatureLevel::OLDEST;
 
     /// The number in records and messages. Those of later programs can be higher than all that this one knows.
     pub const fn number(self) -> u64 {

@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 use super::proofs::get_receipt;
 use super::queries::add_skipped_field;
 use super::warning_header::HeaderWarnings;
-use super::{etags, get_many, import};
+use super::{etags, get_many};
 use crate::app::App;
 use crate::http::call::{HttpCall, parse_json_body};
 use crate::http::formats::ResponseFormat;

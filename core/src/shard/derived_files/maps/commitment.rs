@@ -25,7 +25,6 @@ use crate::shard::commit::committer::CommitWork;
 use crate::shard::derived_files::maps::schedule::{RunBuilder, contiguous_prefix};
 use crate::shard::entry::BatchBuilder;
 use crate::shard::environment::ShardEnv;
-use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::epoch::EpochWritePermit;
 use crate::shard::maps::LiveCommitment;
 use crate::shard::state::CollectionView;
@@ -360,11 +359,6 @@ impl MapCommitmentWriter<'_> {
 
     /// Adds a leaf that states what the history of a followed table covers.
     pub fn commit_coverage(&self, coverage: Coverage) -> Result<()> {
-        // The level `Archives` includes provable collections.
-        self.shard
-            .env
-            .feature_levels
-            .check_all_support(FeatureLevel::Archives, "the proof of a period")?;
         let _guard = self.caller_view.collection.maps.commitment_state.lock();
         self.commit_facts(
             self.caller_view,
@@ -383,8 +377,7 @@ impl MapCommitmentWriter<'_> {
         let permit = shard.write_permit()?;
         let state = shard.snapshot();
         let view = state.live_view_of(&view.collection, &view.descriptor.name)?;
-        let may_write = view.collection.id != state.system_collection_id
-            && shard.env.feature_levels.all_nodes_support(FeatureLevel::Archives);
+        let may_write = view.collection.id != state.system_collection_id;
         if may_write && view.seq_at_time(since_us)? == view.end_seq {
             self.commit_facts(view, permit, &LogFacts::default())?;
         }
