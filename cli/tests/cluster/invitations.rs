@@ -207,6 +207,21 @@ fn the_running_server_of_an_earlier_init_takes_a_node() {
 }
 
 #[test]
+fn an_invitation_of_an_earlier_build_admits_a_node() {
+    clusters::lock_exclusive_cluster_run();
+    let _reserved = golden::reserve_node_ports();
+    for shell in golden::unpack_invitations() {
+        let server = ProtectedServer { shell, port: 20701 };
+        let _first = server.serve("shop");
+        let _second = server.serve(&format!("two --join {}", golden::INVITATION));
+        server.retry_until_ok("blockdb --db two backup --now");
+        let restore = "blockdb --db trial restore two/backup --recovery safe";
+        let get = "BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial get default first";
+        assert!(server.shell.run_ok(&format!("{restore} && {get}")).contains(r#"{"n":1}"#));
+    }
+}
+
+#[test]
 fn a_node_of_a_replaced_cluster_joins_the_new_one_only_without_its_data() {
     clusters::lock_exclusive_cluster_run();
     let server = ProtectedServer::run_init(Shell::new(), "");

@@ -7,17 +7,17 @@
     reason = "a test, which looks at files and processes itself"
 )]
 
+mod audits;
 mod features;
 
 use std::fs;
-use std::net::UdpSocket;
 
 use blockdb::internals::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{ObjectStorage, backup};
+use blockdb_test_support::clusters;
 use blockdb_test_support::server::ServerProcess;
-use blockdb_test_support::{clusters, wait};
 use tokio::runtime::Runtime;
 
 use crate::shell::cluster::ElectionTimeout;
@@ -153,9 +153,7 @@ fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
 #[test]
 fn an_import_continues_with_the_new_lines_of_its_file() {
     for golden in unpack_archives() {
-        let folder = golden.0.path("").canonicalize().unwrap();
-        let state = String::from_utf8(golden.0.read("import.state")).unwrap();
-        golden.0.write("import.state", state.replace("FOLDER", folder.to_str().unwrap()));
+        golden::fill_in_folder(&golden.0, "import.state");
         golden.run_ok("shop", r#"echo '{"id": "e-31"}' >> events.jsonl"#);
         golden.run_ok("shop", "blockdb import events events.jsonl --state import.state");
         golden.run_ok("shop", "test $(blockdb export events --after 0 | wc -l) = 31");
@@ -205,8 +203,7 @@ fn witness_monitor_and_auditors_refuse_a_history_that_lacks_what_they_have_seen(
 #[test]
 fn a_cluster_with_groups_starts_and_takes_writes() {
     clusters::lock_exclusive_cluster_run();
-    // The nodes keep their addresses. As in `ports::reserve`, a UDP socket keeps the tests of other checkouts away.
-    let _reserved = wait::until_ok("the ports are free", || UdpSocket::bind("127.0.0.1:20701"));
+    let _reserved = golden::reserve_node_ports();
     for golden in unpack_archives() {
         let serve = |node| {
             golden.serve(&format!("node-{node}"), &["--listen", &format!("127.0.0.1:2070{node}")])

@@ -64,6 +64,51 @@ blockdb verifier-key >derived/auditor.key
 blockdb backup derived/backup
 for name in visits payments; do blockdb export $name --after 0 | sha256sum | cut -d ' ' -f 1 >derived/$name.sha256; done
 
+# Imports of tables, whose options the collection remembers, and the state of an import of a folder.
+mkdir -p imported/logs && cd imported && export BLOCKDB_DB=data
+printf 'Booked;Amount;Text\n30.03.2026;1.200,50;rent\n31.03.2026;-8,00;fee\n' >march.csv
+blockdb import bank march.csv --on-existing skip --time-field Booked
+printf 'user,n\nada,1\nbob,2\n' >logs/first.csv
+blockdb import events logs --state events.state
+sed -i "s|$PWD|FOLDER|g" events.state
+cd ..
+
+# Each kind of proof file, and an auditor's folder with an accepted finding and an open one.
+mkdir audited && cd audited
+serve() { start "$program" --db "$1" serve --listen 127.0.0.1:20710 && await listens 20710; }
+fails() { local status=0; "${@:2}" || status=$?; [ $status = "$1" ]; }
+blockdb create payments --revisions --block-records 4
+blockdb create drafts
+blockdb index create payments by_customer customer --provable
+for n in $(seq 6); do blockdb put payments "p-$n" "{\"customer\": $((n % 2)), \"amount\": $n}"; done
+blockdb verifier-key >verifier.key
+serve data && export BLOCKDB_DB=http://127.0.0.1:20710
+blockdb auditor init --db $BLOCKDB_DB --verifier-key verifier.key
+blockdb drop drafts --yes
+fails 1 blockdb verify
+blockdb auditor accept
+stop && cp -r data ../../older && serve data
+blockdb put payments p-1 '{"customer": 1, "amount": 10}'
+blockdb erase payments p-2 --reason 'request 1' --yes
+blockdb prove payments --filter '{"customer": 1}' -o filter.answer
+blockdb checkpoint payments >payments.checkpoint
+blockdb prove payments p-3 --block --cose -o p-3.receipt
+blockdb receipt show p-3.receipt >p-3.json
+blockdb receipt unpack p-3.receipt unpacked
+blockdb evidence payments --since 2026-01-01 -o all.period
+blockdb check all.period --verifier-key verifier.key --export period.jsonl
+blockdb monitor --once --copy copy --sign-as monitor.example
+blockdb verify
+blockdb auditor export >auditor.key
+blockdb export payments --after 0 >payments.jsonl
+stop
+blockdb --db data export-tlog payments tlog
+# The operator serves an older copy for a while. Afterwards, only the auditor's folder knows of this.
+serve ../../older
+fails 3 blockdb monitor --once
+stop
+cd ..
+
 # The history of a table of PostgreSQL, with an excluded column. PostgreSQL does not run as root.
 mkdir followed ../postgres && export BLOCKDB_DB=followed/data
 bin=${BLOCKDB_POSTGRES_BIN:-$(ls -d /usr/lib/postgresql/*/bin | tail -n 1)} owner=() url=postgres://postgres@127.0.0.1:20713/postgres
@@ -79,4 +124,6 @@ sql "UPDATE users SET name = 'Bea' WHERE id = 2; DELETE FROM users WHERE id = 3"
 await blockdb get users 2 --revision 2
 stop
 
+# The file `reserve` has 40 MiB of random bytes. A server on a full disk shortens it too.
+find . -name reserve -exec truncate --size '<4096' {} +
 python3 -m zipfile -c "$archive" *

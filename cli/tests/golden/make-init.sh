@@ -30,6 +30,18 @@ kill "$server"
 wait "$server"
 server=
 
+# A second server, with an invitation that no machine has used yet.
+mkdir invited && cd invited
+"$program" init shop
+mv shop/recovery safe
+printf '[server]\nlisten = "127.0.0.1:20701"\n' >> shop/blockdb.toml
+"$program" --db shop insert default --key first '{"n": 1}'
+"$program" --db shop cluster invite 127.0.0.1:20703 --recovery safe
+cd ..
+
+sed -i "s,$PWD/invited,FOLDER," invited/shop/blockdb.toml
 sed -i "s,$work,FOLDER," shop/blockdb.toml
+# The file `reserve` has 40 MiB of random bytes. A server on a full disk shortens it too.
+find . -name reserve -exec truncate --size '<4096' {} +
 mkdir -p "$(dirname "$archive")"
 python3 -m zipfile -c "$archive" *

@@ -59,8 +59,11 @@ copy = "$work/backup-copy"
 END
 start 20710 "$program" serve --listen 127.0.0.1:20710 --config ../server.toml
 export BLOCKDB_DB=http://127.0.0.1:20710
+ask_witness() { blockdb witness ask --witness "http://127.0.0.1:20711 $(head -n 1 witness.keys)"; }
 audit() {
-  blockdb witness ask --witness "http://127.0.0.1:20711 $(head -n 1 witness.keys)"
+  # The witness needs some time to notice a change of logs.txt.
+  for _ in $(seq 90); do ask_witness && break; sleep 1; done
+  ask_witness
   blockdb monitor $BLOCKDB_DB --verifier-key auditor.key --folder monitor --copy copy --once "${@:2}"
   for record in "orders o-3" "notes $1"; do
     blockdb prove $record -o ../last.receipt
@@ -74,6 +77,7 @@ earlier=$(blockdb checkpoint notes | sed -n 1p)
 blockdb drop notes --purge --yes
 blockdb create notes
 blockdb insert notes --key second '{"log": 2}'
+echo "accept $(blockdb checkpoint notes | sed -n 1p)" | tee -a logs.txt >>auditor.key
 audit second --ignore "$earlier"
 blockdb backup --now
 expect shop orders users notes events
@@ -111,5 +115,7 @@ expect cluster default orders users
 sleep 10
 stop
 
+# The file `reserve` has 40 MiB of random bytes. A server on a full disk shortens it too.
+find . -name reserve -exec truncate --size '<4096' {} +
 ! grep -rlF "$work" . || { echo "these files contain a path of this machine"; exit 1; }
 python3 -m zipfile -c "$archive" *

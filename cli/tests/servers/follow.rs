@@ -179,6 +179,13 @@ fn the_history_of_an_earlier_build_continues_with_its_tables_and_excluded_column
         let revisions = shell.run_ok("blockdb export users --after 0");
         assert!(revisions.lines().count() == 9 && !revisions.contains("horse"), "{revisions}");
         shell.run_ok("blockdb verify");
+
+        // The coverage still begins with the first copy of the earlier build, and not with the new one.
+        let note = shell.run("blockdb --output json count users --as-of 2020-01-01T00:00:00Z");
+        let warning = &crate::shell::parse_json_lines(&note.stderr)[0]["warning"];
+        let earlier_update = &shell.run_json("get users 2 --revision 2", 0)[0];
+        assert_eq!(warning["code"], "before_history");
+        assert!(warning["until"].as_str().unwrap() < earlier_update["timestamp"].as_str().unwrap());
     }
 }
 

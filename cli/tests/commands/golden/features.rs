@@ -68,6 +68,10 @@ fn a_backup_with_references_gets_copies_and_a_copied_database_erases_after_a_tak
             "data",
             &format!("blockdb archive --take-over && {erase} | grep 'is_removed.*true'"),
         );
+        // From 0.2 on, a database knows its folder, and a copy must not continue the backup of the original.
+        if shell.read("commit") != b"85918c81" {
+            run_ok(&shell, "data", "blockdb backup backup 2>&1 | grep 'is a copy' && rm -r backup");
+        }
         run_ok(
             &shell,
             "data",
@@ -88,9 +92,13 @@ fn columns_words_maps_answers_and_evidence_stay_valid() {
         shell.run_ok(&format!("{check} absent.answer --key p-99 --newest"));
         shell.run_ok(&format!("{check} evidence.html"));
 
-        // The word index of the earlier build lacks numbers, so it is not used before a writer rebuilds it.
+        // These commands only read, so they use the files of the earlier build. One build has columns of version 1, and a
+        // word index without numbers. Neither is used before a writer rebuilds it.
+        let is_outdated = shell.read("commit") == b"85918c81";
+        let plan = &shell.run_json(r#"find visits '{"page": 3}' --explain"#, 0)[0];
+        assert_eq!(plan["plan"]["column_rows"].as_u64() > Some(4000), !is_outdated, "{plan}");
         let search = r#"blockdb find payments '{"note": {"$words": "Brücke1"}}' --explain"#;
-        assert!(!shell.run_ok(search).contains("by_words"));
+        assert_eq!(shell.run_ok(search).contains("by_words"), !is_outdated);
 
         run_ok(&shell, "again", "blockdb restore backup");
         for db in ["data", "again"] {
@@ -114,5 +122,29 @@ fn columns_words_maps_answers_and_evidence_stay_valid() {
         let records = shell.run_ok(&format!("{check} new.answer {customer}"));
         assert!(records.contains("p-10") && records.contains("p-7"), "{records}");
         shell.run_ok("blockdb verify --verifier-key auditor.key --expect new.answer");
+    }
+}
+
+#[test]
+fn imports_continue_with_the_remembered_options_and_the_state_of_a_folder() {
+    for shell in golden::unpack("features", "imported/") {
+        // Only the collection knows that stored rows are left out, and that `1.300` has no decimals.
+        shell.write(
+            "april.csv",
+            "Booked;Amount;Text\n31.03.2026;-8,00;fee\n01.04.2026;1.300;rent\n",
+        );
+        shell.run_ok("blockdb import bank april.csv");
+        let values = |arguments: &str, field: &str| -> Vec<Option<f64>> {
+            let records = shell.run_json(&format!("export {arguments}"), 0);
+            records.iter().map(|record| record["document"][field].as_f64()).collect()
+        };
+        assert_eq!(values("bank", "Amount"), [1200.5, -8.0, 1300.0].map(Some));
+        assert_eq!(shell.run_ok("blockdb count bank --since 2026-04-01"), "1\n");
+
+        golden::fill_in_folder(&shell, "events.state");
+        shell.run_ok(
+            "echo cy,3 >> logs/first.csv && blockdb import events logs --state events.state",
+        );
+        assert_eq!(values("events", "n"), [1.0, 2.0, 3.0].map(Some));
     }
 }
