@@ -192,3 +192,43 @@ fn every_command_and_option_has_a_description() {
         assert_eq!(undocumented.map(|option| option.get_id().as_str()), None, "{name}");
     }
 }
+
+/// The words of the calls of `blockdb` in a block of shell commands, also in pipes and containers.
+#[cfg(feature = "server")]
+fn calls_in(block: &str) -> Vec<Vec<String>> {
+    let starts = block.match_indices("blockdb ").map(|(start, _)| start).filter(|start| {
+        let before = block[..*start].trim_end_matches(' ');
+        let leads = ["\n", "$", "|", "&&", " --", " blockdb", "=master.key"];
+        before.is_empty() || leads.iter().any(|lead| before.ends_with(lead))
+    });
+    let calls = starts.map(|start| {
+        let rest = block[start..].replace("\\\n", " ");
+        let words = shlex::split(rest.lines().next().unwrap()).expect(&rest).into_iter();
+        words.take_while(|word| !["|", ">", ">>", "<", "&", "&&"].contains(&&**word)).collect()
+    });
+    calls.collect()
+}
+
+/// tests/manual/README.md describes the blocks of this manual.
+#[test]
+#[cfg(feature = "server")]
+fn the_commands_of_the_frozen_manual_are_parsed() {
+    let manual = include_str!("../../../tests/manual/0.3.frozen");
+    let blocks = manual.split("```").skip(1).step_by(2).map(|it| it.split_once('\n').unwrap());
+    let (mut count, mut faults) = (0, Vec::new());
+    for (label, block) in blocks.filter(|(label, _)| ["console", "sh", "names"].contains(label)) {
+        for call in calls_in(block) {
+            count += 1;
+            let parsed = parse_arguments(call.iter()).and_then(|it| Cli::from_arg_matches(&it));
+            let Err(error) = parsed else { continue };
+            let is_fault = match error.kind() {
+                ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand => true,
+                ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => false,
+                // A name in the text lacks arguments, or has placeholders.
+                _ => label != "names",
+            };
+            faults.extend(is_fault.then(|| format!("{}\n{error}", call.join(" "))));
+        }
+    }
+    assert!(count > 1000 && faults.is_empty(), "of {count} calls:\n{}", faults.join("\n"));
+}

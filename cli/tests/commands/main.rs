@@ -11,6 +11,7 @@ mod completeness;
 mod damage;
 mod deployment;
 mod errors;
+mod frozen_manual;
 mod golden;
 mod kill;
 mod months;

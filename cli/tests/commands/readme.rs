@@ -16,6 +16,7 @@ use std::process::Command;
 
 use blockdb_test_support::{clusters, ports, wait};
 
+use crate::frozen_manual;
 use crate::shell::Shell;
 
 /// The default address of a server.
@@ -106,6 +107,16 @@ fn read_project_file(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(project_root().join(path)).unwrap()
 }
 
+/// Calls `run` with the page at `path`, and with its commands in the frozen manual if these differ.
+fn for_each_version(path: &str, run: impl Fn(String)) {
+    let commands = |page: &String| -> Vec<String> {
+        parse_steps(page).into_iter().map(|step| step.command).collect()
+    };
+    let mut versions = vec![read_project_file(path), frozen_manual::session(path)];
+    versions.dedup_by_key(|page| commands(page));
+    versions.into_iter().for_each(run);
+}
+
 fn project_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
@@ -172,78 +183,85 @@ fn run_steps(steps: &[Step], bash: Command, address: &str) {
 
 #[test]
 fn the_commands_of_the_readme_run_as_printed() {
-    let address = ports::reserve_address();
-    let page = read_project_file("README.md").replace(DEFAULT_ADDRESS, &address);
-    let (skipped, steps): (Vec<Step>, Vec<Step>) = parse_steps(&page)
-        .into_iter()
-        .partition(|step| SKIPPED_COMMANDS.contains(&step.bare_command()));
-    let skipped: Vec<&str> = skipped.iter().map(Step::bare_command).collect();
-    assert_eq!(skipped, SKIPPED_COMMANDS, "NOT_RUN must list commands as README.md shows them");
+    for_each_version("README.md", |page| {
+        let address = ports::reserve_address();
+        let page = page.replace(DEFAULT_ADDRESS, &address);
+        let (skipped, steps): (Vec<Step>, Vec<Step>) = parse_steps(&page)
+            .into_iter()
+            .partition(|step| SKIPPED_COMMANDS.contains(&step.bare_command()));
+        let skipped: Vec<&str> = skipped.iter().map(Step::bare_command).collect();
+        assert_eq!(skipped, SKIPPED_COMMANDS, "NOT_RUN must list commands as README.md shows them");
 
-    // The new folder has no `target/demo`, so the shell finds the command of this build next in `PATH`.
-    let mut bash = Command::new("bash");
-    bash.arg("steps.sh");
-    run_steps(&steps, bash, &address);
+        // The new folder has no `target/demo`, so the shell finds the command of this build next in `PATH`.
+        let mut bash = Command::new("bash");
+        bash.arg("steps.sh");
+        run_steps(&steps, bash, &address);
+    });
 }
 
 /// The tutorial shows the output on a terminal, which differs from that in a pipe. `script` provides a terminal.
 #[test]
 #[cfg(target_os = "linux")] // Other systems have a `script` with other options.
 fn the_commands_of_the_tutorial_print_what_it_shows() {
-    let steps = parse_steps(&read_project_file("docs/start/tutorial.md"));
-    assert!(
-        steps.iter().any(|step| step.expected_status() == "3"),
-        "the tutorial detects a forgery"
-    );
-    let mut script = Command::new("script");
-    script.args(["-qec", "stty columns 120 rows 40 && bash steps.sh", "/dev/null"]);
-    run_steps(&steps, script, DEFAULT_ADDRESS);
+    for_each_version("docs/start/tutorial.md", |page| {
+        let steps = parse_steps(&page);
+        assert!(
+            steps.iter().any(|step| step.expected_status() == "3"),
+            "the tutorial detects a forgery"
+        );
+        let mut script = Command::new("script");
+        script.args(["-qec", "stty columns 120 rows 40 && bash steps.sh", "/dev/null"]);
+        run_steps(&steps, script, DEFAULT_ADDRESS);
+    });
 }
 
 /// The three machines of the page are one here, and all its addresses are replaced by loopback addresses.
 #[test]
 fn the_ten_steps_to_production_run_as_printed() {
-    let server_address = ports::reserve_address();
-    let witness_address = ports::reserve_address();
-    let page = read_project_file("docs/start/production.md")
-        .replace("https://db.example.com:7420", &format!("https://{server_address}"));
-    let page = page
-        .replace("witness.example.com:7440", &witness_address)
-        .replace("0.0.0.0:7440", &witness_address);
-    // A reader copies this line from the output of `restore`.
-    let page = page.replace("--replace\n", "--replace > printed && cat printed\n");
-    let page = page.replace("echo 'accept blockdb.local/…'", "grep '^ *accept ' printed");
-    let steps = parse_steps(&page);
-    assert!(steps.iter().all(|step| !step.command.contains("example.com:")));
-    let mut bash = Command::new("bash");
-    // The server signs new blocks before it publishes them, so this shortens the wait for the witness.
-    bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
-    run_steps(&steps, bash, &server_address);
+    for_each_version("docs/start/production.md", |page| {
+        let server_address = ports::reserve_address();
+        let witness_address = ports::reserve_address();
+        let page =
+            page.replace("https://db.example.com:7420", &format!("https://{server_address}"));
+        let page = page
+            .replace("witness.example.com:7440", &witness_address)
+            .replace("0.0.0.0:7440", &witness_address);
+        // A reader copies this line from the output of `restore`.
+        let page = page.replace("--replace\n", "--replace > printed && cat printed\n");
+        let page = page.replace("echo 'accept blockdb.local/…'", "grep '^ *accept ' printed");
+        let steps = parse_steps(&page);
+        assert!(steps.iter().all(|step| !step.command.contains("example.com:")));
+        let mut bash = Command::new("bash");
+        // The server signs new blocks before it publishes them, so this shortens the wait for the witness.
+        bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
+        run_steps(&steps, bash, &server_address);
+    });
 }
 
 /// Here, each machine of the page is a pair of ports, and the invitations stay where they were written.
 #[test]
 fn eight_commands_start_three_protected_nodes() {
     clusters::lock_exclusive_cluster_run();
-    let witness_address = ports::reserve_address();
-    let first_address = format!("127.0.0.1:{}", ports::reserve_with_offsets(&[0, 1]));
-    let mut page = read_project_file("docs/start/three-nodes.md")
-        .replace("db1.example.com:7420", &first_address);
-    page = page
-        .replace("witness.example.com:7440", &witness_address)
-        .replace("0.0.0.0:7440", &witness_address);
-    for host in ["db2.example.com", "db3.example.com"] {
-        let port = ports::reserve_with_offsets(&[0, 1]);
-        let address = format!("127.0.0.1:{port}");
-        let join = format!("shop/127.0.0.1-{port}.invitation --listen {address}");
-        page = page.replace(&format!("{host}.invitation"), &join);
-        page = page.replace(&format!("{host}:7420"), &address).replace(host, &address);
-    }
-    let steps = parse_steps(&page);
-    assert_eq!(steps.iter().rposition(|step| step.command.contains("--join")), Some(7));
-    let mut bash = Command::new("bash");
-    bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
-    run_steps(&steps, bash, &first_address);
+    for_each_version("docs/start/three-nodes.md", |page| {
+        let witness_address = ports::reserve_address();
+        let first_address = format!("127.0.0.1:{}", ports::reserve_with_offsets(&[0, 1]));
+        let mut page = page.replace("db1.example.com:7420", &first_address);
+        page = page
+            .replace("witness.example.com:7440", &witness_address)
+            .replace("0.0.0.0:7440", &witness_address);
+        for host in ["db2.example.com", "db3.example.com"] {
+            let port = ports::reserve_with_offsets(&[0, 1]);
+            let address = format!("127.0.0.1:{port}");
+            let join = format!("shop/127.0.0.1-{port}.invitation --listen {address}");
+            page = page.replace(&format!("{host}.invitation"), &join);
+            page = page.replace(&format!("{host}:7420"), &address).replace(host, &address);
+        }
+        let steps = parse_steps(&page);
+        assert_eq!(steps.iter().rposition(|step| step.command.contains("--join")), Some(7));
+        let mut bash = Command::new("bash");
+        bash.arg("steps.sh").env("BLOCKDB_PUBLISH_INTERVAL_MS", "500");
+        run_steps(&steps, bash, &first_address);
+    });
 }
 
 /// Adds `--help` to each command, so that only its arguments are parsed.
