@@ -10,7 +10,8 @@ use crate::call::{format_transaction_id, take_document};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::answer::followed::{
-    ColumnAuthor, changed_columns, column_author, committed, revision_author, unknown_columns,
+    ColumnAuthor, changed_columns, column_author, revision_author, source_commit_time,
+    unknown_columns,
 };
 use crate::proof::timestamp::{EarlierStamp, is_timestamp};
 use crate::proof::{self, Cosigner, Leaf, Note, Receipt, TlogProof};
@@ -132,7 +133,8 @@ enum PathSegment {
 pub fn record_from_receipt(mut verdict: proof::Verdict, receipt: &[u8]) -> Result<ReportRecord> {
     let document = take_document(&mut verdict)?;
     let note = Note::parse(&TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint)?;
-    let is_stamp = |line| is_timestamp(line) || matches!(EarlierStamp::of_line(line), Ok(Some(_)));
+    let is_stamp =
+        |line| is_timestamp(line) || matches!(EarlierStamp::from_signature_line(line), Ok(Some(_)));
     Ok(ReportRecord {
         has_stamp: note.signatures().iter().any(is_stamp),
         replaces: verdict.replaces.as_ref().map(ToString::to_string),
@@ -174,7 +176,7 @@ impl ReportRecord {
                 Some(CapturedRevision {
                     seq: leaf.seq,
                     prev_seq: leaf.prev_seq,
-                    commit_time: committed(row).ok()??,
+                    commit_time: source_commit_time(row).ok()??,
                     row: row.clone(),
                 })
             }),

@@ -266,7 +266,7 @@ impl Report {
         let (verdict, mut assessment) =
             requirements.reader(keys).check_receipt(bytes, CheckOptions::default())?;
         if requirements.expected_query().is_some() {
-            assessment.require(
+            assessment.add_requirement(
                 "completeness",
                 CheckStatus::Open,
                 "a receipt proves one record, and not all records of a period or a filter",
@@ -294,7 +294,8 @@ impl Report {
         requirements: &Requirements,
     ) -> Result<()> {
         // As for the command, only an answer with a readable head can be invalid.
-        let head = AnswerDecoder(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
+        let head =
+            AnswerDecoder(bytes).read_header().map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
         let reader = requirements.reader(keys);
         let (verdict, assessment) =
