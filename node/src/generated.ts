@@ -14,6 +14,11 @@ export interface CollectionInfo {
   description: string | null
   /** When it was created. */
   createdAt: Timestamp
+  /**
+   * When a record or a change of settings was last written. `null` if nothing was written since the collection was
+   * created, or if damage hides the time.
+   */
+  lastChangedAt: Timestamp | null
   /** Number of keys. */
   keys: number
   /** Number of records, all revisions included. */
@@ -24,6 +29,8 @@ export interface CollectionInfo {
   blocks: number
   /** Hash of the newest block header, hexadecimal; `null` before the first block. */
   head: string | null
+  /** Number of legal holds. */
+  holds: number
   /** Its settings. */
   settings: Required<
     Omit<Settings, 'personalKeys' | 'endedField' | 'columns' | 'provable' | `time${string}`>
@@ -40,15 +47,8 @@ export interface CollectionInfo {
   } | null
   /** Its secondary indexes. */
   indexes: IndexInfo[]
-  /**
-   * When a record or a change of settings was last written. `null` if nothing was written since the collection was
-   * created, or if damage hides the time.
-   */
-  lastChangedAt: Timestamp | null
   /** The authenticated user who created it. */
   createdBy?: string | null
-  /** Number of legal holds. */
-  holds: number
   /** Its oldest part, if that is in an archive. */
   archive?: ArchiveInfo | null
   /** Its maps on this node, if it is provable. */
@@ -310,13 +310,13 @@ export interface SubjectExport {
    * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
    */
   otherCase: number
-  /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
-  damagedCollections: string[]
   /**
    * The number of records that have the subject only in their key or as a part of a marked field, and were left out.
    * Only on the first page.
    */
   mentions: number
+  /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
+  damagedCollections: string[]
 }
 
 /** A legal hold. */
@@ -388,26 +388,6 @@ export interface VerifyReport {
   }[]
   /** Sentences that describe what was not checked. */
   notChecked: string[]
-  /** The point at which the run was interrupted. */
-  interrupted: {
-    /** The collection. */
-    collection: string
-    /** The block with which to continue. */
-    fromBlock: number
-  } | null
-  /** Duration in seconds. */
-  seconds: number
-  /** Records read per second. */
-  recordsPerSecond: number
-  /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
-  erasedBy: {
-    /** The position of the leaf that orders it. */
-    seq: number
-    /** Its commit time. */
-    time: Timestamp
-    /** Why the record was erased. */
-    reason: string
-  } | null
   /**
    * Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
    * faults.
@@ -420,6 +400,26 @@ export interface VerifyReport {
     /** Whether the statement of an answer cannot be audited. Then only a new answer helps, and no further run. */
     isUnaudited: boolean
   } | null
+  /** The point at which the run was interrupted. */
+  interrupted: {
+    /** The collection. */
+    collection: string
+    /** The block with which to continue. */
+    fromBlock: number
+  } | null
+  /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
+  erasedBy: {
+    /** The position of the leaf that orders it. */
+    seq: number
+    /** Its commit time. */
+    time: Timestamp
+    /** Why the record was erased. */
+    reason: string
+  } | null
+  /** Duration in seconds. */
+  seconds: number
+  /** Records read per second. */
+  recordsPerSecond: number
   /** The verdict: what this process has proven, what only the server claims, what is open and what has failed. */
   assessment: Assessment | null
 }

@@ -4,8 +4,8 @@
 
 use blockdb::api::group_insert::{InsertOutcome, InsertWithRequestId, insert_into_collection};
 use blockdb::{
-    Code, Collection, CollectionOptions, Db, Document, EraseOptions, IndexOptions, Keyed, Options,
-    Result, doc,
+    Code, Collection, CollectionOptions, Db, Document, EraseOptions, IndexOptions, KeyedDocument,
+    Options, Result, doc,
 };
 
 const NAME: &str = "events";
@@ -32,7 +32,7 @@ impl InsertPath {
             }),
             InsertPath::Grouped => {
                 let (key, document) = item;
-                let item = Keyed { key: Some(key), document };
+                let item = KeyedDocument { key: Some(key), document };
                 let insert = InsertWithRequestId { item, request: None };
                 let inserts = vec![(Ok(insert), None)];
                 let database = fixture.db.database();

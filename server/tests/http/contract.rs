@@ -18,7 +18,7 @@ pub fn openapi_document(server: &TestServer) -> &'static Value {
 }
 
 /// The last reviewed version of the OpenAPI document. Clients are built on it, so every change must be deliberate.
-/// `BLOCKDB_WRITE_OPENAPI=1 cargo test -p blockdb-server --test http surface` writes the new version.
+/// `BLOCKDB_WRITE_OPENAPI=1 cargo test -p blockdb-server --test http contract` writes the new version.
 const REVIEWED_OPENAPI_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
 
 #[test]

@@ -20,6 +20,9 @@ class CollectionInfo:
     """A description for users."""
     created_at: datetime
     """When it was created."""
+    last_changed_at: datetime | None
+    """When a record or a change of settings was last written. `None` if nothing was written since
+    the collection was created, or if damage hides the time."""
     keys: int
     """Number of keys."""
     records: int
@@ -30,19 +33,16 @@ class CollectionInfo:
     """Number of sealed blocks."""
     head: str | None
     """Hash of the newest block header, hexadecimal; `None` before the first block."""
+    holds: int
+    """Number of legal holds."""
     settings: SettingsInfo
     """Its settings."""
     schema: SchemaInfo | None
     """The current schema."""
     indexes: list[IndexInfo]
     """Its secondary indexes."""
-    last_changed_at: datetime | None = None
-    """When a record or a change of settings was last written. `None` if nothing was written since
-    the collection was created, or if damage hides the time."""
     created_by: str | None = None
     """The authenticated user who created it."""
-    holds: int = 0
-    """Number of legal holds."""
     archive: ArchiveInfo | None = None
     """Its oldest part, if that is in an archive."""
     maps: list[MapInfo] = field(default_factory=list)
@@ -67,17 +67,17 @@ class SettingsInfo:
     """Size at which a memtable is flushed, in bytes."""
     flush_interval_ms: int
     """Time after which a memtable is flushed, in milliseconds."""
+    retain_min_days: int
+    """Days for which nobody can erase a record."""
+    retain_max_days: int
+    """Days after which records are erased by themselves; 0 means never."""
     ended_field: str | None = None
     """The field that marks ended records, which scans, queries and counts leave out."""
+    personal_keys: bool = False
+    """True if an erasure removes the key too."""
     columns: str | None = None
     """Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*`
     all others."""
-    retain_min_days: int = 0
-    """Days for which nobody can erase a record."""
-    retain_max_days: int = 0
-    """Days after which records are erased by themselves; 0 means never."""
-    personal_keys: bool = False
-    """True if an erasure removes the key too."""
     provable: bool = False
     """True if it can prove that an answer is complete."""
     time_field: str | None = None
@@ -211,7 +211,7 @@ class Tombstone:
     """Number of leaves in its log."""
     root: str
     """Merkle root of these leaves."""
-    erased: bool = False
+    erased: bool
     """Whether no file of the database contains the documents any more. In a cluster, the nodes
     remove them from their logs in the background."""
 
@@ -226,7 +226,7 @@ class BulkResult:
     """The first 100 rejected items."""
     first_seq: int | None
     last_seq: int | None
-    causes: list[BulkCause] = field(default_factory=list)
+    causes: list[BulkCause]
     """The number of rejected items for each cause."""
 
 
@@ -246,9 +246,9 @@ class BulkError:
     index: int
     """Its position among the items, from 0."""
     code: str
-    detail: str
-    reason: str | None = None
+    reason: str | None
     """The reason of the error. `None` if it has none."""
+    detail: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -316,26 +316,26 @@ class SubjectReportFields:
     `x-subject`. Dropped collections whose documents are still in the files follow as `NAME
     (dropped)`. Damaged leaves and versions of a schema that cannot be read are listed in the same
     form."""
-    outcome: str | None = None
+    outcome: str
     """`erased` if no record names the person any more. `partly_retained` or `retained` if rules
     protect some or all of them. `not_found` if no record has matched. `repeated` if none has
     matched, but earlier erasures have this reason. `incomplete` if damaged leaves could not be
     searched."""
-    is_dry_run: bool = False
+    is_dry_run: bool
     """Whether the call has only counted. The report then describes what an erasure would do."""
-    found: int = 0
+    found: int
     """The number of records about the person that this call has found, including the protected
     ones."""
-    earlier_revisions: int = 0
+    earlier_revisions: int
     """The number of revisions that do not name the person, but that this call has erased too,
     because they precede an erased revision of a personal key."""
-    on: list[str] = field(default_factory=list)
+    on: list[str]
     """The collections to which the search was limited, by the arguments or by the rights of the
     caller. Empty for all."""
-    unconfirmed_nodes: list[int] = field(default_factory=list)
+    unconfirmed_nodes: list[int]
     """The nodes of a cluster that have not confirmed that the erased documents have left their
     files."""
-    damaged_collections: list[str] = field(default_factory=list)
+    damaged_collections: list[str]
     """The collections with damaged leaves, which could not be searched."""
 
 
@@ -353,27 +353,27 @@ class ErasedFrom:
     is_removed: bool
     """Whether no file contains the documents any more, in a cluster on any node. Otherwise they are
     removed in the background."""
-    erasable: int = 0
+    erasable: int
     """In a dry run, the number of records that would be erased."""
-    retained_until: datetime | None = None
+    retained_until: datetime | None
     """When the minimum age ends for the last protected record. `None` if only legal holds protect
     records."""
-    other_revisions: int = 0
+    other_revisions: int
     """The number of revisions that stay because they do not name the person, although another
     revision of their key does or did. They can contain an earlier address of the person, or be
     about another person."""
-    other_revision_keys: list[str] = field(default_factory=list)
+    other_revision_keys: list[str]
     """The first 100 keys of these revisions, except for keys that contain the subject. Empty if the
     caller may not read the collection."""
-    other_case: int = 0
+    other_case: int
     """The number of records that stay because they contain the subject in another letter case."""
-    mentions: int = 0
+    mentions: int
     """The number of records that stay because they have the subject only in their key, or as a part
     of a marked field."""
-    lasting_keys: int = 0
+    lasting_keys: int
     """The number of keys that name the person and stay in the log, because the collection does not
     have personal keys."""
-    authored: int = 0
+    authored: int
     """The number of revisions of a followed table that stay, and name the person as their
     author."""
 
@@ -409,11 +409,11 @@ class SubjectExport:
     other_case: int
     """The number of records that contain the subject in another letter case, and were left out.
     Only on the first page."""
-    damaged_collections: list[str] = field(default_factory=list)
-    """The collections with damaged leaves, whose records may be missing. Only on the first page."""
-    mentions: int = 0
+    mentions: int
     """The number of records that have the subject only in their key or as a part of a marked field,
     and were left out. Only on the first page."""
+    damaged_collections: list[str]
+    """The collections with damaged leaves, whose records may be missing. Only on the first page."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -448,7 +448,7 @@ class HoldInfo:
     """The filter for further records. `None` without a filter."""
     is_hidden: bool
     """Whether keys and filter are left out, because the caller may not read the records."""
-    records: int | None = None
+    records: int | None
     """The number of records that it protects now, with all revisions. `None` if it is hidden, or if
     records are damaged."""
 
@@ -493,18 +493,18 @@ class VerifyReportFields:
     others."""
     not_checked: list[str]
     """Sentences that describe what was not checked."""
+    not_compared: NotCompared | None
+    """Why the log was not compared with `against` or `expect`. The report is not clean then,
+    although it may have no faults."""
     interrupted: Interrupted | None
     """The point at which the run was interrupted."""
+    erased_by: ErasedBy | None
+    """The erasure of the record in the receipt `expect`. `None` if the record was not erased."""
     seconds: float
     """Duration in seconds."""
     records_per_second: float
     """Records read per second."""
-    erased_by: ErasedBy | None = None
-    """The erasure of the record in the receipt `expect`. `None` if the record was not erased."""
-    not_compared: NotCompared | None = None
-    """Why the log was not compared with `against` or `expect`. The report is not clean then,
-    although it may have no faults."""
-    assessment: Assessment | None = None
+    assessment: Assessment | None
     """The verdict: what this process has proven, what only the server claims, what is open and what
     has failed."""
 
@@ -536,7 +536,7 @@ class VerifiedCollection:
     """Merkle root over these leaves, hexadecimal."""
     head: str | None
     """Hash of the newest block header, hexadecimal; `None` before the first block."""
-    removals: list[Removal] = field(default_factory=list)
+    removals: list[Removal]
     """The records that were erased, have expired or were purged, with the times and the users."""
 
 
@@ -607,7 +607,7 @@ class Fault:
     """The affected leaf, or the first of several."""
     what: str
     """A readable description."""
-    reason: str | None = None
+    reason: str | None
     """The cause, as one of the reasons that errors have. Most faults have none."""
 
 
@@ -688,13 +688,13 @@ class BackupReport:
     """Blocks that this call copied."""
     bytes: int
     """Bytes of the copied blocks."""
-    referred: int = 0
+    referred: int
     """Records that are not in the backup, because it only refers to them in the archive. A restore
     then needs the archive."""
-    left_out: int = 0
+    left_out: int
     """Purged collections that are not in the backup, because their logs cannot be read. They have
     no documents, but their proofs are lost."""
-    may_keep_erased: bool = False
+    may_keep_erased: bool
     """Whether the bucket may still have erased documents: it keeps deleted objects as versions, or
     does not list its versions."""
 
@@ -860,27 +860,27 @@ class DatabaseStats:
     """Compactions of tables."""
     stalls: EffortStats
     """Writes blocked because background work was too slow."""
+    slowdowns: EffortStats
+    """Writes slowed because compaction was too slow."""
     transactions: TransactionStats
     """Open transactions, and the outcomes of the others since the database was opened."""
-    slowdowns: EffortStats | None = None
-    """Writes slowed because compaction was too slow."""
-    times_ahead_ms: int = 0
+    waiting_for_locks: int
+    """Calls that wait for a lock now."""
+    times_ahead_ms: int
     """How far commit times are ahead of the machine's clock, in milliseconds. Negative if the clock
     jumped ahead; commit times then follow slowly. Usually close to zero."""
-    recovery: Recovery | None = None
-    """The report of the last open."""
-    backup: ScheduledBackups | None = None
-    """The scheduled backups of the server. `None` if none are configured."""
-    clock_doubt_ms: int = 0
+    clock_doubt_ms: int
     """By how many milliseconds expiry and purges are late, because the database doubts its
     clock."""
-    expired_records: int = 0
+    expired_records: int
     """Records that were erased because of their age, since the database was opened."""
-    purged_collections: int = 0
+    purged_collections: int
     """Dropped collections that were purged after their retention time, since the database was
     opened."""
-    waiting_for_locks: int = 0
-    """Calls that wait for a lock now."""
+    recovery: Recovery
+    """The report of the last open."""
+    backup: ScheduledBackups | None
+    """The scheduled backups of the server. `None` if none are configured."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -925,7 +925,7 @@ class ScheduledBackups:
     """Whether one is being made."""
     failure: str | None
     """Why the last attempt failed. `None` after a good backup."""
-    place: str | None = None
+    place: str | None
     """The folder or bucket, as in the setting `backup.place`."""
-    warning: str | None = None
+    warning: str | None
     """A warning if the backups are on the disk of the database."""

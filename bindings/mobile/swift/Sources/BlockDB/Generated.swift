@@ -10,6 +10,9 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let description: String?
     /// When it was created, RFC 3339.
     public let createdAt: String
+    /// When a record or a change of settings was last written, RFC 3339. `nil` if nothing was written since the
+    /// collection was created, or if damage hides the time.
+    public let lastChangedAt: String?
     /// Number of keys.
     public let keys: Int64
     /// Number of records, all revisions included.
@@ -20,19 +23,16 @@ public struct CollectionInfo: Codable, Hashable, Sendable {
     public let blocks: Int64
     /// Hash of the newest block header, hexadecimal; `nil` before the first block.
     public let head: String?
+    /// Number of legal holds.
+    public let holds: Int64
     /// Its settings.
     public let settings: SettingsInfo
     /// The current schema.
     public let schema: SchemaInfo?
     /// Its secondary indexes.
     public let indexes: [IndexInfo]
-    /// When a record or a change of settings was last written, RFC 3339. `nil` if nothing was written since the
-    /// collection was created, or if damage hides the time.
-    public let lastChangedAt: String?
     /// The authenticated user who created it.
     public let createdBy: String?
-    /// Number of legal holds.
-    public let holds: Int64
     /// Its oldest part, if that is in an archive.
     public let archive: ArchiveInfo?
     /// Its maps on this node, if it is provable.
@@ -55,16 +55,16 @@ public struct SettingsInfo: Codable, Hashable, Sendable {
     public let flushBytes: Int64
     /// Time after which a memtable is flushed, in milliseconds.
     public let flushIntervalMs: Int64
-    /// The field that marks ended records, which scans, queries and counts leave out.
-    public let endedField: String?
-    /// Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others.
-    public let columns: String?
     /// Days for which nobody can erase a record.
     public let retainMinDays: Int64
     /// Days after which records are erased by themselves; 0 means never.
     public let retainMaxDays: Int64
+    /// The field that marks ended records, which scans, queries and counts leave out.
+    public let endedField: String?
     /// True if an erasure removes the key too.
     public let personalKeys: Bool?
+    /// Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others.
+    public let columns: String?
     /// True if it can prove that an answer is complete.
     public let provable: Bool?
     /// The field that says when the event of a record happened.
@@ -187,7 +187,7 @@ public struct BulkResult: Codable, Hashable, Sendable {
     public let firstSeq: Int64?
     public let lastSeq: Int64?
     /// The number of rejected items for each cause.
-    public let causes: [BulkCause]?
+    public let causes: [BulkCause]
 }
 
 /// The number of items that a bulk insert rejected for one cause.
@@ -202,9 +202,9 @@ public struct BulkError: Codable, Hashable, Sendable {
     /// Its position among the items, from 0.
     public let index: Int64
     public let code: String
-    public let detail: String
     /// The reason of the error. `nil` if it has none.
     public let reason: String?
+    public let detail: String
 }
 
 /// The result of a commit.
@@ -263,20 +263,20 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     /// `erased` if no record names the person any more. `partlyRetained` or `retained` if rules protect some or all of
     /// them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this
     /// reason. `incomplete` if damaged leaves could not be searched.
-    public let outcome: String?
+    public let outcome: String
     /// Whether the call has only counted. The report then describes what an erasure would do.
-    public let isDryRun: Bool?
+    public let isDryRun: Bool
     /// The number of records about the person that this call has found, including the protected ones.
-    public let found: Int64?
+    public let found: Int64
     /// The number of revisions that do not name the person, but that this call has erased too, because they precede an
     /// erased revision of a personal key.
-    public let earlierRevisions: Int64?
+    public let earlierRevisions: Int64
     /// The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
-    public let on: [String]?
+    public let on: [String]
     /// The nodes of a cluster that have not confirmed that the erased documents have left their files.
-    public let unconfirmedNodes: [Int64]?
+    public let unconfirmedNodes: [Int64]
     /// The collections with damaged leaves, which could not be searched.
-    public let damagedCollections: [String]?
+    public let damagedCollections: [String]
 }
 
 /// What was erased from one collection.
@@ -291,23 +291,23 @@ public struct ErasedFrom: Codable, Hashable, Sendable {
     /// background.
     public let isRemoved: Bool
     /// In a dry run, the number of records that would be erased.
-    public let erasable: Int64?
+    public let erasable: Int64
     /// When the minimum age ends for the last protected record. `nil` if only legal holds protect records.
     public let retainedUntil: String?
     /// The number of revisions that stay because they do not name the person, although another revision of their key
     /// does or did. They can contain an earlier address of the person, or be about another person.
-    public let otherRevisions: Int64?
+    public let otherRevisions: Int64
     /// The first 100 keys of these revisions, except for keys that contain the subject. Empty if the caller may not
     /// read the collection.
-    public let otherRevisionKeys: [String]?
+    public let otherRevisionKeys: [String]
     /// The number of records that stay because they contain the subject in another letter case.
-    public let otherCase: Int64?
+    public let otherCase: Int64
     /// The number of records that stay because they have the subject only in their key, or as a part of a marked field.
-    public let mentions: Int64?
+    public let mentions: Int64
     /// The number of keys that name the person and stay in the log, because the collection does not have personal keys.
-    public let lastingKeys: Int64?
+    public let lastingKeys: Int64
     /// The number of revisions of a followed table that stay, and name the person as their author.
-    public let authored: Int64?
+    public let authored: Int64
 }
 
 /// One erasure in the log of a collection.
@@ -335,11 +335,11 @@ public struct SubjectExport: Codable, Hashable, Sendable {
     /// The number of records that contain the subject in another letter case, and were left out. Only on the first
     /// page.
     public let otherCase: Int64
-    /// The collections with damaged leaves, whose records may be missing. Only on the first page.
-    public let damagedCollections: [String]?
     /// The number of records that have the subject only in their key or as a part of a marked field, and were left out.
     /// Only on the first page.
-    public let mentions: Int64?
+    public let mentions: Int64
+    /// The collections with damaged leaves, whose records may be missing. Only on the first page.
+    public let damagedCollections: [String]
 }
 
 /// A record about a person.
@@ -406,17 +406,17 @@ public struct VerifyReport: Codable, Hashable, Sendable {
     public let faults: [Fault]
     /// Sentences that describe what was not checked.
     public let notChecked: [String]
+    /// Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
+    /// faults.
+    public let notCompared: NotCompared?
     /// The point at which the run was interrupted.
     public let interrupted: Interrupted?
+    /// The erasure of the record in the receipt `expect`. `nil` if the record was not erased.
+    public let erasedBy: ErasedBy?
     /// Duration in seconds.
     public let seconds: Double
     /// Records read per second.
     public let recordsPerSecond: Double
-    /// The erasure of the record in the receipt `expect`. `nil` if the record was not erased.
-    public let erasedBy: ErasedBy?
-    /// Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
-    /// faults.
-    public let notCompared: NotCompared?
     /// The verdict: what this process has proven, what only the server claims, what is open and what has failed.
     public let assessment: Assessment?
 }
@@ -446,7 +446,7 @@ public struct VerifiedCollection: Codable, Hashable, Sendable {
     /// Hash of the newest block header, hexadecimal; `nil` before the first block.
     public let head: String?
     /// The records that were erased, have expired or were purged, with the times and the users.
-    public let removals: [Removal]?
+    public let removals: [Removal]
 }
 
 /// The removals of one kind with the same actor and reason.
@@ -583,7 +583,7 @@ public struct BackupReport: Codable, Hashable, Sendable {
     public let leftOut: Int64
     /// Whether the bucket may still have erased documents: it keeps deleted objects as versions, or does not list its
     /// versions.
-    public let mayKeepErased: Bool?
+    public let mayKeepErased: Bool
 }
 
 /// The result of work on the archive.

@@ -16,6 +16,11 @@ data class CollectionInfo(
     val description: String?,
     /** When it was created, RFC 3339. */
     val createdAt: String,
+    /**
+     * When a record or a change of settings was last written, RFC 3339. `null` if nothing was written since the
+     * collection was created, or if damage hides the time.
+     */
+    val lastChangedAt: String?,
     /** Number of keys. */
     val keys: Long,
     /** Number of records, all revisions included. */
@@ -26,21 +31,16 @@ data class CollectionInfo(
     val blocks: Long,
     /** Hash of the newest block header, hexadecimal; `null` before the first block. */
     val head: String?,
+    /** Number of legal holds. */
+    val holds: Long,
     /** Its settings. */
     val settings: SettingsInfo,
     /** The current schema. */
     val schema: SchemaInfo?,
     /** Its secondary indexes. */
     val indexes: List<IndexInfo>,
-    /**
-     * When a record or a change of settings was last written, RFC 3339. `null` if nothing was written since the
-     * collection was created, or if damage hides the time.
-     */
-    val lastChangedAt: String? = null,
     /** The authenticated user who created it. */
     val createdBy: String? = null,
-    /** Number of legal holds. */
-    val holds: Long = 0,
     /** Its oldest part, if that is in an archive. */
     val archive: ArchiveInfo? = null,
     /** Its maps on this node, if it is provable. */
@@ -64,16 +64,16 @@ data class SettingsInfo(
     val flushBytes: Long,
     /** Time after which a memtable is flushed, in milliseconds. */
     val flushIntervalMs: Long,
+    /** Days for which nobody can erase a record. */
+    val retainMinDays: Long,
+    /** Days after which records are erased by themselves; 0 means never. */
+    val retainMaxDays: Long,
     /** The field that marks ended records, which scans, queries and counts leave out. */
     val endedField: String? = null,
-    /** Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others. */
-    val columns: String? = null,
-    /** Days for which nobody can erase a record. */
-    val retainMinDays: Long = 0,
-    /** Days after which records are erased by themselves; 0 means never. */
-    val retainMaxDays: Long = 0,
     /** True if an erasure removes the key too. */
     val personalKeys: Boolean = false,
+    /** Fields that always have columns, separated by commas. A leading `-` forbids a field, and `-*` all others. */
+    val columns: String? = null,
     /** True if it can prove that an answer is complete. */
     val provable: Boolean = false,
     /** The field that says when the event of a record happened. */
@@ -203,7 +203,7 @@ data class Tombstone(
      * Whether no file of the database contains the documents any more. In a cluster, the nodes remove them from their
      * logs in the background.
      */
-    val erased: Boolean = false,
+    val erased: Boolean,
 )
 
 /** The result of a bulk insert. */
@@ -216,7 +216,7 @@ data class BulkResult(
     val firstSeq: Long?,
     val lastSeq: Long?,
     /** The number of rejected items for each cause. */
-    val causes: List<BulkCause> = emptyList(),
+    val causes: List<BulkCause>,
 )
 
 /** The number of items that a bulk insert rejected for one cause. */
@@ -233,9 +233,9 @@ data class BulkError(
     /** Its position among the items, from 0. */
     val index: Long,
     val code: String,
-    val detail: String,
     /** The reason of the error. `null` if it has none. */
-    val reason: String? = null,
+    val reason: String?,
+    val detail: String,
 )
 
 /** The result of a commit. */
@@ -305,24 +305,24 @@ data class SubjectReport(
      * them. `notFound` if no record has matched. `repeated` if none has matched, but earlier erasures have this reason.
      * `incomplete` if damaged leaves could not be searched.
      */
-    val outcome: String? = null,
+    val outcome: String,
     /** Whether the call has only counted. The report then describes what an erasure would do. */
-    val isDryRun: Boolean = false,
+    val isDryRun: Boolean,
     /** The number of records about the person that this call has found, including the protected ones. */
-    val found: Long = 0,
+    val found: Long,
     /**
      * The number of revisions that do not name the person, but that this call has erased too, because they precede an
      * erased revision of a personal key.
      */
-    val earlierRevisions: Long = 0,
+    val earlierRevisions: Long,
     /**
      * The collections to which the search was limited, by the arguments or by the rights of the caller. Empty for all.
      */
-    val on: List<String> = emptyList(),
+    val on: List<String>,
     /** The nodes of a cluster that have not confirmed that the erased documents have left their files. */
-    val unconfirmedNodes: List<Long> = emptyList(),
+    val unconfirmedNodes: List<Long>,
     /** The collections with damaged leaves, which could not be searched. */
-    val damagedCollections: List<String> = emptyList(),
+    val damagedCollections: List<String>,
 ) : SubjectReportMembers
 
 /** What was erased from one collection. */
@@ -342,31 +342,31 @@ data class ErasedFrom(
      */
     val isRemoved: Boolean,
     /** In a dry run, the number of records that would be erased. */
-    val erasable: Long = 0,
+    val erasable: Long,
     /** When the minimum age ends for the last protected record. `null` if only legal holds protect records. */
-    val retainedUntil: String? = null,
+    val retainedUntil: String?,
     /**
      * The number of revisions that stay because they do not name the person, although another revision of their key
      * does or did. They can contain an earlier address of the person, or be about another person.
      */
-    val otherRevisions: Long = 0,
+    val otherRevisions: Long,
     /**
      * The first 100 keys of these revisions, except for keys that contain the subject. Empty if the caller may not read
      * the collection.
      */
-    val otherRevisionKeys: List<String> = emptyList(),
+    val otherRevisionKeys: List<String>,
     /** The number of records that stay because they contain the subject in another letter case. */
-    val otherCase: Long = 0,
+    val otherCase: Long,
     /**
      * The number of records that stay because they have the subject only in their key, or as a part of a marked field.
      */
-    val mentions: Long = 0,
+    val mentions: Long,
     /**
      * The number of keys that name the person and stay in the log, because the collection does not have personal keys.
      */
-    val lastingKeys: Long = 0,
+    val lastingKeys: Long,
     /** The number of revisions of a followed table that stay, and name the person as their author. */
-    val authored: Long = 0,
+    val authored: Long,
 )
 
 /** One erasure in the log of a collection. */
@@ -399,13 +399,13 @@ data class SubjectExport(
      * The number of records that contain the subject in another letter case, and were left out. Only on the first page.
      */
     val otherCase: Long,
-    /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
-    val damagedCollections: List<String> = emptyList(),
     /**
      * The number of records that have the subject only in their key or as a part of a marked field, and were left out.
      * Only on the first page.
      */
-    val mentions: Long = 0,
+    val mentions: Long,
+    /** The collections with damaged leaves, whose records may be missing. Only on the first page. */
+    val damagedCollections: List<String>,
 )
 
 /** A record about a person. */
@@ -442,7 +442,7 @@ data class HoldInfo(
      * The number of records that it protects now, with all revisions. `null` if it is hidden, or if records are
      * damaged.
      */
-    val records: Long? = null,
+    val records: Long?,
 )
 
 /** The number of records that expire soon. */
@@ -481,21 +481,21 @@ data class VerifyReport(
     override val faults: List<Fault>,
     /** Sentences that describe what was not checked. */
     val notChecked: List<String>,
-    /** The point at which the run was interrupted. */
-    val interrupted: Interrupted?,
-    /** Duration in seconds. */
-    val seconds: Double,
-    /** Records read per second. */
-    val recordsPerSecond: Double,
-    /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
-    val erasedBy: ErasedBy? = null,
     /**
      * Why the log was not compared with `against` or `expect`. The report is not clean then, although it may have no
      * faults.
      */
-    override val notCompared: NotCompared? = null,
+    override val notCompared: NotCompared?,
+    /** The point at which the run was interrupted. */
+    val interrupted: Interrupted?,
+    /** The erasure of the record in the receipt `expect`. `null` if the record was not erased. */
+    val erasedBy: ErasedBy?,
+    /** Duration in seconds. */
+    val seconds: Double,
+    /** Records read per second. */
+    val recordsPerSecond: Double,
     /** The verdict: what this process has proven, what only the server claims, what is open and what has failed. */
-    override val assessment: Assessment? = null,
+    override val assessment: Assessment?,
 ) : VerifyReportMembers
 
 /** The data that was read from one collection. */
@@ -524,7 +524,7 @@ data class VerifiedCollection(
     /** Hash of the newest block header, hexadecimal; `null` before the first block. */
     val head: String?,
     /** The records that were erased, have expired or were purged, with the times and the users. */
-    val removals: List<Removal> = emptyList(),
+    val removals: List<Removal>,
 )
 
 /** The removals of one kind with the same actor and reason. */
@@ -594,7 +594,7 @@ data class Fault(
     /** A readable description. */
     val what: String,
     /** The cause, as one of the reasons that errors have. Most faults have none. */
-    val reason: String? = null,
+    val reason: String?,
 )
 
 /** A comparison that the caller has asked for, and that was not made. */
@@ -674,17 +674,17 @@ data class BackupReport(
      * Records that are not in the backup, because it only refers to them in the archive. A restore then needs the
      * archive.
      */
-    val referred: Long = 0,
+    val referred: Long,
     /**
      * Purged collections that are not in the backup, because their logs cannot be read. They have no documents, but
      * their proofs are lost.
      */
-    val leftOut: Long = 0,
+    val leftOut: Long,
     /**
      * Whether the bucket may still have erased documents: it keeps deleted objects as versions, or does not list its
      * versions.
      */
-    val mayKeepErased: Boolean = false,
+    val mayKeepErased: Boolean,
 )
 
 /** The result of work on the archive. */
