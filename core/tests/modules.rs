@@ -344,6 +344,43 @@ fn a_module_of_the_verifier_uses_only_modules_that_are_listed_before_it() {
     );
 }
 
+/// The modules that `text` declares only with the feature `client` or `cluster`.
+fn modules_of_network_features(text: &str) -> impl Iterator<Item = &str> {
+    let items = text.split("feature = \"cl").skip(1).filter_map(|rest| rest.lines().nth(1));
+    items.filter_map(|item| item.split_once("mod ")?.1.strip_suffix(';'))
+}
+
+/// `cargo xtask test` lacks these features, and `--rest` repeats the unit tests of only these modules.
+#[test]
+fn only_the_modules_of_the_network_have_tests_that_need_its_features() {
+    let source = project_root().join("core/src");
+    let is_of_network = |file: &Path| {
+        ["client", "multi_raft", "raft"].iter().any(|name| file.starts_with(source.join(name)))
+    };
+    let files = folder_tree(&source).into_iter().flat_map(|folder| files_and_subfolders(&folder).0);
+    let read =
+        |file: PathBuf| (std::fs::read_to_string(&file).expect("a source file can be read"), file);
+    let sources: Vec<_> = files.filter(|file| !is_of_network(file)).map(read).collect();
+    for (text, file) in &sources {
+        let is_test_file = is_test(file.strip_prefix(&source).expect("it is below the folder"));
+        let tests = if is_test_file { text } else { &text[without_tests(text).len()..] };
+        assert!(!tests.contains("feature = \"cl"), "move these tests out of {}", file.display());
+        let folder = match file_name(file) {
+            "lib.rs" | "mod.rs" => file.with_file_name(""),
+            _ => file.with_extension(""),
+        };
+        for module in modules_of_network_features(text).map(|name| folder.join(name)) {
+            let mut parts =
+                sources.iter().filter(|it| it.1.with_extension("").starts_with(&module));
+            assert!(
+                parts.all(|it| !it.0.contains("#[test]")),
+                "move the tests out of {}",
+                module.display()
+            );
+        }
+    }
+}
+
 #[test]
 fn no_folder_of_rust_sources_has_more_than_25_files() {
     let sources = sources_of_crates(&project_root());

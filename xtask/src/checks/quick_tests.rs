@@ -6,10 +6,9 @@ use std::time::Instant;
 use crate::step::TaskStep;
 use crate::{terminal, workspace};
 
-/// The filter of nextest for the tests that `--rest` need not repeat. It lacks the engine's unit tests, because further
-/// features add tests to them.
-pub const NEXTEST_FILTER: &str =
-    "(package(=blockdb-verifier) or (package(=blockdb) and kind(test)))";
+/// The filter of nextest for the same tests. `core/tests/modules.rs` checks that only the named modules have tests that need a
+/// further feature.
+pub const NEXTEST_FILTER: &str = "(package(=blockdb-verifier) or (package(=blockdb) and not test(/^(client|multi_raft|raft)::/)))";
 
 /// Builds and runs the tests.
 pub fn run() -> anyhow::Result<()> {

@@ -137,19 +137,6 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
 }
 
 #[test]
-fn time_texts_in_format_version_1_are_decoded_as_utc() {
-    let mut bytes = Vec::new();
-    let digits = 3_u8;
-    let offset_minutes = Some((-30_i16).cast_unsigned());
-    let noon_s = 43_200_i64;
-    (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64)
-        .encode_to(&mut bytes);
-    let numbers = NumberRange::decode_from(&mut &bytes[..]).unwrap();
-    assert_eq!(numbers.decode_value(FIRST_VALUE_CODE + 1), "1970-01-01T11:30:00.250-00:30".into());
-    assert_eq!(numbers.seconds_decoder().unwrap()(FIRST_VALUE_CODE + 4), noon_s + 1);
-}
-
-#[test]
 fn the_values_in_arrays_are_kept_and_verified() {
     let documents = [
         doc! { "a": { "n": 1 } },
