@@ -17,7 +17,9 @@ try {
   await button(page, 'Proof').click()
   await settled(page)
   await page.mouse.move(0, 0)
-  await page.screenshot({ path: fileURLToPath(new URL('../../../docs/console.png', import.meta.url)) })
+  await page.screenshot({
+    path: fileURLToPath(new URL('../../../docs/console.png', import.meta.url)),
+  })
 } finally {
   await finish()
 }

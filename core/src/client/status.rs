@@ -423,27 +423,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_text_of_a_server_without_reasons_is_read() {
-        let text = "the archive a is not available: no answer";
-        let received = |reason_name: Option<&str>| {
-            let metadata =
-                reason_name.map(|reason_name| (REASON_KEY.to_owned(), reason_name.to_owned()));
-            let metadata: HashMap<_, _> = metadata.into_iter().collect();
-            let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
-            error_from_grpc_status(&Status::with_error_details(
-                tonic::Code::Unavailable,
-                text,
-                details,
-            ))
-        };
-        assert_eq!(received(None).reason(), Some(Reason::ArchiveUnavailable));
-        let newer = received(Some("of_a_later_release"));
-        assert_eq!((newer.code(), newer.reason()), (Code::Unavailable, None));
-        assert_eq!(
-            error_from_grpc_status(&status_from_error(&Error::new(Code::Unavailable, text)))
-                .reason(),
-            None
-        );
+    fn the_reason_of_a_later_release_is_left_out() {
+        let metadata = HashMap::from([(REASON_KEY.to_owned(), "of_a_later_release".to_owned())]);
+        let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
+        let status = Status::with_error_details(tonic::Code::Unavailable, "no answer", details);
+        let error = error_from_grpc_status(&status);
+        assert_eq!((error.code(), error.reason()), (Code::Unavailable, None));
     }
 
     #[test]

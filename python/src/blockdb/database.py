@@ -15,7 +15,6 @@ from blockdb._native import Record, flag, mapping, text, texts
 from blockdb._types import D, Key
 from blockdb._warnings import DeclarationWarning, warn
 from blockdb.collection import Collection
-from blockdb.errors import InvalidArgument
 from blockdb.indexes import Indexes, declarations
 from blockdb.models.naming import stored_paths
 from blockdb.receipts import _verified

@@ -83,9 +83,10 @@ fn the_level_rises_when_all_nodes_answer_with_it_and_never_falls() {
 
     // A later program does not raise the level above that of this one.
     report_levels(&db, Some(99), Some(99));
+    assert!(levels.upgrade_problems(&[1, 2, 3].into()).is_empty());
     report_levels(&db, Some(1), Some(1));
     assert_eq!(levels.cluster_level(), FeatureLevel::CURRENT.number());
-    assert!(levels.upgrade_problems(&[1, 2, 3].into()).is_empty());
+    assert_eq!(levels.upgrade_problems(&[1, 2, 3].into()).len(), 2);
     assert!(restart(&db, &disk).unwrap().database().has_current_feature_level());
 }
 

@@ -21,7 +21,7 @@ public final class Orders {
     // A request with the same Idempotency-Key returns the first result.
     var first = new NewRecord().key("o-1").document(Map.of("cents", 100));
     for (int attempt = 0; attempt < 2; attempt++) {
-      var record = db.insertRecords(orders, first, null, null, orders + "/o-1");
+      var record = db.insertRecords(orders, first, orders + "/o-1");
       System.out.println("inserted " + record.getKey() + " revision " + record.getRevision());
     }
 

@@ -216,7 +216,9 @@ mod tests {
     #[test]
     fn a_node_that_reports_that_it_is_drained_is_listed() {
         let drained = NodeReport { drained: true, ..NodeReport::default() };
-        let reported = |report| NodeHealth::from_report(report, NOW_US, NOW_US);
+        let reported = |report| {
+            NodeHealth::from_report(NodeReport { time_us: NOW_US, ..report }, NOW_US, NOW_US)
+        };
         let health_by_node = BTreeMap::from([
             (1, NodeHealth::local(false, Vec::new())),
             (2, reported(drained)),
@@ -230,7 +232,11 @@ mod tests {
     #[test]
     fn a_problem_that_a_node_has_found_itself_is_listed() {
         let problems_of = |problem: &str| vec![problem.to_owned()];
-        let full = NodeReport { problems: problems_of("the disk is full"), ..Default::default() };
+        let full = NodeReport {
+            time_us: NOW_US,
+            problems: problems_of("the disk is full"),
+            ..Default::default()
+        };
         let health_by_node = BTreeMap::from([
             (1, NodeHealth::local(false, problems_of("a damaged file"))),
             (2, NodeHealth::from_report(full, NOW_US, NOW_US)),

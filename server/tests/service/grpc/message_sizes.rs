@@ -6,8 +6,8 @@ use axum::body::Body;
 use axum::routing::post;
 use blockdb::api::remote::wire;
 use blockdb::{
-    CollectionOptions, Db, KeyedDocument, OperationList, OperationResult, Record,
-    TransactionOptions, doc,
+    CollectionOptions, ConnectOptions, Db, KeyedDocument, OperationList, OperationResult, Reads,
+    Record, TransactionOptions, doc,
 };
 use blockdb_proto::v1::block_db_client::BlockDbClient;
 use blockdb_proto::{Message, v1};
@@ -356,26 +356,26 @@ fn a_commit_returns_all_its_records_or_none() {
     });
 }
 
-#[test]
-fn the_client_works_with_servers_that_send_everything_in_one_message() {
+/// A server that lacks this gRPC method.
+fn serve_without(method: &str) -> TestServer {
     let unimplemented = || async { Status::unimplemented("").into_http::<Body>() };
-    let as_older_server = |routes: Router| {
-        let routes = routes.route("/blockdb.v1.BlockDB/TransactInParts", post(unimplemented));
-        let routes = routes.route("/blockdb.v1.BlockDB/Perform", post(unimplemented));
-        routes.route("/blockdb.v1.BlockDB/CommitInParts", post(unimplemented))
-    };
-    let server = serve_with(as_older_server);
-    let keys = server.insert_documents_of_sizes(&[10; 3]);
-    let remote = Db::connect(&server.url).unwrap();
-    assert_eq!(
-        remote.run(&list_of_get_operations(&keys), Default::default()).unwrap().results.len(),
-        3
-    );
-    let transaction = remote.begin(Default::default()).unwrap();
-    transaction.collection("events").insert(("new", doc! {})).unwrap();
-    assert_eq!(transaction.commit().unwrap().records.len(), 1);
-    // Other operations need a server that executes them by their name.
-    let error = remote.verifier_key().unwrap_err();
+    serve_with(|routes| routes.route(&format!("/blockdb.v1.BlockDB/{method}"), post(unimplemented)))
+}
+
+#[test]
+fn the_client_refuses_a_server_before_version_0_3() {
+    let server = serve_without("FindCommit");
+    for reads in [Reads::Linearizable, Reads::Local] {
+        let error = ConnectOptions::new().reads(reads).connect(&server.url).unwrap_err();
+        assert_eq!(error.code(), blockdb::Code::Unsupported);
+        assert!(error.detail().contains("older than BlockDB 0.3"), "{error}");
+    }
+}
+
+#[test]
+fn an_operation_that_the_server_does_not_know_advises_its_upgrade() {
+    let server = serve_without("Perform");
+    let error = Db::connect(&server.url).unwrap().verifier_key().unwrap_err();
     assert_eq!(error.code(), blockdb::Code::Unsupported);
     assert!(error.detail().contains("upgrade the server first"), "{error}");
 }

@@ -4,10 +4,8 @@
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
-use axum::routing::post;
 use blockdb::api::remote::status::decode_error;
 use blockdb::api::remote::wire;
 use blockdb::{Code, CollectionOptions, ConnectOptions, Db, Document, ProveOptions, doc};
@@ -262,25 +260,6 @@ fn threads_that_share_a_client_get_their_own_results() {
     for method in ["/InsertEach", "/GetEach", "/ProveEach"] {
         assert!(paths.iter().any(|path| path.ends_with(method)), "{method} was not called");
     }
-}
-
-#[test]
-fn a_server_without_shared_calls_is_asked_for_them_once() {
-    let call_count = Arc::new(Mutex::new(0));
-    let handler_count = call_count.clone();
-    let unimplemented = move || {
-        *handler_count.lock().unwrap() += 1;
-        async { Status::unimplemented("").into_http::<Body>() }
-    };
-    let server = serve_with(|routes| {
-        let routes = routes.route("/blockdb.v1.BlockDB/InsertEach", post(unimplemented.clone()));
-        let routes = routes.route("/blockdb.v1.BlockDB/ProveEach", post(unimplemented.clone()));
-        routes.route("/blockdb.v1.BlockDB/GetEach", post(unimplemented))
-    });
-    run_concurrent_workload(&server);
-    // A slow answer can let a second call begin.
-    let call_count = *call_count.lock().unwrap();
-    assert!((1..15).contains(&call_count), "{call_count} calls");
 }
 
 #[test]
