@@ -13,7 +13,6 @@ use blockdb_proto::v1::insert_each_result::Result as Inserted;
 use blockdb_proto::{Message, v1};
 use blockdb_test_support::ports;
 use bytes::Bytes;
-use tonic::Status;
 
 use crate::serving::TestServer;
 
