@@ -38,7 +38,7 @@ def test_a_cursor_over_many_collections_is_refused_after_a_restore(
         restored["events"].insert({}, key="new")
         for resume in (restored.changes, restored.watch):
             with pytest.raises(blockdb.PreconditionFailed, match="start again"):
-                list(resume(cursor=lost.cursor))
+                list(resume(after=lost.cursor))
 
 
 def test_a_poller_gets_each_record_once(events: blockdb.Collection) -> None:

@@ -46,13 +46,9 @@ export function useSaving(
           format === 'csv' && columns.length > 0
             ? [...time, '$key', '$time', ...columns]
             : undefined
-        const call = {
-          body: { ...answer.selection, fields },
-          query: { format },
-          accept: '*/*',
-          signal,
-        }
-        save(name, await source.client.blob(source.path('export'), call))
+        const call = { body: { ...answer.selection, fields }, accept: '*/*', signal }
+        const route = format === 'csv' ? 'export.csv' : 'export'
+        save(name, await source.client.blob(source.path(route), call))
         return { name }
       }),
     [wish],
