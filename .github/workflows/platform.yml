@@ -31,6 +31,7 @@ jobs:
           cargo test --locked --no-fail-fast
           -p blockdb -p blockdb-verifier -p blockdb-sha256 -p blockdb-storage -p blockdb-server -p blockdb-cli
           -p blockdb-arguments -p blockdb-command -p blockdb-server-add-ons
+          -p blockdb-peer-user --features blockdb-peer-user/single-user-tests
 
   package:
     needs: test

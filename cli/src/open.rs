@@ -20,8 +20,7 @@ use crate::output::{OutputFormat, print_note};
 const SHARING_DELAY: Duration = Duration::from_millis(250);
 
 impl Cli {
-    /// Opens the existing database for reading. If another process shares the folder, the result is its client, and has all
-    /// acknowledged writes.
+    /// Opens the existing database for reading. If another process shares the folder, the result is its client.
     pub fn open_for_reading(&self) -> Result<Db> {
         #[cfg(feature = "server")]
         if let Some(node) = self.connect_to_node_for_read()? {
@@ -32,15 +31,8 @@ impl Cli {
             match self.with_sharing(self.with_command_options(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
                 Ok(None) => {}
-                // A user who may only read cannot connect.
-                Err(error) if error.code() == Code::StorageFailed && is_write_denied(&error) => {}
-                Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
-                    let reason = error.detail_with_place();
-                    print_note(
-                        self.output,
-                        &format!("{reason}; only records in closed blocks are read"),
-                    );
-                }
+                // That process does not respond, or this user may only read. The files have the same records.
+                Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -7,7 +7,6 @@ use blockdb_server::setup::ServerFolder;
 
 use crate::args::{Cli, Command};
 use crate::files::read_text;
-use crate::output::print_note;
 
 impl Cli {
     /// Finds the folder of `init` that the command line names, and takes the defaults for connections from it.
@@ -80,12 +79,6 @@ impl Cli {
             && (self.has_token() || folder.writer_token_file().is_some())
         {
             return self.connect_to_node();
-        }
-        if self.is_running_node(folder)? {
-            print_note(
-                self.output,
-                "this reads the files of a running node, which lack its newest records; for these, name its URL and a token",
-            );
         }
         Ok(None)
     }

@@ -125,7 +125,7 @@ groups:
       - alert: BlockDBSkippedRecords
         expr: increase(blockdb_skipped_records_total[1h]) > 0
         labels: { severity: warning }
-        annotations: { summary: "{{ $labels.instance }} has not stored some lines of a shipper; its log names the collection" }
+        annotations: { summary: "{{ $labels.instance }} has refused some lines of a shipper or an import; its log names the collection" }
       - alert: BlockDBCluster
         expr: max by (job) (blockdb_cluster_problems) > 0
         for: 1m

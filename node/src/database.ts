@@ -269,7 +269,7 @@ export class Database<M extends Mode = 'async'> {
 
   /**
    * Writes the records of a collection to a file on this machine, by default all revisions as JSON lines. An existing file
-   * is overwritten. A name that ends with `.gz` or `.zst` compresses it.
+   * is replaced when the export is complete. A name that ends with `.gz` or `.zst` compresses it.
    */
   exportFile(
     name: string,

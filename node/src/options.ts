@@ -93,7 +93,7 @@ export function verifyArguments(
 export interface SubjectOptions {
   /** Search only the collections of this tenant. */
   tenant?: string
-  /** Search only these collections: names, or prefixes such as `shop.*`. */
+  /** Search only these collections: names, or prefixes such as `shop.*`. An empty list is refused. */
   on?: string | string[]
   /** Take all revisions of a key if one of them names the person. */
   allRevisions?: boolean

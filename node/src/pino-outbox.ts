@@ -105,7 +105,7 @@ export class Outbox {
 
   /**
    * Waits until the lines that were added so far are written. `flush` returns at once if an earlier call has waited in vain.
-   * `end` closes the database, and prints the number of lines that are not stored.
+   * `end` closes the database, and prints the lines that are not stored.
    */
   wait<M extends Mode>(line: Line<M>, operation: 'flush' | 'end'): Answer<M, void> {
     return line.ask({ handle: this.#handle, operation }, () => {})

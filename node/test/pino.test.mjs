@@ -244,7 +244,7 @@ test('lines wait for a server, dropped ones are reported, and none is doubled', 
   )
 })
 
-test('a refused token and the lines that it costs are reported', async t => {
+test('a refused token is reported, and the unsent lines are printed at the end', async t => {
   const cwd = await project(t)
   const [data, certs] = [join(cwd, 'data'), join(cwd, 'certs')]
   run(data, 'certs', certs)
@@ -252,9 +252,24 @@ test('a refused token and the lines that it costs are reported', async t => {
   after(t, stop)
   const options = { db: url, token: run(data, 'token', 'create', 'app', '--role', 'reader') }
   const transport = { target: 'blockdb/pino', options: { ...options, ca: 'certs/ca.crt' } }
-  const program = `require('pino')(${JSON.stringify({ transport })}).info('hi')`
-  const printed = await execute(cwd, program, 'start.cjs')
-  assert.match(printed, /^blockdb\/pino: .*permission_denied.*\n.* 1 lines are not stored\n$/)
+  const destinations = [
+    JSON.stringify({ transport }),
+    `require('blockdb/pino').durable(${JSON.stringify(transport.options)})`,
+  ]
+  // The lines do not fit into a pipe, and the use of `process.stderr` makes this pipe non-blocking.
+  const programOf = destination => `process.stderr.write('')
+    const log = require('pino')(${destination})
+    for (let n = 0; n < 2000; n++) log.info({ n }, 'x'.repeat(100))`
+  const outputs = destinations.map((it, index) => execute(cwd, programOf(it), `start${index}.cjs`))
+  for (const printed of await Promise.all(outputs)) {
+    assert.match(printed, /^blockdb\/pino: .*permission_denied/m)
+    assert.match(printed, /these 2000 lines may not be stored:\n/)
+    const lines = printed.split('\n').filter(line => line.startsWith('{'))
+    assert.deepEqual(
+      lines.map(line => JSON.parse(line).n),
+      range(2000),
+    )
+  }
 })
 
 test('a repeated write keeps a line that a unique index refuses, also without read', async t => {

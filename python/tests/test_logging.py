@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import re
 import socket
@@ -244,6 +245,29 @@ def test_a_line_whose_notice_is_refused_too_is_printed(
     assert handler.drain(TIMEOUT)
     assert [it["message"] for it in documents(db)] == ["named"]
     assert re.search('this line is not stored .*"anonymous"', capfd.readouterr().err)
+
+
+@pytest.mark.parametrize("end", ["", "logging.root.removeHandler(handler); del handler"])
+def test_unsent_lines_are_printed_once_when_the_program_ends(end: str) -> None:
+    with socket.socket() as unused:
+        # The port is reserved, and refuses connections.
+        unused.bind(("127.0.0.1", 0))
+        program = f"""
+import atexit, logging
+atexit.register(logging.info, "last")
+from blockdb.logging import Handler
+handler = Handler("http://127.0.0.1:{unused.getsockname()[1]}")
+logging.basicConfig(level="INFO", handlers=[handler])
+logging.info("first")
+logging.info("second")
+{end}
+"""
+        ended = subprocess.run(
+            [sys.executable, "-c", program], capture_output=True, text=True, timeout=TIMEOUT
+        )
+    lines = [json.loads(line) for line in ended.stderr.splitlines() if line.startswith("{")]
+    expected = ["first", "second"] if end else ["first", "second", "last"]
+    assert [line["message"] for line in lines] == expected, ended.stderr
 
 
 def test_an_address_without_a_scheme_does_not_become_a_folder() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import sys
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
@@ -96,6 +97,26 @@ def test_a_field_with_several_types_is_named_and_leaves_no_file(
         with pytest.raises(blockdb.InvalidArgument, match="exclude it"):
             events.scan().to_parquet(folder / "file.parquet")
         assert not [path for path in folder.iterdir() if path.is_file()]
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs modes and links")
+def test_a_replaced_parquet_file_keeps_its_mode_and_its_link(
+    db: blockdb.Database, folder: Path
+) -> None:
+    pytest.importorskip("pyarrow")
+    target, link = folder / "target", folder / "link.parquet"
+    target.write_text("earlier")
+    target.chmod(0o600)
+    link.symlink_to(target)
+    events = db.create_collection("events")
+    events.insert({"n": 1}, key="a")
+    events.insert({"n": "text"}, key="b")
+    with pytest.raises(blockdb.InvalidArgument):
+        events.scan().to_parquet(link)
+    assert target.read_text() == "earlier"
+    events.find({"n": 1}).to_parquet(link)
+    assert list(blockdb.read_parquet(target)) == [("a", {"n": 1})]
+    assert link.is_symlink() and target.stat().st_mode & 0o777 == 0o600
 
 
 def test_a_late_time_of_spark_keeps_its_year(folder: Path) -> None:

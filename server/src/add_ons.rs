@@ -48,11 +48,6 @@ pub trait AddOn: Any + Debug + Send + Sync {
         Ok(())
     }
 
-    /// Whether the add-on knows that `address` contains no password, so that it may be printed.
-    fn is_address_without_password(&self, address: &str) -> bool {
-        false
-    }
-
     /// Its routes in the OpenAPI document.
     fn routes(&self) -> Vec<Route> {
         Vec::new()
@@ -108,7 +103,7 @@ pub trait AddOn: Any + Debug + Send + Sync {
     /// Called when the background verification has passed the first `leaf_count` leaves of a collection.
     fn on_verified_prefix(&self, database: &Database, collection: CollectionId, leaf_count: u64) {}
 
-    /// Called after a client has verified the whole database.
+    /// Called after a client has verified files of this server, from their first blocks.
     fn on_verify_report(&self, database: &Database, report: &VerifyReport) {}
 }
 

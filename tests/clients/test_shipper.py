@@ -3,6 +3,7 @@
 import json
 import subprocess
 from pathlib import Path
+from typing import Any
 
 from proxied import ROOT, Proxied, need
 from waiting import wait_until
@@ -11,7 +12,7 @@ GUIDE = (ROOT / "docs/guides/shippers.md").read_text()
 EVENT_COUNT = 250
 
 
-def test_each_event_is_stored_once_and_a_bad_line_is_counted(
+def test_each_event_is_stored_once_and_a_bad_line_is_kept_as_text(
     proxied: Proxied, tmp_path: Path
 ) -> None:
     need("syslog-ng")
@@ -34,15 +35,16 @@ def test_each_event_is_stored_once_and_a_bad_line_is_counted(
     files = {"cfgfile": "syslog-ng.conf", "persist-file": "state", "pidfile": "pid", "control": "c"}
     options = [f"--{option}={tmp_path / name}" for option, name in files.items()]
 
-    def stored() -> list[object]:
+    def stored() -> list[dict[str, Any]]:
         page = session.get(f"{collections}/shipped/records?limit=1000").json()
         return [record["document"] for record in page["records"]]
 
     with subprocess.Popen(["syslog-ng", "--foreground", "--no-caps", *options]) as shipper:
         try:
-            wait_until("all events are stored", lambda: len(stored()) == EVENT_COUNT)
+            wait_until("all events are stored", lambda: len(stored()) == EVENT_COUNT + 1)
         finally:
             shipper.kill()
-    assert stored() == events
+    assert [it for it in stored() if "id" in it] == events
+    assert [it["refused"]["line"] for it in stored() if "id" not in it] == ["not JSON"]
     metrics = session.get(f"{proxied.url_of_server}/metrics").text
     assert "blockdb_skipped_records_total 1\n" in metrics

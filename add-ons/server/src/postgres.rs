@@ -32,12 +32,14 @@ impl AddOn for PostgresSource {
     }
 
     fn check_settings(&self, config: &Config) -> Result<()> {
-        parse_settings(&config.follow).map(drop)
-    }
-
-    fn is_address_without_password(&self, address: &str) -> bool {
         let without_secret = |name: &str| std::env::var(name).ok().filter(|_| name != "PGPASSWORD");
-        Address::parse_with_env(address, without_secret).is_ok_and(|it| !it.has_password())
+        let address = Address::parse_with_env(&config.follow.address, without_secret);
+        if address.is_ok_and(|address| address.has_password()) {
+            return Err(Error::invalid(
+                "follow.address contains a password, but settings are printed and copied; put it into PGPASSWORD or ~/.pgpass",
+            ));
+        }
+        parse_settings(&config.follow).map(drop)
     }
 
     fn job(

@@ -1,15 +1,13 @@
 //! Opens the database that `--db` names: a folder for reading, or a server.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::unstable::access::AUDIT_COLLECTION_NAME;
 use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, ConnectOptions, Db, Error, Options};
 
-use crate::args::{Args, Format};
+use crate::args::Args;
 use crate::failure::SqlResult;
 
 /// How long to wait for a process that shares the folder, but does not answer yet. The command `blockdb` waits as long.
@@ -18,7 +16,7 @@ const OWNER_WAIT_MS: u64 = 5000;
 /// The location of the database.
 #[derive(Clone, Debug)]
 pub enum DatabaseSource {
-    Folder { path: PathBuf, format: Format },
+    Folder { path: PathBuf },
     Server { url: String, options: Box<ConnectOptions> },
 }
 
@@ -34,15 +32,12 @@ pub struct OpenDatabase {
 #[derive(Debug)]
 struct DatabaseFolder {
     path: PathBuf,
-    /// The format of the note that records can be missing.
-    format: Format,
-    has_printed_note: AtomicBool,
 }
 
 impl DatabaseSource {
     pub fn new(args: &Args) -> SqlResult<DatabaseSource> {
         let Some(url) = args.db.to_str().filter(|db| db.contains("://")) else {
-            return Ok(DatabaseSource::Folder { path: args.db.clone(), format: args.output });
+            return Ok(DatabaseSource::Folder { path: args.db.clone() });
         };
         let mut options = ConnectOptions::new().impatient();
         if let Some(path) = &args.token_file {
@@ -64,12 +59,8 @@ impl DatabaseSource {
     /// Opens the folder, or connects to the server. Blocks. `token` replaces that of the command line.
     pub fn open(&self, token: Option<&str>) -> SqlResult<OpenDatabase> {
         match self {
-            DatabaseSource::Folder { path, format } => {
-                let folder = DatabaseFolder {
-                    path: path.clone(),
-                    format: *format,
-                    has_printed_note: false.into(),
-                };
+            DatabaseSource::Folder { path } => {
+                let folder = DatabaseFolder { path: path.clone() };
                 Ok(OpenDatabase { db: folder.open(None)?, folder: Some(Arc::new(folder)) })
             }
             DatabaseSource::Server { url, options } => {
@@ -109,25 +100,17 @@ impl DatabaseFolder {
     fn open(&self, previous_db: Option<&Db>) -> SqlResult<Db> {
         let local_client_options =
             Options::new().process_kind(ProcessKind::Command).wait_ms(OWNER_WAIT_MS);
-        let join_error = match local_client_options.join(&self.path) {
+        match local_client_options.join(&self.path) {
             Ok(Some(db)) => return Ok(db),
-            Ok(None) => None,
-            // The owner does not answer, or this user may only read the files.
-            Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
-                Some(error)
-            }
+            Ok(None) => {}
+            // The owner does not answer, or this user may only read the files. These have the same records.
+            Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {}
             Err(error) => return Err(error.into()),
-        };
-        let db = match previous_db.filter(|db| db.is_embedded()) {
-            Some(db) => db.refreshed()?,
-            None => self.open_files()?,
-        };
-        if db.is_beside_writer() && !self.has_printed_note.swap(true, Ordering::Relaxed) {
-            let default_reason = "another process has the folder open, and does not share it";
-            let reason = join_error.as_ref().map_or(default_reason, |error| error.detail());
-            self.print_note(&format!("{reason}; only records in closed blocks are read"));
         }
-        Ok(db)
+        match previous_db.filter(|db| db.is_embedded()) {
+            Some(db) => Ok(db.clone()),
+            None => Ok(self.open_files()?),
+        }
     }
 
     fn open_files(&self) -> blockdb::Result<Db> {
@@ -142,15 +125,6 @@ impl DatabaseFolder {
             ),
             _ => error,
         })
-    }
-
-    fn print_note(&self, text: &str) {
-        let line = match self.format {
-            Format::Json => serde_json::json!({ "note": text }).to_string(),
-            Format::Table => format!("note: {}", crate::output::escape_control_chars(text)),
-        };
-        // The statement must continue if standard error is closed.
-        let _ = writeln!(std::io::stderr(), "{line}");
     }
 }
 

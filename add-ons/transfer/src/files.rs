@@ -6,6 +6,7 @@
 )]
 
 mod atomic_replace;
+mod draft;
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-pub use atomic_replace::replace_file_with;
+pub use atomic_replace::{OutputFile, replace_file_with};
 pub use blockdb_arguments::output_path::check_output_path;
 pub(crate) use blockdb_arguments::output_path::is_database;
 
@@ -63,30 +64,6 @@ pub(crate) fn list_dir_sorted(dir: &Path) -> Result<Vec<PathBuf>> {
     })?;
     paths.sort();
     Ok(paths)
-}
-
-/// Opens a file for writing. An existing file is truncated.
-pub fn create(path: &Path) -> Result<File> {
-    check_output_path(path)?;
-    File::create(path).map_err(|error| unwritable_error(path, &error))
-}
-
-/// Opens a file to overwrite it, and locks it until it is closed. Its content stays until [`truncate`]. Returns `None` if it
-/// stays locked for `timeout`.
-pub(crate) fn lock_output(path: &Path, timeout: Duration) -> Result<Option<File>> {
-    check_output_path(path)?;
-    let open = || {
-        let opened = OpenOptions::new().write(true).create(true).truncate(false).open(path);
-        opened.map_err(|error| unwritable_error(path, &error))
-    };
-    // Many programs may write to a pipe or a device.
-    let is_special = std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file());
-    if is_special { open().map(Some) } else { open_and_lock(path, open, timeout) }
-}
-
-/// Removes the content of a file. A pipe or a device has none.
-pub(crate) fn truncate(file: &File) -> std::io::Result<()> {
-    if file.metadata().is_ok_and(|metadata| metadata.is_file()) { file.set_len(0) } else { Ok(()) }
 }
 
 fn unwritable_error(path: &Path, error: &std::io::Error) -> Error {

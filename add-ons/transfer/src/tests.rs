@@ -3,12 +3,11 @@
 
 mod doubts;
 mod faithfulness;
+mod replaced_files;
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use blockdb::{Code, CollectionOptions, Db, LogBound, OnError, Result, Timestamp, doc};
 use tempfile::TempDir;
@@ -224,52 +223,6 @@ fn a_cancelled_export_fails() {
         let error = export_to(&fixture.db.collection("c"), &mut Vec::new(), &options).unwrap_err();
         assert_eq!(error.code(), Code::Unavailable);
     }
-}
-
-#[test]
-fn a_cancelled_export_leaves_no_part_that_looks_complete() {
-    let fixture = Fixture::new();
-    import_files(
-        &fixture.db,
-        "c",
-        &fixture.write_file("a.jsonl", &numbered_json_lines(1500)),
-        &Default::default(),
-    )
-    .unwrap();
-    for name in ["c.jsonl", "c.jsonl.gz", "c.jsonl.zst"] {
-        let observer = Arc::new(Recorder { should_cancel: true, ..Default::default() });
-        let options = ExportOptions { observer: Some(observer), ..Default::default() };
-        let records = fixture.db.collection("c");
-        let path = fixture.path(name);
-        assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
-        assert_eq!(std::fs::read(&path).unwrap(), b"", "{name}");
-
-        // An export that was cancelled before it reached the file leaves that of the next one alone.
-        export_file(&records, &path, &Default::default()).unwrap();
-        let complete = std::fs::read(&path).unwrap();
-        assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Unavailable);
-        assert_eq!(std::fs::read(&path).unwrap(), complete, "{name}");
-    }
-}
-
-#[test]
-fn an_export_waits_for_the_earlier_writer_of_its_file() {
-    let fixture = Fixture::new();
-    let input = fixture.write_file("a.jsonl", &numbered_json_lines(3));
-    import_files(&fixture.db, "c", &input, &Default::default()).unwrap();
-    let records = fixture.db.collection("c");
-    let path = fixture.path("c.jsonl");
-    let earlier_writer = crate::files::lock_output(&path, Duration::ZERO).unwrap().unwrap();
-    let options = ExportOptions { documents: true, ..Default::default() };
-    (&earlier_writer).write_all(&[b'x'; 1000]).unwrap();
-    let started_at = Instant::now();
-    assert_eq!(export_file(&records, &path, &options).unwrap_err().code(), Code::Locked);
-    assert!(started_at.elapsed() >= Duration::from_secs(5), "the export has not waited");
-    assert_eq!(earlier_writer.metadata().unwrap().len(), 1000);
-
-    drop(earlier_writer);
-    assert_eq!(export_file(&records, &path, &options).unwrap().exported, 3);
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), numbered_json_lines(3));
 }
 
 #[test]

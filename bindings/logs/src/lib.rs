@@ -8,7 +8,10 @@
 //!
 //! A line gets its key when it is added, so a repeated write stores it once. Failures are printed on the standard
 //! error, because a logger cannot log them.
+//!
+//! The server stores the lines of log shippers in the same forms, with [`parse_line`] and [`substitute_fields`].
 
+mod lenient_json;
 mod notices;
 mod outbox;
 mod writer;
@@ -17,7 +20,8 @@ use std::sync::Arc;
 
 use blockdb::{Db, Result};
 
-pub use notices::LoggerKind;
+pub use lenient_json::{parse_line, rewrite_json};
+pub use notices::{LoggerKind, substitute_fields};
 pub use outbox::{FlushTimeout, Outbox, PendingFlush};
 
 /// The longest wait without progress, in milliseconds. At the end of a process, pino waits ten seconds for a

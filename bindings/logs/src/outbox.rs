@@ -7,7 +7,7 @@ use std::time::Duration;
 use blockdb::unstable::system::{Host, KeyGenerator, spawn_error};
 use blockdb::{Code, Document, Result};
 
-use crate::notices::{DroppedLines, line_time};
+use crate::notices::{DroppedLines, line_time, print_line};
 use crate::writer::{KeyedLine, LineWriter};
 use crate::{LogDbKind, LogTarget, LoggerKind, OpenDb, STALL_TIMEOUT_MS};
 
@@ -25,6 +25,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 const THREAD_NAME: &str = "blockdb-logs";
 
 /// The lines of one process that are not yet stored. After it is dropped, its thread stores the rest and ends.
+///
+/// The lines that it cannot store before the process ends are printed on the standard error.
 pub struct Outbox(Arc<OutboxInner>);
 
 struct OutboxInner {
@@ -64,8 +66,12 @@ struct BufferState {
     items_finished: u64,
     /// The size of the lines that are not stored yet.
     pending_bytes: u64,
-    /// The number of lines that would be reported as not stored if the process ended now.
-    pending_lines: u64,
+    /// The items that the writing thread has taken and not finished. They precede `queue`.
+    batch: Arc<Vec<QueueItem>>,
+    /// The number of items up to the last printed one.
+    items_printed: u64,
+    /// Whether the process is ending, or the `Outbox` is dropped. Each wait that fails then prints the pending lines.
+    is_ending: bool,
     /// The number of lines that were refused even as text.
     lost_lines: u64,
     /// Whether the database was opened since the last `QueueItem::Close`. Until then, a caller waits
@@ -86,7 +92,8 @@ pub enum FlushTimeout {
     /// For a call of the logger: while the database makes progress. After a timeout, such calls do not wait until the
     /// database makes progress again.
     LogCall,
-    /// For the end of the process: while the database makes progress. The number of lost lines is printed.
+    /// For the end of the process: while the database makes progress. Lines that are not stored are printed, also
+    /// those that are logged later.
     ProcessExit,
     /// For this time.
     Fixed(Duration),
@@ -129,7 +136,9 @@ impl Outbox {
         let OutboxInner { target, host, key_generator, .. } = &*self.0;
         let key = || key_generator.next(host.clock.wall_us(), &*host.random).to_string();
         let mut state = self.0.lock();
-        if state.pending_bytes == 0 || state.pending_bytes < target.buffer_bytes_max {
+        let has_room = state.pending_bytes == 0 || state.pending_bytes < target.buffer_bytes_max;
+        // At the end of the process, a stalled line is printed instead of dropped.
+        if has_room || (state.is_ending && state.is_stalled) {
             state.pending_bytes += buffered_bytes(line);
             self.0.push(&mut state, QueueItem::Line((key(), line.clone())));
         } else if !state.is_failing && !state.is_stalled {
@@ -149,7 +158,6 @@ impl Outbox {
                 "the buffer is full, so new lines are dropped and counted; see {option}"
             ));
         }
-        state.pending_lines += 1;
         Ok(true)
     }
 
@@ -160,7 +168,8 @@ impl Outbox {
 
     /// Begins to wait for the lines that were added so far.
     pub fn begin_flush(&self, timeout: FlushTimeout) -> PendingFlush {
-        let state = self.0.lock();
+        let mut state = self.0.lock();
+        state.is_ending |= timeout == FlushTimeout::ProcessExit;
         let last_progress_us = self.0.host.clock.monotonic_us();
         PendingFlush {
             shared: self.0.clone(),
@@ -179,7 +188,13 @@ impl Outbox {
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        self.0.lock().is_outbox_dropped = true;
+        let mut state = self.0.lock();
+        state.is_outbox_dropped = true;
+        // Nothing will wait for these lines at the end of the process.
+        state.is_ending = true;
+        if state.is_failing || state.is_stalled {
+            self.0.print_pending_if_ending(&mut state);
+        }
         self.0.item_added.notify_one();
     }
 }
@@ -192,6 +207,7 @@ impl PendingFlush {
         let start_us = host.clock.monotonic_us();
         while state.items_finished < self.items_target {
             if self.timeout == FlushTimeout::LogCall && state.is_stalled {
+                self.shared.print_pending_if_ending(&mut state);
                 return Some(false);
             }
             let now_us = host.clock.monotonic_us();
@@ -237,17 +253,15 @@ impl PendingFlush {
     }
 
     fn report_timeout(&self, state: &mut BufferState, limit: Duration) {
-        let message = match self.timeout {
+        match self.timeout {
             FlushTimeout::Fixed(_) => return,
-            FlushTimeout::LogCall => {
-                format!("no line was stored for {limit:?}; calls do not wait until this changes")
-            }
-            FlushTimeout::ProcessExit => {
-                format!("the process ends, and {} lines are not stored", state.pending_lines)
-            }
-        };
+            FlushTimeout::LogCall => self.shared.target.warn(&format!(
+                "no line was stored for {limit:?}; calls do not wait until this changes"
+            )),
+            FlushTimeout::ProcessExit => {}
+        }
         state.is_stalled = true;
-        self.shared.target.warn(&message);
+        self.shared.print_pending_if_ending(state);
     }
 }
 
@@ -262,33 +276,50 @@ impl OutboxInner {
         self.item_added.notify_one();
     }
 
+    /// Prints each pending line once, as JSON. The lines stay in the buffer, because the database may still come back.
+    fn print_pending_if_ending(&self, state: &mut BufferState) {
+        if !state.is_ending {
+            return;
+        }
+        let printed_count = state.items_printed.saturating_sub(state.items_finished) as usize;
+        let items = state.batch.iter().chain(&state.queue).skip(printed_count);
+        let lines: Vec<KeyedLine> = items.filter_map(|item| self.line_of(item)).collect();
+        state.items_printed = state.items_added;
+        if !lines.is_empty() {
+            let count = lines.len();
+            self.target
+                .warn(&format!("the logger ends, and these {count} lines may not be stored:"));
+            lines.iter().for_each(|(_, line)| print_line(&line.to_json()));
+        }
+    }
+
+    /// The document that stores an item.
+    fn line_of(&self, item: &QueueItem) -> Option<KeyedLine> {
+        match item {
+            QueueItem::Line(line) => Some(line.clone()),
+            QueueItem::Dropped(key, dropped) => {
+                let notice = self.target.dropped_notice(dropped);
+                let notice =
+                    notice.inspect_err(|error| self.target.warn(&format!("{dropped:?}: {error}")));
+                Some((key.clone(), notice.ok()?))
+            }
+            QueueItem::Close(_) => None,
+        }
+    }
+
     /// The main loop of the writing thread.
     fn run_writer(&self) {
         let mut writer = LineWriter::new(self.target.clone());
         while let Some((items, bytes)) = self.take_batch() {
-            let count = items.len();
-            let mut line_count = 0;
-            let mut batch = Vec::new();
-            let mut close = None;
-            for item in items {
-                match item {
-                    QueueItem::Line(line) => {
-                        line_count += 1;
-                        batch.push(line);
-                    }
-                    QueueItem::Dropped(key, dropped) => {
-                        line_count += dropped.line_count;
-                        match self.target.dropped_notice(&dropped) {
-                            Ok(notice) => batch.push((key, notice)),
-                            Err(error) => self.target.warn(&format!("{dropped:?}: {error}")),
-                        }
-                    }
-                    QueueItem::Close(open) => close = Some(open),
-                }
-            }
+            let batch: Vec<KeyedLine> =
+                items.iter().filter_map(|item| self.line_of(item)).collect();
+            let close = match items.last() {
+                Some(QueueItem::Close(open)) => Some(open),
+                _ => None,
+            };
             let lost_count =
                 if batch.is_empty() { 0 } else { self.write_with_retries(&mut writer, &batch) };
-            if let Some(open) = &close {
+            if let Some(open) = close {
                 writer.close();
                 if let Some(open) = open {
                     writer.target.open_db = open.clone();
@@ -297,9 +328,9 @@ impl OutboxInner {
 
             // Publish the progress, and wake the callers.
             let mut state = self.lock();
-            state.items_finished += count as u64;
+            state.items_finished += items.len() as u64;
+            state.batch = Arc::default();
             state.pending_bytes -= bytes;
-            state.pending_lines -= line_count;
             state.lost_lines += lost_count;
             state.is_connected &= close.is_none();
             state.is_failing = false;
@@ -310,7 +341,7 @@ impl OutboxInner {
     }
 
     /// Waits for one item, and takes those that already follow it, with the size of their lines. `None` at the end.
-    fn take_batch(&self) -> Option<(Vec<QueueItem>, u64)> {
+    fn take_batch(&self) -> Option<(Arc<Vec<QueueItem>>, u64)> {
         let is_idle = |state: &mut BufferState| state.queue.is_empty() && !state.is_outbox_dropped;
         let wait_result = self.item_added.wait_while(self.lock(), is_idle);
         let mut state = wait_result.unwrap_or_else(PoisonError::into_inner);
@@ -323,7 +354,8 @@ impl OutboxInner {
             }
             items.push(item);
         }
-        (!items.is_empty()).then_some((items, bytes))
+        state.batch = Arc::new(items);
+        (!state.batch.is_empty()).then(|| (state.batch.clone(), bytes))
     }
 
     /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost
@@ -361,6 +393,9 @@ impl OutboxInner {
 
             let mut state = self.lock();
             state.is_failing = true;
+            if state.is_outbox_dropped {
+                self.print_pending_if_ending(&mut state);
+            }
             // Other options for opening can end the failure, so they also apply to earlier lines.
             for item in &state.queue {
                 if let QueueItem::Close(Some(open)) = item {

@@ -91,7 +91,7 @@ mod native {
     #[pymodule_export]
     use crate::transaction::{Transaction, use_contexts};
     #[pymodule_export]
-    use crate::transfer::check_output;
+    use crate::transfer::OutputFile;
 
     /// The version of the engine.
     #[pymodule_export]

@@ -1,13 +1,15 @@
 //! Import and export of files. `blockdb-transfer` reads the options and does the work.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use blockdb::api::calls::current_cancellation_flag;
-use blockdb::{Db, Result};
-use blockdb_transfer::Caller;
+use blockdb::unstable::system::Mutex;
+use blockdb::{Db, Error, Result};
 use blockdb_transfer::named_options::TransferCall;
+use blockdb_transfer::{Caller, files};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
@@ -17,15 +19,54 @@ use crate::error::OrRaise;
 use crate::fork::call_pool;
 use crate::transaction::enclosing_transactions;
 use crate::value;
-use crate::wait::{CallMode, CallResult, await_result};
+use crate::wait::{CallMode, CallResult, await_result, run_without_gil};
 
 /// How long Ctrl-C waits for the end of the current batch, in milliseconds. A batch that waits for a lock takes longer.
 const CANCEL_TIMEOUT_MS: u64 = 5000;
 
-/// Refuses a path among the files of a database, for a file that Python writes.
-#[pyfunction]
-pub fn check_output(py: Python<'_>, path: Arg<PathBuf>) -> PyResult<()> {
-    blockdb_transfer::files::check_output_path(&path.0).or_raise(py)
+/// A file that Python writes. It replaces an earlier file as an export does.
+#[pyclass(frozen, module = "blockdb._native")]
+pub struct OutputFile {
+    path: PathBuf,
+    /// `None` after `commit` or `discard`. A cancelled task discards the file while another thread writes it, so this is only
+    /// locked without the GIL.
+    output: Mutex<Option<files::OutputFile>>,
+}
+
+#[pymethods]
+impl OutputFile {
+    #[new]
+    fn new(py: Python<'_>, path: Arg<PathBuf>) -> PyResult<Self> {
+        let path = path.0;
+        let output = run_without_gil(py, || files::OutputFile::create(&path))?;
+        Ok(OutputFile { path, output: Mutex::new(Some(output)) })
+    }
+
+    /// pyarrow asks for this before it writes.
+    #[getter]
+    fn closed(&self, py: Python<'_>) -> bool {
+        py.detach(|| self.output.lock().is_none())
+    }
+
+    fn write(&self, py: Python<'_>, data: &[u8]) -> PyResult<()> {
+        run_without_gil(py, || {
+            let output = self.output.lock();
+            let mut file =
+                output.as_ref().ok_or_else(|| Error::invalid("the file is closed"))?.file();
+            file.write_all(data).map_err(|error| Error::storage("write", &self.path, error))
+        })
+    }
+
+    fn commit(&self, py: Python<'_>) -> PyResult<()> {
+        run_without_gil(py, || {
+            let output = self.output.lock().take();
+            output.map_or(Ok(()), files::OutputFile::commit)
+        })
+    }
+
+    fn discard(&self, py: Python<'_>) {
+        py.detach(|| *self.output.lock() = None);
+    }
 }
 
 /// Runs `operation`, which returns a report as JSON, on another thread.

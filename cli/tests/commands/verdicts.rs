@@ -342,6 +342,20 @@ fn verify_does_not_succeed_for_records_that_were_added_without_the_signing_key()
 }
 
 #[test]
+fn a_restored_log_without_any_signature_is_not_proven() {
+    let shell = provable_payments();
+    put_payment(&shell, "data", "p-1", 17, 1000);
+    shell.run_ok("blockdb checkpoint pay > pay.checkpoint && blockdb backup saved");
+    shell.run_ok("blockdb --db restored restore saved");
+    put_payment(&shell, "restored", "p-1", 17, 1);
+    for against in ["", "--against pay.checkpoint"] {
+        let output =
+            shell.run(&format!("blockdb --db restored verify --verifier-key log.key {against}"));
+        assert!(output.status == 1 && output.stdout.contains("no signature covers"), "{output:?}");
+    }
+}
+
+#[test]
 fn a_record_that_a_killed_process_has_added_is_not_called_signed_or_witnessed() {
     let shell = provable_payments();
     let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();

@@ -16,7 +16,7 @@ const CREATE_TABLES_SQL: &str =
     INSERT INTO orders VALUES (0); INSERT INTO payments VALUES (0)";
 
 #[test]
-fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
+fn an_address_with_a_password_and_a_wrong_section_are_refused() {
     let shell = Shell::new();
     let print_config = |section: &str| {
         shell.write("blockdb.toml", format!("[follow]\n{section}"));
@@ -31,7 +31,9 @@ fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
     for address in ["postgres://audit:s3cret@db/shop", "user=audit password=s3cret host=db"] {
         let output = print_config(&format!("address = '{address}'\ntables = ['orders']"));
         assert!(
-            output.stdout.contains("not shown") && !output.stdout.contains("s3cret"),
+            output.status == 2
+                && output.stderr.contains("PGPASSWORD")
+                && !output.stderr.contains("s3cret"),
             "{output:?}"
         );
     }
@@ -44,17 +46,16 @@ fn the_printed_configuration_hides_a_password_and_a_wrong_section_is_refused() {
 }
 
 #[test]
-fn a_recovered_or_invited_node_gets_the_address_with_its_password() {
+fn a_recovered_or_invited_node_gets_the_address() {
     let shell = Shell::new();
     shell.run_ok("blockdb init shop");
     let read = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap();
-    let section =
-        "[follow]\naddress = 'postgres://audit:s3cret@127.0.0.1:1/shop'\ntables = ['orders']";
+    let section = "[follow]\naddress = 'postgres://audit@127.0.0.1:1/shop'\ntables = ['orders']";
     shell.write("shop/blockdb.toml", format!("{}\n{section}\n", read("shop/blockdb.toml")));
     shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
     shell.run_ok("blockdb --db shop cluster invite 127.0.0.1:7430");
     for name in ["shop/recovery/blockdb.toml", "shop/127.0.0.1-7430.invitation"] {
-        assert!(read(name).contains("postgres://audit:s3cret@127.0.0.1:1/shop"), "{name}");
+        assert!(read(name).contains("postgres://audit@127.0.0.1:1/shop"), "{name}");
     }
 }
 

@@ -24,7 +24,10 @@ mod monitor;
 mod network;
 mod older_copy;
 mod operator;
+#[cfg(target_os = "linux")]
+mod other_user;
 mod protections;
+mod readers;
 mod replacement;
 mod restore;
 mod scrubs;

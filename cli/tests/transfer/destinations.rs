@@ -1,4 +1,4 @@
-//! Tests that no command writes the user's files among those of a database.
+//! Tests that no command writes the user's files among those of a database, and that an export keeps the earlier file.
 
 use crate::shell::Shell;
 
@@ -55,4 +55,38 @@ fn links_do_not_lead_an_output_into_a_database() {
     assert_refused(&shell, "cd d/shard && blockdb --db .. export a new");
     assert!(shell.run("blockdb --db d export a loop").stderr.contains("cannot be written"));
     shell.run_ok("blockdb --db d verify");
+}
+
+#[cfg(unix)]
+#[test]
+fn an_export_that_is_killed_or_runs_out_of_space_keeps_the_earlier_file() {
+    let shell = Shell::new();
+    shell.write("a.jsonl", (0..5000).map(|n| format!("{{\"n\":{n}}}\n")).collect::<String>());
+    shell.run_ok("blockdb import a a.jsonl && mkdir out");
+    for name in ["out/a.jsonl", "out/a.csv", "out/a.jsonl.gz", "out/a.parquet"] {
+        shell.write(name, "earlier");
+        // At the limit for the size of a file, a signal kills the process. If the signal is ignored, the write fails.
+        for setup in ["ulimit -c 0", "trap '' XFSZ"] {
+            let output =
+                shell.run(&format!("({setup}; ulimit -f 2; blockdb export a {name}); exit $?"));
+            assert_ne!(output.status, 0, "{output:?}");
+            assert_eq!(shell.read(name), b"earlier", "{name}, {setup}");
+        }
+        shell.run_ok(&format!("blockdb export a {name}"));
+        assert_ne!(shell.read(name), b"earlier");
+    }
+    assert_eq!(shell.run_ok("ls -A out").lines().count(), 4);
+}
+
+#[cfg(unix)]
+#[test]
+fn pipes_and_open_files_are_written_directly() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create a && blockdb insert a '{\"n\":1}' && mkfifo pipe");
+    let export = "blockdb export a --documents";
+    let line = "{\"n\":1}\n";
+    shell.run_ok(&format!("cat pipe > piped & {export} pipe && wait && test -p pipe"));
+    assert_eq!(shell.read("piped"), line.as_bytes());
+    shell.run_ok(&format!("{export} /dev/stdout > all && {export} /dev/fd/3 3>> all"));
+    assert_eq!(shell.read("all"), line.repeat(2).as_bytes());
 }

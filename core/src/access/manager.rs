@@ -8,23 +8,24 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::pattern::CollectionPattern;
+use super::pattern::{CollectionPattern, check_not_empty};
 use super::records::{
     ROLE_KEY_PREFIX, StoredRole, StoredTenant, StoredToken, TENANT_KEY_PREFIX, TOKEN_KEY_PREFIX,
-    decode, last_removal_time, newest_leaf,
+    decode, key_of, last_removal_time, newest_leaf,
 };
 use super::registry::{AccessRegistry, expiry_check_time_us, issue_token};
 use super::requests::{IssuedToken, NewTenant, NewToken, TokenInfo};
 use super::role::{Grant, built_in_grants};
 use super::table::AccessTable;
 use super::tenant::Tenant;
-use super::tenant_warnings::takeover_warning;
+use super::tenant_warnings::{collections_with_prefix, list_names, takeover_warning};
 use crate::collection::name::validate_collection_name;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::shard;
 use crate::shard::entry::Actor;
+use crate::shard::read::KeyRange;
 use crate::shard::state::CollectionView;
 
 /// Names are stored in every record that their owner writes, so their length is limited.
@@ -166,11 +167,8 @@ impl<'a> AccessManager<'a> {
         {
             return Err(not_found_error("tenant", tenant));
         }
-        let patterns = if new_token.on.is_empty() {
-            vec![CollectionPattern::all()]
-        } else {
-            new_token.on.clone()
-        };
+        check_not_empty(new_token.on.as_deref())?;
+        let patterns = new_token.on.clone().unwrap_or_else(|| vec![CollectionPattern::all()]);
         let expires_at = new_token.expires_in_seconds.map(|seconds| {
             let lifetime_us = Duration::from_secs(seconds).as_micros().min(i64::MAX as u128) as i64;
             Timestamp::from_micros(now_us.saturating_add(lifetime_us)).min(Timestamp::MAX)
@@ -233,7 +231,8 @@ impl<'a> AccessManager<'a> {
     pub fn set_tenant(&self, new_tenant: &NewTenant) -> Result<Option<String>> {
         check_name(&new_tenant.name)?;
         let table = self.access_table()?;
-        let old_prefix = table.tenant(&new_tenant.name).map(|tenant| tenant.prefix());
+        let old_tenant = table.tenant(&new_tenant.name);
+        let old_prefix = old_tenant.map(|tenant| tenant.prefix());
         let prefix = new_tenant.prefix.clone().or_else(|| old_prefix.map(str::to_owned));
         let prefix = prefix.unwrap_or_else(|| format!("{}.", new_tenant.name));
         validate_collection_name(&prefix)?;
@@ -248,6 +247,12 @@ impl<'a> AccessManager<'a> {
                 other.prefix()
             )));
         }
+        let mut gained_names = collections_with_prefix(self.database, &prefix);
+        gained_names
+            .retain(|name| old_prefix.is_none_or(|old_prefix| !name.starts_with(old_prefix)));
+        if !new_tenant.take_over {
+            self.check_no_earlier_owner(&gained_names)?;
+        }
         if old_prefix.is_none() {
             // An earlier release may have removed a tenant of this name, and left its tokens valid.
             self.revoke_tokens_of_tenant(&new_tenant.name)?;
@@ -259,20 +264,45 @@ impl<'a> AccessManager<'a> {
                 None => None,
             };
         let tenant = StoredTenant {
-            prefix: prefix.clone(),
-            records_max: new_tenant.records_max,
-            bytes_max: new_tenant.bytes_max,
-            requests_per_second: new_tenant.requests_per_second,
-            feeds_max: new_tenant.feeds_max,
+            prefix,
+            records_max: new_tenant.records_max.unwrap_or(old_tenant.and_then(|it| it.records_max)),
+            bytes_max: new_tenant.bytes_max.unwrap_or(old_tenant.and_then(|it| it.bytes_max)),
+            requests_per_second: new_tenant
+                .requests_per_second
+                .unwrap_or(old_tenant.and_then(|it| it.requests_per_second)),
+            feeds_max: new_tenant.feeds_max.unwrap_or(old_tenant.and_then(|it| it.feeds_max)),
             removed: false,
             limits_bind_all_writers: true,
             earlier_removal_at,
         };
         self.store_record(TENANT_KEY_PREFIX, &new_tenant.name, &tenant)?;
-        if old_prefix.is_some_and(|old_prefix| prefix.starts_with(old_prefix)) {
-            return Ok(None);
+        Ok(takeover_warning(&new_tenant.name, &gained_names).filter(|_| !new_tenant.take_over))
+    }
+
+    /// Fails if any tenant has ever had a prefix of one of these collections.
+    fn check_no_earlier_owner(&self, collections: &[String]) -> Result<()> {
+        if collections.is_empty() {
+            return Ok(());
         }
-        Ok(takeover_warning(self.database, &new_tenant.name, &prefix))
+        let system_collection = self.system_collection();
+        for newest in system_collection.scan(&KeyRange::prefix(TENANT_KEY_PREFIX.as_bytes())) {
+            let newest = newest?;
+            for leaf in system_collection.history(key_of(&newest).as_bytes())? {
+                let StoredTenant { prefix, .. } = decode(&leaf)?;
+                let names = collections.iter().filter(|name| name.starts_with(&prefix));
+                let names: Vec<&str> = names.map(String::as_str).collect();
+                if !names.is_empty() {
+                    let detail = format!(
+                        "these collections have belonged to the earlier tenant {:?}: {}; drop them, or choose another \
+                         prefix. If it is the same customer, add --take-over, or \"take_over\": true",
+                        &key_of(&leaf)[TENANT_KEY_PREFIX.len()..],
+                        list_names(&names)
+                    );
+                    return Err(Error::invalid(detail));
+                }
+            }
+        }
+        Ok(())
     }
 
     pub fn remove_tenant(&self, name: &str) -> Result<()> {

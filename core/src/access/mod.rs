@@ -41,6 +41,7 @@ pub use audit::{AUDIT_COLLECTION_NAME, AuditEvent, AuditLog, AuditOutcome};
 pub use guard::{AccessGuard, AuditTarget};
 pub use management::execute_request;
 pub use pattern::CollectionPattern;
+pub(crate) use pattern::{check_not_empty, deserialize_list};
 pub use permission::{AccessRequirement, Permission, Permissions};
 pub use permitted_collections::permitted_patterns;
 pub use principal::{AccessRight, Principal};

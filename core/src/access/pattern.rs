@@ -89,3 +89,22 @@ impl From<CollectionPattern> for String {
         pattern.0
     }
 }
+
+/// Refuses an empty list of collections. A program may have computed it, and must not get all collections instead of none.
+pub(crate) fn check_not_empty<T>(patterns: Option<&[T]>) -> Result<()> {
+    match patterns {
+        Some([]) => Err(Error::invalid(
+            "the list of collections in `on` is empty; name at least one, or \"*\" for all",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Reads a list of collections that is present. It refuses null, which some languages send for an empty list.
+pub(crate) fn deserialize_list<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> std::result::Result<Option<Vec<T>>, D::Error> {
+    let patterns = Option::<Vec<T>>::deserialize(deserializer)?.unwrap_or_default();
+    check_not_empty(Some(&patterns)).map_err(|error| serde::de::Error::custom(error.detail()))?;
+    Ok(Some(patterns))
+}

@@ -9,7 +9,7 @@ use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
 /// Returns the patterns of the collections that belong to `tenant`, match one of `requested`, and in which the caller
-/// has `permission`. `None` and an empty list do not limit them, and neither does a caller without a guard. `database`
+/// has `permission`. `None` does not limit them, and neither does a caller without a guard. `database`
 /// must be group 0 if a tenant is named.
 ///
 /// Errors: `permission_denied` if the caller has the permission in none of these collections; `not_found` for an
@@ -19,13 +19,12 @@ pub fn permitted_patterns(
     guard: Option<&AccessGuard>,
     (operation, permission): (&str, Permission),
     tenant: Option<&str>,
-    requested: &[String],
+    requested: Option<&[String]>,
 ) -> Result<Vec<CollectionPattern>> {
+    let all = ["*".to_owned()];
+    let requested = requested.unwrap_or(&all);
     let mut patterns =
         requested.iter().map(|text| CollectionPattern::parse(text)).collect::<Result<Vec<_>>>()?;
-    if patterns.is_empty() {
-        patterns.push(CollectionPattern::all());
-    }
     let mut scope_error = None;
     if let Some(name) = tenant {
         let state = database.shard.snapshot();

@@ -1,8 +1,8 @@
 //! The requests that manage tokens, roles and tenants, and their results.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::pattern::CollectionPattern;
+use super::pattern::{CollectionPattern, deserialize_list};
 use super::records::StoredToken;
 use super::role::Grant;
 
@@ -14,9 +14,13 @@ pub struct NewToken {
     pub name: String,
     /// Names of roles.
     pub roles: Vec<String>,
-    /// The collections in which the roles apply. Empty means all collections.
-    #[serde(default)]
-    pub on: Vec<CollectionPattern>,
+    /// The collections in which the roles apply. The default is all. An empty list is refused.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "deserialize_list"
+    )]
+    pub on: Option<Vec<CollectionPattern>>,
     /// The tenant it belongs to.
     #[serde(default)]
     pub tenant: Option<String>,
@@ -25,27 +29,38 @@ pub struct NewToken {
     pub expires_in_seconds: Option<u64>,
 }
 
-/// A tenant to be created or changed. Limits that are absent do not apply.
+/// A tenant to be created or changed. A limit that is `None` stays as it is, and `Some(None)` removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewTenant {
     /// Its name.
+    #[serde(default)]
     pub name: String,
     /// Prefix of its collection names. The default is its name and a dot.
     #[serde(default)]
     pub prefix: Option<String>,
     /// Maximum number of stored records, counting all revisions. It is also the maximum number of collections.
-    #[serde(default)]
-    pub records_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    pub records_max: Option<Option<u64>>,
     /// Maximum size of all stored documents in bytes.
-    #[serde(default)]
-    pub bytes_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    pub bytes_max: Option<Option<u64>>,
     /// Maximum number of requests per second.
-    #[serde(default)]
-    pub requests_per_second: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    pub requests_per_second: Option<Option<u32>>,
     /// Maximum number of open feeds.
-    #[serde(default)]
-    pub feeds_max: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    pub feeds_max: Option<Option<u32>>,
+    /// Whether it may get the collections of an earlier tenant, because it is the same customer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
+}
+
+/// Distinguishes a field that is null from one that is missing.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
 }
 
 /// An administrative operation on tokens, roles and tenants.

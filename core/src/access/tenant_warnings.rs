@@ -71,8 +71,8 @@ impl AccessTable {
     }
 }
 
-/// The warning for a tenant that has just got `prefix`, if collections with this prefix exist.
-pub(super) fn takeover_warning(database: &Database, tenant: &str, prefix: &str) -> Option<String> {
+/// The names of the collections with `prefix`, in all groups.
+pub(super) fn collections_with_prefix(database: &Database, prefix: &str) -> Vec<String> {
     let state = database.shard.snapshot();
     let local_names = state.ids_by_name.range(prefix.to_owned()..).map(|(name, _)| name.as_str());
     let placements = state.multi_group_directory().into_iter();
@@ -81,7 +81,12 @@ pub(super) fn takeover_warning(database: &Database, tenant: &str, prefix: &str) 
         .map(|(name, _)| name.as_str());
     let has_prefix = |name: &&str| name.starts_with(prefix);
     let names = local_names.take_while(has_prefix).chain(placed_names.take_while(has_prefix));
-    let names = Vec::from_iter(names.collect::<BTreeSet<&str>>());
+    names.collect::<BTreeSet<&str>>().into_iter().map(str::to_owned).collect()
+}
+
+/// The warning for a tenant that has just got the existing `collections`, if there are any.
+pub(super) fn takeover_warning(tenant: &str, collections: &[String]) -> Option<String> {
+    let names: Vec<&str> = collections.iter().map(String::as_str).collect();
     (!names.is_empty()).then(|| {
         format!(
             "tenant {tenant:?} takes over collections that exist already, so its tokens can read them: {}; \
@@ -91,7 +96,7 @@ pub(super) fn takeover_warning(database: &Database, tenant: &str, prefix: &str) 
     })
 }
 
-fn list_names(names: &[&str]) -> String {
+pub(super) fn list_names(names: &[&str]) -> String {
     let shown = names[..names.len().min(NAMES_MAX)].join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => shown,

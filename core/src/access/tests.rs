@@ -50,13 +50,13 @@ impl Fixture {
     }
 
     fn create_token(&self, name: &str, roles: &[&str], patterns: &[&str]) -> String {
-        let patterns =
+        let patterns: Vec<_> =
             patterns.iter().map(|text| CollectionPattern::parse(text).unwrap()).collect();
         let roles = roles.iter().map(|role| (*role).to_owned()).collect();
         self.issue_token(NewToken {
             name: name.to_owned(),
             roles,
-            on: patterns,
+            on: Some(patterns).filter(|patterns| !patterns.is_empty()),
             ..NewToken::default()
         })
         .token
@@ -268,7 +268,8 @@ fn first_audit_key(fixture: &Fixture) -> String {
 #[test]
 fn a_tenant_stays_below_its_prefix_and_its_limits() {
     let fixture = Fixture::new();
-    let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(3), ..Default::default() };
+    let tenant =
+        NewTenant { name: "acme".to_owned(), records_max: Some(Some(3)), ..Default::default() };
     fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let overlapping =
         NewTenant { name: "a".to_owned(), prefix: Some("ac".to_owned()), ..Default::default() };
@@ -307,7 +308,7 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
         AccessRequest::SetTenant(NewTenant { name, prefix, bytes_max, ..Default::default() })
     };
     fixture.db.manage_access(&tenant(Some("store."), None)).unwrap();
-    fixture.db.manage_access(&tenant(None, Some(10_000))).unwrap();
+    fixture.db.manage_access(&tenant(None, Some(Some(10_000)))).unwrap();
     let new_token = NewToken {
         name: "shop-app".to_owned(),
         roles: vec!["writer".to_owned()],

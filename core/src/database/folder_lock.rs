@@ -1,5 +1,6 @@
 //! The lock of a database's folder. One process at a time can write.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::database::Options;
@@ -51,13 +52,12 @@ fn acquire_lock_with_suffix(
         if !should_create {
             return Err(no_database_error(dir));
         }
-        check_folder_name(dir)?;
-        make_dirs(vfs, dir)?;
+        create_private_folder(vfs, dir)?;
     }
     let path = dir.join("LOCK");
     let this_process = format!("process {}", std::process::id());
     vfs.lock(&path, &format!("{this_process}{suffix}")).map_err(|error| match error.kind() {
-        std::io::ErrorKind::WouldBlock => {
+        ErrorKind::WouldBlock => {
             let holder = LockHolder::text_from_error(&error);
             let is_this_process = format!("{holder} ").starts_with(&format!("{this_process} "));
             let advice = match (holder.ends_with(SHARED_SUFFIX), process_kind) {
@@ -154,19 +154,24 @@ pub(crate) fn check_folder_name(dir: &Path) -> Result<()> {
     Err(Error::invalid(format!("{name:?} is not a folder; {advice}")))
 }
 
-/// Creates a folder that only its owner can use, unless it exists.
-pub(super) fn make_private_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+/// Creates the top folder of a database, a backup or anything else with records, so that only its owner can enter it. A
+/// folder that exists keeps its permissions. Missing parents get the usual ones.
+pub fn make_private_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     if vfs.list(dir).is_ok() {
         return Ok(());
     }
+    create_private_folder(vfs, dir)?;
+    sync_parent(vfs, dir)
+}
+
+/// [`make_private_folder`] for a caller that makes the name durable later.
+fn create_private_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     check_folder_name(dir)?;
-    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty())
-        && vfs.list(parent).is_err()
-    {
-        make_dirs(vfs, parent)?;
-        sync_parent(vfs, parent)?;
-    }
-    vfs.create_private_dir(dir).during("create folder", dir)
+    create_with_parents(vfs, dir, &|| match vfs.create_private_dir(dir) {
+        // Another process has created it.
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    })
 }
 
 /// Makes the name of a folder durable. The parent of a relative name is the working directory, whose path is empty.
@@ -175,17 +180,20 @@ pub(super) fn sync_parent(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     vfs.sync_dir(parent).during("sync folder", parent)
 }
 
-/// Creates a folder and its missing parents. The names of the parents are durable then.
-fn make_dirs(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+/// Calls `create` for the folder `dir`, after creating its missing parents. Their names are durable then.
+fn create_with_parents(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    create: &dyn Fn() -> std::io::Result<()>,
+) -> Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let result = match vfs.create_dir(dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && parent.is_some() => {
-            let parent = parent.expect("checked by the guard");
-            make_dirs(vfs, parent)?;
+    let result = match (create(), parent) {
+        (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => {
+            create_with_parents(vfs, parent, &|| vfs.create_dir(parent))?;
             sync_parent(vfs, parent)?;
-            vfs.create_dir(dir)
+            create()
         }
-        result => result,
+        (result, _) => result,
     };
     result.during("create folder", dir)
 }

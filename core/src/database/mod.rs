@@ -31,6 +31,7 @@ mod options;
 pub mod other_groups;
 pub mod proofs;
 mod provable_index;
+mod read_only;
 pub mod recovery;
 pub mod recovery_report;
 pub mod repair;
@@ -65,6 +66,7 @@ pub(crate) use groups::group_dir;
 use groups::{LocalGroups, ParentGroup};
 pub use options::Options;
 pub use proofs::keyring::{KeyPair, KeySource, Keyring};
+use read_only::FolderReader;
 pub use recovery_report::RecoveryReport;
 use stored_sizes::StoredSizes;
 
@@ -110,9 +112,8 @@ pub struct Database {
     socket_secret: Arc<Mutex<Option<SecretKeyBytes>>>,
     /// Whether this handle was closed.
     is_closed: AtomicBool,
-    /// The options, if the database was opened read-only. Such a handle shows one state of the
-    /// folder until [`Database::reopen`] is called.
-    pub(crate) reopen_options: Option<Options>,
+    /// Follows the writes of other processes, if the database was opened read-only.
+    pub(crate) folder_reader: Option<Arc<FolderReader>>,
     /// The options, until the log of the Raft group has been applied.
     pending_open_options: Arc<Mutex<Option<Options>>>,
     /// The connection to the leader of the cluster.
@@ -161,7 +162,9 @@ impl Database {
             local_server: Arc::default(),
             socket_secret: Arc::default(),
             is_closed: AtomicBool::new(false),
-            reopen_options: options.read_only.then(|| options.clone()),
+            folder_reader: options
+                .read_only
+                .then(|| Arc::new(FolderReader::new(options, opened.wal_tail))),
             pending_open_options: Arc::new(Mutex::new(
                 options.is_cluster_member.then(|| options.clone()),
             )),
@@ -212,7 +215,7 @@ impl Database {
             local_server: self.local_server.clone(),
             socket_secret: self.socket_secret.clone(),
             is_closed: AtomicBool::new(false),
-            reopen_options: self.reopen_options.clone(),
+            folder_reader: self.folder_reader.clone(),
             pending_open_options: self.pending_open_options.clone(),
             leader_client: self.leader_client.clone(),
             backup_activity: self.backup_activity.clone(),
@@ -314,19 +317,9 @@ impl Database {
     }
 
     /// Whether another process had the database open for writing when this handle was opened
-    /// read-only. Records that the other process had not sealed are then not visible.
+    /// read-only.
     pub fn has_concurrent_writer(&self) -> bool {
         self.shard.env.has_external_writer
-    }
-
-    /// The current state of the folder. A read-only handle shows one state, so the database is
-    /// opened again. A writable handle is always current and is returned itself.
-    pub fn reopen(self: &Arc<Self>) -> Result<Arc<Database>> {
-        self.check_open()?;
-        match &self.reopen_options {
-            Some(options) => Database::open(&self.shard.env.dir, options),
-            None => Ok(self.clone()),
-        }
     }
 
     /// Returns `read_only` if the database was opened read-only.
@@ -401,6 +394,7 @@ impl Database {
         }
         // Languages with a garbage collector keep a closed handle for long.
         self.shard.env.file_pool.close_unused();
+        self.folder_reader.iter().for_each(|reader| reader.close());
         *self.folder_lock.lock() = None;
         result.and(groups_result).and(expiry_result)
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::archive::{ArchiveSettings, ObjectStoreFactory};
 use crate::database::Database;
 use crate::database::background::WorkerPool;
-use crate::database::folder_lock::make_private_folder;
 use crate::database::groups::ParentGroup;
 use crate::database::in_memory::is_in_memory;
 use crate::database::local_clients::{LocalClientServer, ProcessKind};
@@ -128,8 +127,8 @@ impl Options {
         self
     }
 
-    /// Change no files. Works on read-only media and while another process writes; then only sealed
-    /// records are visible (default no).
+    /// Change no files. Works on read-only media and while another process writes. Each read has all writes that were
+    /// acknowledged before it (default no).
     pub fn read_only(mut self, read_only: bool) -> Self {
         self.read_only = read_only;
         self
@@ -252,11 +251,6 @@ impl Options {
     pub fn process_kind(mut self, process_kind: ProcessKind) -> Self {
         self.process_kind = process_kind;
         self
-    }
-
-    /// Creates the folder `dir` if it is missing, so that only its owner can use it. Does nothing if it exists.
-    pub fn make_private_folder(&self, dir: &Path) -> Result<()> {
-        make_private_folder(&*self.host.vfs, dir)
     }
 
     /// For a program that writes once and then closes the database: each write ends its block, which saves a sync.

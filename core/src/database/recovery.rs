@@ -34,7 +34,7 @@ use crate::shard::read::KeyRange;
 use crate::shard::replica::offline_replay;
 use crate::shard::restart_point::{FolderCopyKind, ParentDatabase, RestartPoint};
 use crate::shard::state::CollectionView;
-use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalWriter};
+use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalTail, WalWriter};
 
 pub(crate) use crate::database::folder_lock::{acquire_folder_lock, wait_for_lock};
 
@@ -57,6 +57,8 @@ pub(super) struct RecoveredShard {
     pub report: RecoveryReport,
     /// The threads and resources that this database shares with others.
     pub worker_pool: Option<Arc<WorkerPool>>,
+    /// How far a read-only opening has read the WAL, if it has read it.
+    pub wal_tail: Option<WalTail>,
 }
 
 /// Opens the database in `dir`.
@@ -155,6 +157,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     env.root_database_id =
         group_identity.map_or(database_id, |group_identity| group_identity.database_id);
     env.has_external_writer = has_concurrent_writer;
+    env.is_node_folder = is_cluster_folder;
     env.was_closed_cleanly = was_closed_cleanly;
     env.has_unsynced_ledgers = wal_ends_at_restart_point
         && !restart_point.clean_shutdown
@@ -195,15 +198,19 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
         // The node can commit before it has applied its log.
         shard.clock_guard().check_for_jump_at_open()?;
         // `finish_recovery` does the rest once the log of the group has been applied.
-        return Ok(RecoveredShard { shard, lock, report, worker_pool });
+        return Ok(RecoveredShard { shard, lock, report, worker_pool, wal_tail: None });
     }
-    // Replay the log after the restart point, unless another process is writing to it.
+    // Replay the log after the restart point. If another process is writing to it, the first read does this.
+    let mut wal_tail = None;
     if !has_concurrent_writer && is_cluster_folder {
         replay_raft_log(&shard, &mut report)?;
     } else if !has_concurrent_writer {
         let replay_outcome = replay_wal(&shard, &restart_point, &mut report)?;
-        if !options.read_only {
-            open_wal(&shard, replay_outcome)?;
+        if options.read_only {
+            let (vfs, wal_dir) = (&options.host.vfs, dir.join("log"));
+            wal_tail = Some(WalTail::after(vfs, &wal_dir, database_id.0, &replay_outcome)?);
+        } else {
+            open_wal(&shard, (replay_outcome.end.generation > 0).then_some(replay_outcome))?;
         }
     }
     shard.clock_guard().check_for_jump_at_open()?;
@@ -211,7 +218,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     if !options.read_only {
         write_system_genesis(&shard)?;
     }
-    Ok(RecoveredShard { shard, lock, report, worker_pool })
+    Ok(RecoveredShard { shard, lock, report, worker_pool, wal_tail })
 }
 
 /// Completes the opening after the log has been applied.
@@ -493,7 +500,7 @@ fn replay_wal(
     shard: &Shard,
     restart_point: &RestartPoint,
     report: &mut RecoveryReport,
-) -> Result<Option<ReplayOutcome>> {
+) -> Result<ReplayOutcome> {
     let env = &shard.env;
     let records_before = count_records(shard);
     assert_eq!(
@@ -501,41 +508,19 @@ fn replay_wal(
         restart_point.applied_index,
         "the replay begins at the restart point"
     );
-    let mut next_index = restart_point.applied_index + 1;
     let mut apply_frame = |frame: wal::WalFrame| {
-        if frame.kind == WalFrameKind::Entry
-            && is_erasure_entry(&frame.payload, env.system_collection_id)?
-        {
-            // A crash may have interrupted the erasure, so the log may still contain the documents.
-            shard.log_cleaner.request_cleaning();
-        }
-        if frame.kind != WalFrameKind::Entry || frame.index <= restart_point.applied_index {
-            return Ok(());
-        }
-        if frame.index != next_index {
-            return Err(Error::new(
-                Code::Corrupt,
-                format!("gap in the log: expected entry {next_index}, found {}", frame.index),
-            ));
-        }
-        let txn = (frame.txn != [0; 16]).then_some(frame.txn);
-        let entry = entry::decode(frame.payload.clone(), txn)?;
-        let idempotency_key = IdempotencyKey::decode(&frame.request_id);
-        shard.replay(frame.index, entry, idempotency_key, frame.end_position)?;
-        next_index += 1;
-        report.entries_replayed += 1;
+        let is_applied = replay_frame(shard, restart_point.applied_index, frame)?;
+        report.entries_replayed += u64::from(is_applied);
         Ok(())
     };
     let replay_outcome = wal::replay(
         &env.host.vfs,
         &env.dir.join("log"),
         env.system_collection_id.0,
-        (restart_point.log_synced_position.generation > 0)
-            .then_some(restart_point.log_synced_position),
+        restart_point.synced_end(),
         0,
         &mut apply_frame,
     )?;
-    assert_eq!(shard.snapshot().applied_index, next_index - 1, "only the replay applies entries");
     report.records_replayed = count_records(shard).saturating_sub(records_before);
     let truncated_at = replay_outcome.torn_at.map(|position| {
         (env.dir.join("log").join(wal::segment_name(position.generation)), position)
@@ -546,7 +531,37 @@ fn replay_wal(
         replay_outcome.has_full_torn_frame,
     );
     report.clean = replay_outcome.was_closed_cleanly;
-    Ok((replay_outcome.end.generation > 0).then_some(replay_outcome))
+    Ok(replay_outcome)
+}
+
+/// Applies the next frame of the WAL. Returns false if it has no entry after `restart_index`, that of the restart point.
+pub(super) fn replay_frame(
+    shard: &Shard,
+    restart_index: u64,
+    frame: wal::WalFrame,
+) -> Result<bool> {
+    if frame.kind != WalFrameKind::Entry {
+        return Ok(false);
+    }
+    if is_erasure_entry(&frame.payload, shard.env.system_collection_id)? {
+        // A crash may have interrupted the erasure, so the log may still contain the documents.
+        shard.log_cleaner.request_cleaning();
+    }
+    if frame.index <= restart_index {
+        return Ok(false);
+    }
+    let next_index = shard.current_state().applied_index + 1;
+    if frame.index != next_index {
+        return Err(Error::new(
+            Code::Corrupt,
+            format!("gap in the log: expected entry {next_index}, found {}", frame.index),
+        ));
+    }
+    let txn = (frame.txn != [0; 16]).then_some(frame.txn);
+    let entry = entry::decode(frame.payload.clone(), txn)?;
+    let idempotency_key = IdempotencyKey::decode(&frame.request_id);
+    shard.replay(frame.index, entry, idempotency_key, frame.end_position)?;
+    Ok(true)
 }
 
 /// Applies the log of the group of a stopped cluster node, which contains its unsealed records.

@@ -11,8 +11,7 @@
 //! later events are always ordered after all events of a snapshot. All readers see the same order, and a
 //! cursor is one position in it. Events are not buffered for slow readers, who read them from the ledger.
 //!
-//! A database opened read-only publishes nothing, because another process writes. The feed reopens its folder
-//! every half second instead.
+//! Nothing tells a read-only handle of the writes of another process, so its feeds look for them regularly.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -35,8 +34,8 @@ use crate::host::suspension::{self, run_suspendable};
 use crate::query::Filter;
 use crate::shard::state::{CollectionView, ShardState};
 
-/// Interval at which a feed reopens a folder that another process writes, in microseconds.
-const REOPEN_INTERVAL_US: u64 = 500_000;
+/// Interval at which an idle feed of a read-only handle looks for new records, in microseconds.
+const POLL_INTERVAL_US: u64 = 100_000;
 
 /// Returns the live collections whose names begin with `prefix` and follow `after_name`, ordered by name.
 /// Reserved collections are included only if `prefix` is reserved too.
@@ -62,7 +61,7 @@ pub fn changes_by_prefix(
     prefix: &str,
     cursor: Option<&str>,
 ) -> Result<Events> {
-    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None);
+    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None)?;
     feed.start(cursor.map_or(FeedStart::Beginning, FeedStart::After))?;
     feed.load_batch()?;
     Ok(Box::new(feed.batch))
@@ -74,9 +73,9 @@ pub fn watch_prefix(
     prefix: &str,
     cursor: Option<&str>,
 ) -> Result<Box<dyn ChangeFeed>> {
-    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None);
-    feed.start_cursor =
-        Some(cursor.map_or_else(|| last_commit_time(database).to_string(), str::to_owned));
+    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None)?;
+    let now = last_commit_time(&feed.current_database);
+    feed.start_cursor = Some(cursor.map_or_else(|| now.to_string(), str::to_owned));
     feed.start(cursor.map_or(FeedStart::Now, FeedStart::After))?;
     Ok(Box::new(feed))
 }
@@ -88,13 +87,15 @@ pub fn watch(
     filter: Option<&Object>,
 ) -> Result<Box<dyn ChangeFeed>> {
     let filter = filter.map(Filter::parse).transpose()?;
+    let handle = target.database;
+    let target = CollectionRef { database: &handle.current()?, ..target };
     let start =
         if after == LogBound::Open { last_commit_time(target.database).into() } else { after };
     let view = target.view()?;
     let event_time = view.descriptor.settings.event_time()?;
     let filter = filter.map(|filter| filter.with_event_time(event_time.as_ref()));
     let scope = FeedScope::Collection { id: view.collection.id, name: target.name.to_owned() };
-    let mut feed = EmbeddedFeed::new(target.database, scope, filter);
+    let mut feed = EmbeddedFeed::new(handle, scope, filter)?;
     let from_seq = validated_first_seq_after(target.database, &view, after, view.end_seq)?;
     feed.next_seqs.insert(view.collection.id, from_seq);
     feed.start_cursor = Some(start.to_string());
@@ -109,15 +110,16 @@ fn last_commit_time(database: &Database) -> Timestamp {
 /// Returns the changes in `state` after `position` of the collections whose names begin with `prefix`, in feed order.
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub fn events_after(
-    state: &ShardState,
+    shard: &crate::shard::Shard,
     prefix: &str,
     position: FeedPosition,
 ) -> Result<impl Iterator<Item = Result<(FeedPosition, Record)>> + use<>> {
     let mut streams = Vec::new();
-    for view in collections_with_prefix(state, prefix, None) {
+    for view in collections_with_prefix(&shard.snapshot(), prefix, None) {
         // Most collections have no new records, which needs no search.
         let ledger_end = view.collection.ledger.position();
         if ledger_end.end_seq < view.end_seq || ledger_end.last_time_us >= position.time_us {
+            let view = &shard.without_expired(view.clone())?;
             streams.push((view.collection.id, ChangeIter::new(view, position.next_seq_in(view)?)));
         }
     }
@@ -156,11 +158,8 @@ enum FeedScope {
 struct EmbeddedFeed {
     /// The caller's database.
     database: Arc<Database>,
-    /// The database that the feed reads. Usually it is the caller's database. If that is read-only, it shows
-    /// a single state of the folder, so the feed opens the folder again and reads the newer state.
+    /// The database that the feed reads. It differs if the caller's is read-only, and has opened its folder again.
     current_database: Arc<Database>,
-    /// The time by which `current_database` was open, in monotonic microseconds.
-    opened_us: u64,
     scope: FeedScope,
     filter: Option<Filter>,
     /// The next sequence number of each collection. A collection without an entry was created later, and is
@@ -176,12 +175,11 @@ struct EmbeddedFeed {
 }
 
 impl EmbeddedFeed {
-    fn new(database: &Arc<Database>, scope: FeedScope, filter: Option<Filter>) -> Self {
+    fn new(database: &Arc<Database>, scope: FeedScope, filter: Option<Filter>) -> Result<Self> {
         let env = database.shard.env.clone();
-        EmbeddedFeed {
+        Ok(EmbeddedFeed {
             database: database.clone(),
-            current_database: database.clone(),
-            opened_us: env.host.clock.monotonic_us(),
+            current_database: database.current()?,
             scope,
             filter,
             next_seqs: HashMap::new(),
@@ -189,7 +187,7 @@ impl EmbeddedFeed {
             batch_ends: Vec::new(),
             start_cursor: None,
             stopper: Stopper::new(move || env.state_published_signal.notify()),
-        }
+        })
     }
 
     fn start(&mut self, start: FeedStart<'_>) -> Result<()> {
@@ -237,6 +235,7 @@ impl EmbeddedFeed {
         for view in self.views_in_scope(&state)? {
             let next_seq = self.next_seqs.get(&view.collection.id).copied().unwrap_or(0);
             if next_seq < view.end_seq {
+                let view = &self.current_database.shard.without_expired(view.clone())?;
                 streams.push((view.collection.id, ChangeIter::new(view, next_seq)));
                 ends.push((view.collection.id, view.end_seq));
             }
@@ -259,20 +258,24 @@ impl EmbeddedFeed {
         Ok(None)
     }
 
-    /// Reopens a folder that was opened read-only, and continues in the same logs.
-    fn reopen(&mut self) -> Result<()> {
-        let reopened_database = self.database.reopen()?;
+    /// Lets the feed of a read-only handle see the newest writes, including erasures of the records in its batch.
+    fn follow_folder(&mut self) -> Result<()> {
+        let current_database = self.database.current()?;
+        if Arc::ptr_eq(&current_database, &self.current_database) {
+            return Ok(());
+        }
         let old_state = self.current_database.shard.snapshot();
-        let new_state = reopened_database.shard.snapshot();
+        let new_state = current_database.shard.snapshot();
         self.next_seqs.keys().try_for_each(|id| check_same_log(&old_state, &new_state, *id))?;
-        self.current_database = reopened_database;
+        self.current_database = current_database;
+        self.discard_batch();
         Ok(())
     }
 
-    /// When to reopen the folder, in monotonic microseconds. `None` if the database was opened for writing,
-    /// since it is then always up to date.
-    fn reopen_at_us(&self) -> Option<u64> {
-        self.database.shard.env.read_only.then(|| self.opened_us.saturating_add(REOPEN_INTERVAL_US))
+    /// The next batch then begins with the first event that was not returned.
+    fn discard_batch(&mut self) {
+        self.batch = MergedChanges::default();
+        self.batch_ends.clear();
     }
 
     fn matches_filter(&self, record: &Record) -> Result<bool> {
@@ -290,10 +293,10 @@ impl EmbeddedFeed {
             None => clock.monotonic_us().saturating_add(timeout_us),
         };
         while !self.stopper.is_stopped() && !suspension::is_cancelled() {
-            let event = self.next_in_batch().inspect_err(|_| {
-                self.batch = MergedChanges::default();
-                self.batch_ends.clear();
-            })?;
+            if env.read_only {
+                self.follow_folder()?;
+            }
+            let event = self.next_in_batch().inspect_err(|_| self.discard_batch())?;
             if event.is_some() {
                 return Ok(event);
             }
@@ -302,13 +305,8 @@ impl EmbeddedFeed {
                 continue;
             }
             let now_us = clock.monotonic_us();
-            let reopen_at_us = self.reopen_at_us().unwrap_or(u64::MAX);
-            if reopen_at_us <= now_us {
-                self.reopen()?;
-                self.opened_us = clock.monotonic_us();
-                continue;
-            }
-            let remaining_us = deadline_us.min(reopen_at_us).saturating_sub(now_us);
+            let wait_us_max = if env.read_only { POLL_INTERVAL_US } else { u64::MAX };
+            let remaining_us = deadline_us.saturating_sub(now_us).min(wait_us_max);
             if deadline_us <= now_us {
                 return Ok(None);
             }

@@ -49,7 +49,10 @@ impl CollectionRef<'_> {
     /// them, waits until it is resolved.
     pub fn resolved_view(&self, scope: ReadScope<'_>) -> Result<CollectionView> {
         self.database.check_open()?;
-        self.database.shard.prepared_txn_barrier().view_after_prepared_resolved(self.name, scope)
+        let shard = &self.database.shard;
+        shard.without_expired(
+            shard.prepared_txn_barrier().view_after_prepared_resolved(self.name, scope)?,
+        )
     }
 
     /// [`CollectionRef::resolved_view`] for a read that ends at `until`. The records of a prepared transaction get
@@ -69,7 +72,11 @@ impl CollectionRef<'_> {
             }
             LogBound::Event(position) => position.seq < view.end_seq,
         };
-        if is_applied { Ok(view.clone()) } else { self.resolved_view(scope) }
+        if is_applied {
+            self.database.shard.without_expired(view.clone())
+        } else {
+            self.resolved_view(scope)
+        }
     }
 
     /// Returns the view for reading `scope` in the newest state or at an earlier moment: after the commit of the
@@ -103,20 +110,9 @@ impl CollectionRef<'_> {
             ),
             _ => error,
         })?;
-        match end_seq <= newest_view.end_seq {
-            true => {
-                let end_seq = newest_view.end_of_commit(end_seq)?;
-                horizon.map_or(Ok(()), |horizon| horizon.check(&newest_view, as_of, end_seq))?;
-                Ok(newest_view.truncated_to(end_seq))
-            }
-            // Another process writes, or has written since this one opened the folder.
-            false => Err(Error::new(
-                Code::Unavailable,
-                format!(
-                    "record {as_of} of collection {name:?} is not visible yet; open the database again"
-                ),
-            )),
-        }
+        let end_seq = newest_view.end_of_commit(end_seq)?;
+        horizon.map_or(Ok(()), |horizon| horizon.check(&newest_view, as_of, end_seq))?;
+        Ok(newest_view.truncated_to(end_seq))
     }
 
     /// Returns the view for a write outside of transactions.
@@ -318,7 +314,13 @@ impl CollectionRef<'_> {
         let scope = ReadScope::Key(key.as_bytes());
         let stored_leaf =
             self.database.shard.prepared_txn_barrier().read_resolved(self.name, scope, |view| {
-                self.with_stats(view, CountedOp::Get, || view.get(key.as_bytes(), revision))
+                let get = |view: &CollectionView| {
+                    self.with_stats(view, CountedOp::Get, || view.get(key.as_bytes(), revision))
+                };
+                match view.descriptor.settings.retain_max_days {
+                    0 => get(view),
+                    _ => get(&self.database.shard.without_expired(view.clone())?),
+                }
             })?;
         stored_leaf.map_or(Ok(None), |leaf| Record::from_lookup(self.name, key, leaf))
     }
@@ -497,7 +499,7 @@ impl Iterator for ChangeIter {
                 self.has_failed = true;
                 return Some(Err(error));
             }
-            let leaf = match self.leaves.next()? {
+            let leaf = match self.leaves.next()?.and_then(|leaf| self.view.hide_if_expired(leaf)) {
                 Ok(leaf) if leaf.seq >= self.end_seq => return None,
                 Ok(leaf) if leaf.is_erased() => continue,
                 Ok(leaf) => leaf,

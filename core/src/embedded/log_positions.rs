@@ -5,8 +5,8 @@
 //! sequence number does not identify the log. The commit time of a record does, because it differs between
 //! the two logs.
 //!
-//! Only a process that has all records can refuse a position. A process that reads a folder while another one
-//! writes, and a node of a cluster that does not lead, may lack the newest ones.
+//! Only a process that has all records can refuse a position. A node of a cluster that does not lead may lack
+//! the newest ones.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub fn validated_first_seq_after(
     default_seq: u64,
 ) -> Result<u64> {
     if let LogBound::Place(LogPosition::Seq(seq)) = after {
-        check_before_log_end(database, view, seq, None)
+        check_before_log_end(view, seq, None)
             .map_err(|error| defer_to_leader_error(database, error))?;
     }
     seq_after(database, view, after, default_seq)
@@ -48,9 +48,9 @@ pub fn seq_after(
             return view.seq_at_time(time.micros().saturating_add(1));
         }
         LogBound::Place(LogPosition::Seq(seq)) => Ok(seq),
-        LogBound::Record { seq, time } => check_record(database, view, seq, time.micros()),
+        LogBound::Record { seq, time } => check_record(view, seq, time.micros()),
         LogBound::Event(position) if position.id == view.collection.id => {
-            check_record(database, view, position.seq, position.time_us)
+            check_record(view, position.seq, position.time_us)
         }
         LogBound::Event(position) => {
             let detail = format!(
@@ -72,11 +72,11 @@ pub fn resolve_cursor(
 ) -> Result<FeedPosition> {
     let position = match LogBound::parse(cursor)? {
         LogBound::Place(LogPosition::Time(time)) => Ok(FeedPosition::at_time(time.micros())),
-        LogBound::Event(position) => check_position(database, state, position).map(|()| position),
-        LogBound::Record { seq, time } => match find_position(state, seq, time)? {
-            Some(position) => Ok(position),
-            None => reopen_and_find_position(database, seq, time),
-        },
+        LogBound::Event(position) => check_position(state, position).map(|()| position),
+        LogBound::Record { seq, time } => find_position(state, seq, time)?.ok_or_else(|| {
+            let detail = format!("no collection of this database has a record {seq} of {time}");
+            foreign_position_error(detail, Some(time.micros()))
+        }),
         LogBound::Open | LogBound::Place(LogPosition::Seq(_)) => Err(Error::invalid(format!(
             "{cursor:?} identifies no collection, and the feed has many; use an event's cursor or a time"
         ))),
@@ -85,16 +85,8 @@ pub fn resolve_cursor(
 }
 
 /// Refuses the position of an event that is not in this database.
-fn check_position(
-    database: &Arc<Database>,
-    state: &ShardState,
-    position: FeedPosition,
-) -> Result<()> {
+fn check_position(state: &ShardState, position: FeedPosition) -> Result<()> {
     let Some(view) = state.collections.get(&position.id) else {
-        // While another process writes, the newest collections may not be visible yet.
-        if may_lag_writer(database)? {
-            return Ok(());
-        }
         let detail = "the cursor belongs to a collection that is not in this database";
         return Err(foreign_position_error(detail, Some(position.time_us)));
     };
@@ -102,7 +94,7 @@ fn check_position(
         // The records may have been purged, but the log's size is known.
         Some(tombstone) if position.seq < tombstone.size => Ok(()),
         Some(_) => Err(diverged_history_error(view, position.seq, position.time_us)),
-        None => check_record(database, view, position.seq, position.time_us).map(drop),
+        None => check_record(view, position.seq, position.time_us).map(drop),
     }
 }
 
@@ -125,62 +117,19 @@ fn find_position(state: &ShardState, seq: u64, time: Timestamp) -> Result<Option
     Ok(found.map(|id| FeedPosition { time_us, id, seq }))
 }
 
-/// Like [`find_position`], for a record that the caller's state does not have. A database that was opened read-only
-/// may be older than the record, so its folder is opened again.
-fn reopen_and_find_position(
-    database: &Arc<Database>,
-    seq: u64,
-    time: Timestamp,
-) -> Result<FeedPosition> {
-    let reopened_database = database.reopen()?;
-    if let Some(position) = find_position(&reopened_database.shard.snapshot(), seq, time)? {
-        return Ok(position);
-    }
-    if reopened_database.has_concurrent_writer() {
-        let detail = format!(
-            "the record {seq} of {time} is not visible yet, because another process is writing; repeat the \
-             call, or use the cursor of an event"
-        );
-        return Err(Error::new(Code::Unavailable, detail));
-    }
-    let detail = format!("no collection of this database has a record {seq} of {time}");
-    Err(foreign_position_error(detail, Some(time.micros())))
-}
-
 /// Refuses a record that is not in the log. Returns its sequence number.
-fn check_record(
-    database: &Arc<Database>,
-    view: &CollectionView,
-    seq: u64,
-    time_us: i64,
-) -> Result<u64> {
+fn check_record(view: &CollectionView, seq: u64, time_us: i64) -> Result<u64> {
     if seq >= view.end_seq {
-        check_before_log_end(database, view, seq, Some(time_us))?;
+        check_before_log_end(view, seq, Some(time_us))?;
     } else if view.time_at(seq)? != time_us {
         return Err(diverged_history_error(view, seq, time_us));
     }
     Ok(seq)
 }
 
-/// Refuses a position beyond the end of the log. A database that was opened read-only may be older than the
-/// position, so its folder is opened again first. If another process is writing, the end is unknown and the
-/// position is accepted.
-fn check_before_log_end(
-    database: &Arc<Database>,
-    view: &CollectionView,
-    seq: u64,
-    time_us: Option<i64>,
-) -> Result<()> {
-    let mut end_seq = view.end_seq;
-    if seq >= end_seq && database.shard.env.read_only {
-        // This opening is newer than the position, so it includes the position's record.
-        let reopened_database = database.reopen()?;
-        if reopened_database.has_concurrent_writer() {
-            return Ok(());
-        }
-        let state = reopened_database.shard.snapshot();
-        end_seq = state.collections.get(&view.collection.id).map_or(0, |view| view.end_seq);
-    }
+/// Refuses a position beyond the end of the log.
+fn check_before_log_end(view: &CollectionView, seq: u64, time_us: Option<i64>) -> Result<()> {
+    let end_seq = view.end_seq;
     if seq < end_seq {
         return Ok(());
     }
@@ -191,11 +140,6 @@ fn check_before_log_end(
         end_seq.saturating_sub(1),
     );
     Err(foreign_position_error(detail, time_us))
-}
-
-/// True if the folder may contain more than can be read from it now.
-fn may_lag_writer(database: &Arc<Database>) -> Result<bool> {
-    Ok(database.shard.env.read_only && database.reopen()?.has_concurrent_writer())
 }
 
 fn diverged_history_error(view: &CollectionView, seq: u64, time_us: i64) -> Error {

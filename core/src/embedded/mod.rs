@@ -15,6 +15,7 @@ mod open;
 mod open_folders;
 pub mod pagination;
 mod query;
+mod read_only;
 mod replica_lag;
 #[cfg(feature = "client")]
 mod shared_folder;
@@ -29,7 +30,7 @@ pub mod version;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::access::AccessGuard;
+use crate::access::{AccessGuard, AccessRequirement, Permission};
 use crate::api::bulk_input::{BulkInput, BulkInsertOptions};
 use crate::api::engine::{
     ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, RecordVisitor, Records,
@@ -39,9 +40,9 @@ use crate::api::find::{Explain, FindQuery, Page};
 use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::OperationExecution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::position::{LogBound, LogSpan};
+use crate::api::position::{Event, LogBound, LogSpan};
 use crate::api::range::KeyedDocument;
-use crate::api::record::Record;
+use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::api::results::BulkResult;
 use crate::api::server_engine::ServerEngine;
@@ -84,6 +85,26 @@ impl EmbeddedEngine {
     fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
         CollectionRef { database: &self.database, name, actor: &self.actor }
     }
+
+    /// Runs `read` on the collection `name`, with all writes that were acknowledged before.
+    #[inline]
+    fn read<T>(&self, name: &str, read: impl Fn(CollectionRef<'_>) -> Result<T>) -> Result<T> {
+        self.database.read_current(false, &|database| {
+            read(CollectionRef { database, ..self.collection(name) })
+        })
+    }
+
+    /// Like [`EmbeddedEngine::read`], for a read that returns records on demand.
+    fn iterate(
+        &self,
+        name: &str,
+        needs_proofs: bool,
+        begin: impl Fn(CollectionRef<'_>) -> Result<Records>,
+    ) -> Result<Records> {
+        read_only::iterate_current(&self.database, needs_proofs, |record| record, &|database| {
+            begin(CollectionRef { database, ..self.collection(name) })
+        })
+    }
 }
 
 impl ServerEngine for EmbeddedEngine {
@@ -93,10 +114,25 @@ impl ServerEngine for EmbeddedEngine {
         guard: Option<&AccessGuard>,
     ) -> Result<()> {
         // After a stall, a server can receive a client's cancelled request together with its next one.
-        if execution.facts().writes {
+        let facts = execution.facts();
+        if facts.writes {
             supervision::check_caller_connected()?;
         }
-        execution.run(&self.database, &self.actor, guard)
+        let run = |database: &Arc<Database>| execution.run(database, &self.actor, guard);
+        let reads_records = execution.collection().is_some()
+            || matches!(facts.needs, AccessRequirement::InAnyCollection(_));
+        match facts.needs {
+            AccessRequirement::Single(Permission::Verify) => {
+                run(&self.database.with_current_files()?)
+            }
+            // The keys and figures of a node are those in its files.
+            _ if !reads_records && self.database.is_running_node() => run(&self.database),
+            needs => {
+                let needs_proofs = needs != AccessRequirement::Single(Permission::Read)
+                    && needs != AccessRequirement::AnyPermission;
+                self.database.read_current(needs_proofs, &run)
+            }
+        }
     }
 }
 
@@ -107,7 +143,8 @@ impl Engine for EmbeddedEngine {
 
     fn collections(&self, prefix: &str, after_name: Option<&str>) -> Result<CollectionInfos> {
         self.database.check_open()?;
-        Ok(Box::new(CollectionInfoIter::new(self.database.shard.snapshot(), prefix, after_name)))
+        let state = self.database.current()?.shard.snapshot();
+        Ok(Box::new(CollectionInfoIter::new(state, prefix, after_name)))
     }
 
     fn begin(&self, options: TransactionOptions) -> Result<Box<dyn TransactionSession>> {
@@ -138,10 +175,10 @@ impl Engine for EmbeddedEngine {
     // Returns the stored result of the transaction that was committed under the id `request`.
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
-        let stored =
-            idempotency::idempotency_key(request, &[]).stored_result(&self.database.shard)?;
+        let database = self.database.current()?;
+        let stored = idempotency::idempotency_key(request, &[]).stored_result(&database.shard)?;
         stored
-            .map(|stored| idempotency::commit_info_from_stored_result(&self.database, &stored))
+            .map(|stored| idempotency::commit_info_from_stored_result(&database, &stored))
             .transpose()
     }
 
@@ -156,7 +193,12 @@ impl Engine for EmbeddedEngine {
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        change_feed::changes_by_prefix(&self.database, prefix, cursor)
+        read_only::iterate_current(
+            &self.database,
+            false,
+            |event: &Event| &event.record,
+            &|database| change_feed::changes_by_prefix(database, prefix, cursor),
+        )
     }
 
     fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
@@ -203,19 +245,19 @@ impl Engine for EmbeddedEngine {
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
-        self.collection(name).get(key, revision)
+        self.read(name, |target| target.get(key, revision))
     }
 
     fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
-        self.collection(name).get_with_view(key, None, as_of).map(|(_, record)| record)
+        self.read(name, |target| Ok(target.get_with_view(key, None, as_of)?.1))
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        self.collection(name).get_many(keys)
+        self.read(name, |target| target.get_many(keys))
     }
 
     fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
-        self.collection(name).history(key)
+        self.read(name, |target| target.history(key))
     }
 
     fn scan(
@@ -225,7 +267,7 @@ impl Engine for EmbeddedEngine {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
-        self.collection(name).scan(range, limit, as_of)
+        self.iterate(name, false, |target| target.scan(range, limit, as_of))
     }
 
     fn scan_each(
@@ -236,11 +278,15 @@ impl Engine for EmbeddedEngine {
         as_of: LogBound,
         visit: RecordVisitor<'_>,
     ) -> Result<()> {
+        if self.database.shard.env.read_only {
+            let mut records = self.scan(name, range, limit, as_of)?;
+            return records.try_for_each(|record| visit(RecordRef::from(&record?)));
+        }
         self.collection(name).scan_each(range, limit, as_of, visit)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        query::find(self.collection(name), query)
+        self.iterate(name, false, |target| query::find(target, query))
     }
 
     fn page(
@@ -250,19 +296,19 @@ impl Engine for EmbeddedEngine {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<Page> {
-        query::page(self.collection(name), query, limit, cursor)
+        self.read(name, |target| query::page(target, query, limit, cursor))
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
-        query::explain(self.collection(name), query)
+        self.read(name, |target| query::explain(target, query))
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
-        query::count(self.collection(name), query)
+        self.read(name, |target| query::count(target, query))
     }
 
     fn changes(&self, name: &str, span: LogSpan) -> Result<Records> {
-        self.collection(name).changes(span)
+        self.iterate(name, false, |target| target.changes(span))
     }
 
     fn watch(
@@ -275,7 +321,9 @@ impl Engine for EmbeddedEngine {
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-        verified_reads::get(self.collection(name), key, trust)
+        self.database.read_current(true, &|database| {
+            verified_reads::get(CollectionRef { database, ..self.collection(name) }, key, trust)
+        })
     }
 
     fn scan_verified(
@@ -285,7 +333,7 @@ impl Engine for EmbeddedEngine {
         until: Option<u64>,
         trust: &Arc<Trust>,
     ) -> Result<Records> {
-        verified_reads::scan(self.collection(name), after, until, trust)
+        self.iterate(name, true, |target| verified_reads::scan(target, after, until, trust))
     }
 
     fn leaves_verified(
@@ -295,7 +343,10 @@ impl Engine for EmbeddedEngine {
         end_seq: u64,
         trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
-        verified_reads::leaves(self.collection(name), first_seq..end_seq, trust)
+        self.database.read_current(true, &|database| {
+            let target = CollectionRef { database, ..self.collection(name) };
+            verified_reads::leaves(target, first_seq..end_seq, trust)
+        })
     }
 
     fn visit_leaves(
@@ -305,7 +356,7 @@ impl Engine for EmbeddedEngine {
         trust: &Arc<Trust>,
         visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
-        let mut batches = verified_reads::leaves(self.collection(name), seqs, trust)?;
+        let mut batches = self.leaves_verified(name, seqs.start, seqs.end, trust)?;
         trust.require_log(origin, name)?;
         batches.try_for_each(|batch| {
             let batch = batch?;

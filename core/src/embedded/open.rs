@@ -87,18 +87,6 @@ impl Options {
 }
 
 impl Db {
-    /// Returns a handle with the current state. One that was opened read-only shows the state of that time, so this opens the
-    /// folder again. All others are always current.
-    pub fn refreshed(&self) -> Result<Db> {
-        match self.engine.embedded() {
-            Some(database) if database.shard.env.read_only => {
-                let engine = Arc::new(EmbeddedEngine::new(database.reopen()?));
-                Ok(Db { engine, trust: self.trust.clone() })
-            }
-            _ => Ok(self.clone()),
-        }
-    }
-
     /// A handle of an open database, for the server.
     #[doc(hidden)]
     pub fn of_database(database: Arc<Database>) -> Result<Db> {

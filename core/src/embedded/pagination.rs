@@ -201,7 +201,7 @@ impl Revisions {
             Some(entries) => {
                 let index = entries.binary_search_by(|entry| revision.cmp(&entry.rank));
                 let Ok(index) = index else { return Ok(None) };
-                Some(self.view.collection.read(entries[index].seq)?)
+                Some(self.view.hide_if_expired(self.view.collection.read(entries[index].seq)?)?)
             }
         };
         if leaf.as_ref().is_some_and(StoredLeaf::is_erased) {

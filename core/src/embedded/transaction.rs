@@ -46,8 +46,7 @@ pub fn begin(
         true => database.check_open()?,
         false => database.check_writable()?,
     }
-    let shard = &database.shard;
-    let locks = &database.locks;
+    let Database { shard, locks, .. } = &*database.current()?;
     let session = TransactionSession::begin(shard, locks, options, actor.clone(), lock_owner)?;
     Ok(Box::new(EmbeddedSession {
         database: database.clone(),
@@ -84,7 +83,9 @@ impl EmbeddedSession {
 
     fn view(&self, name: &str) -> Result<CollectionView> {
         self.database.check_open()?;
-        self.session.view(name)
+        let view = self.session.view(name)?;
+        self.database.apply_later_erasures(&view)?;
+        Ok(view)
     }
 
     fn write(

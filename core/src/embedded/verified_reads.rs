@@ -147,8 +147,9 @@ impl VerifiedScan {
         if seqs.is_empty() {
             return Ok(None);
         }
-        let (view, note) =
-            collection_ref.database.prover().checkpoint_covering(view, seqs.end - 1)?;
+        let prover = collection_ref.database.prover();
+        prover.erase_expired(view, seqs.clone())?;
+        let (view, note) = prover.checkpoint_covering(view, seqs.end - 1)?;
         Ok(Some(VerifiedScan {
             database: collection_ref.database.clone(),
             trust: trust.clone(),
@@ -215,14 +216,14 @@ impl VerifiedScan {
         if !missing.is_empty() {
             // The collection may have been purged meanwhile, or another process has erased records.
             self.database.shard.snapshot().live_view_of(&collection, &descriptor.name)?;
-            let newest_state = self.database.reopen()?.shard.snapshot();
+            let newest_state = self.database.current()?.shard.snapshot();
             let view = newest_state.by_name(&descriptor.name)?;
             let erased = view.collection.erasures_including_pending();
             if self.database.shard.env.read_only
                 && view.end_seq > self.view.end_seq
                 && missing.iter().all(|seq| erased.contains(seq))
             {
-                let detail = "another process has erased records since this database was opened read-only; open it again";
+                let detail = "another process has erased records since this read began; repeat it";
                 return Err(Error::new(Code::Unavailable, detail));
             }
         }

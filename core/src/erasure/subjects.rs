@@ -23,7 +23,7 @@ use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
 use crate::shard::erasure::postponed::postpone_erasure;
 use crate::shard::erasure::removal::finish_erasures;
-use crate::shard::erasure::retention::days_to_us;
+use crate::shard::read::expired::days_to_us;
 use crate::shard::state::{CollectionView, ShardState};
 use crate::transaction::{self, ErasureSelection, WriteCaller};
 

@@ -35,6 +35,8 @@ pub struct MapProver<'a> {
     pub tree_size: u64,
     /// The erasures of the log.
     pub erasures: &'a Erasures,
+    /// Whether the record at a position has expired, and still has to be erased.
+    pub is_expired: &'a dyn Fn(u64) -> Result<bool>,
     /// The runs of the map. There is at least one.
     pub runs: &'a [Arc<MapRun>],
     /// The query.
@@ -200,6 +202,9 @@ impl MapProver<'_> {
 
     /// Adds the record at `seq`. If it is erased, also adds the leaf that says so.
     fn add_record(&self, seq: u64, leaves: &mut PageLeaves) -> Result<()> {
+        if (self.is_expired)(seq)? {
+            return Err(Error::new(Code::Erased, format!("the record of leaf {seq} has expired")));
+        }
         let record = self.read_leaf(seq)?;
         let mut erasure_seqs =
             self.erasures.candidate_leaves_for(seq).filter(|leaf| *leaf < self.tree_size);

@@ -436,6 +436,7 @@ impl Shard {
                     is_historical: false,
                     shows_all_revisions: false,
                     mismatch_tracker: None,
+                    expiry_cutoff: None,
                     key_count: progress.key_count,
                     erased_key_count,
                     record_count: progress.record_count,

@@ -160,6 +160,8 @@ pub struct ShardEnv {
     pub read_only: bool,
     /// Whether this is a read-only view while another process writes to the database.
     pub has_external_writer: bool,
+    /// Whether the folder belongs to a node of a cluster, and so has a Raft log instead of a WAL.
+    pub is_node_folder: bool,
     /// Whether the files are as a complete close has left them: durable, and in agreement with each other. Otherwise a
     /// crash may have left older versions of some files.
     pub was_closed_cleanly: bool,
@@ -275,6 +277,7 @@ impl ShardEnv {
             durability,
             read_only,
             has_external_writer: false,
+            is_node_folder: false,
             was_closed_cleanly: false,
             has_unsynced_ledgers: false,
             repair_scope: None,

@@ -243,7 +243,7 @@ impl ShardRecovery {
         index_descriptor: &IndexDescriptor,
     ) -> Result<Arc<SecondaryIndex>> {
         let index = SecondaryIndex::new(env, collection, index_descriptor)?;
-        if !self.is_replaying() {
+        if !self.is_replaying() && !env.read_only {
             return Ok(Arc::new(index));
         }
         let (stored_index, watermark_seq) = {

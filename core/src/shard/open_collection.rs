@@ -183,6 +183,8 @@ pub struct OpenCollection {
     is_ledger_end_checked: AtomicBool,
     /// Whether the collection's folder is known to exist.
     pub has_folder: AtomicBool,
+    /// The expired records, as the last reader has found them.
+    pub expiry_cutoff: ArcSwapOption<crate::shard::read::expired::ExpiryCutoff>,
     /// The last signed checkpoint, if one was made or read since the database was opened.
     pub signed_note: ArcSwapOption<SignedNote>,
     /// Whether a power loss can remove or damage the file of the last signed checkpoint. The next restart point syncs
@@ -257,6 +259,7 @@ impl OpenCollection {
             are_tiles_rebuilt_since_signing: AtomicBool::new(false),
             is_ledger_end_checked: AtomicBool::new(false),
             has_folder: AtomicBool::new(false),
+            expiry_cutoff: ArcSwapOption::empty(),
             signed_note: ArcSwapOption::empty(),
             has_unsynced_checkpoint_file: AtomicBool::new(false),
             cosigned_file: CosignedFile::default(),

@@ -195,6 +195,11 @@ pub struct RestartPoint {
 }
 
 impl RestartPoint {
+    /// The position up to which the WAL is known to be synced. `None` if there was no WAL yet.
+    pub(crate) fn synced_end(&self) -> Option<WalPosition> {
+        (self.log_synced_position.generation > 0).then_some(self.log_synced_position)
+    }
+
     /// Returns the path of a shard's file. `dir` is the folder of the database.
     pub fn path(dir: &Path, shard: u32) -> PathBuf {
         dir.join("shard").join(shard.to_string()).join("restart")

@@ -45,6 +45,8 @@ pub struct CollectionView {
     pub shows_all_revisions: bool,
     /// Tracks the values that the query on this view cannot compare, if its caller wants warnings.
     pub mismatch_tracker: Option<Arc<crate::shard::read::find::TypeMismatchTracker>>,
+    /// The records that a reader must not get, because they are too old.
+    pub expiry_cutoff: Option<Arc<crate::shard::read::expired::ExpiryCutoff>>,
     /// Number of keys.
     pub key_count: u64,
     /// Number of keys whose newest revision is erased.

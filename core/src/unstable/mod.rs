@@ -22,7 +22,7 @@ pub use crate::api::bounded_list::BoundedList;
 pub use crate::collection::CollectionId;
 pub use crate::database::Database;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
-pub use crate::database::hosted::{CommitSignal, DatabaseStatus, FolderVersion};
+pub use crate::database::hosted::{CommitSignal, DatabaseStatus};
 pub use crate::database::in_memory::{IN_MEMORY_PATH, is_in_memory};
 pub use crate::database::proofs::keyring::manager::CLUSTER_ROTATION_REFUSAL;
 pub use crate::database::recovery_report::{
@@ -125,6 +125,7 @@ pub mod supervision {
 
 /// Files, clocks, random numbers and threads, which tests can simulate.
 pub mod system {
+    pub use crate::database::folder_lock::make_private_folder;
     pub use crate::disk::atomic_replace::{FileReadPermission, FileReplacement, replace_file};
     pub use crate::disk::closed_fd_detection::check_runtime_fds_not_closed;
     pub use crate::disk::fields::BinaryField;

@@ -170,9 +170,6 @@ impl<'a> Verification<'a> {
         if !self.options.has_caller_evidence() {
             self.database.record_damage(&report);
         }
-        if self.options.verifier_keys.is_some() {
-            report.warn_of_unsigned_collections();
-        }
         Ok(report)
     }
 

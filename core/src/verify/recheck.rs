@@ -77,14 +77,14 @@ impl Verification<'_> {
         names: &BTreeSet<String>,
         collection_by_message: &mut CollectionByUncheckedMessage,
     ) -> Result<VerifyReport> {
-        let Some(reopen_options) = &self.database.reopen_options else {
+        let Some(reader) = &self.database.folder_reader else {
             return self.run_pass(Some(names), collection_by_message, &|_, _| {});
         };
         let env = &self.shard.env;
         if env.host.background_mode == BackgroundMode::Threads {
             env.progress_signal.wait(env.progress_signal.count(), Some(SEAL_WAIT));
         }
-        let reopen_options = Options { assumes_external_writer: true, ..reopen_options.clone() };
+        let reopen_options = Options { assumes_external_writer: true, ..reader.options.clone() };
         let database = Database::open(&env.dir, &reopen_options)?;
         Verification::new(&database, self.options).run_pass(
             Some(names),

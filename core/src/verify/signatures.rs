@@ -25,7 +25,7 @@ use crate::shard::signing::SIGN_INTERVAL_US;
 use crate::shard::state::CollectionView;
 use crate::verify::{Fault, Verification, VerifyReport, add_fault_once, error_to_fault};
 
-/// A reader with keys is warned of leaves that are still unsigned at this age.
+/// A running writer has signed each leaf at this age.
 const UNSIGNED_AGE_US_MAX: u64 = 60_000_000;
 
 /// The keys for verifying signatures.
@@ -427,6 +427,10 @@ impl SignatureCheck {
         if summary.resume_block.is_none() && keys.trusted.is_some() {
             self.check_unsigned_tail(verification, view, summary, faults, report);
         }
+        if keys.caller_lacks_key_for(name) && view.descriptor.status == CollectionStatus::Live {
+            let text = format!("no verifier key covers the log of {name:?}");
+            report.assessment.add_warning("signature", proof::CheckStatus::Open, text);
+        }
         Ok(signed_size.filter(|_| !keys.caller_lacks_key_for(name)))
     }
 
@@ -460,39 +464,31 @@ impl SignatureCheck {
         let is_live = view.descriptor.status == CollectionStatus::Live;
         // The signatures of a running follower are only in its log.
         let are_signatures_in_log_only = self.is_behind_files && verification.is_cluster_member();
-        let age_us = verification.shard.env.host.clock.wall_us()
-            - view.collection.ledger.position().last_time_us;
+        let now_us = verification.shard.env.host.clock.wall_us();
+        let has_old_leaf = (self.unsigned_span.leaf_time_range_us)
+            .is_some_and(|(first_us, _)| now_us.abs_diff(first_us) > UNSIGNED_AGE_US_MAX);
         // Without a writer, nothing signs the end of the log, and readers also get the records that are in no block.
         let has_no_writer =
             !verification.is_open_for_writing() && !verification.shard.env.has_external_writer;
-        let is_late = !are_signatures_in_log_only
-            && (has_no_writer || age_us.unsigned_abs() > UNSIGNED_AGE_US_MAX);
+        let is_late =
+            signed_size == 0 || !are_signatures_in_log_only && (has_no_writer || has_old_leaf);
         let unsigned_count = if has_no_writer {
             unsigned_count.max(view.end_seq.saturating_sub(signed_size))
         } else {
             unsigned_count
         };
-        // `warn_of_unsigned_collections` names the logs whose blocks have no signature at all.
-        let is_tail_only_unsigned = signed_size > 0 || summary.end_seq == 0;
-        if unsigned_count > 0
-            && is_tail_only_unsigned
-            && is_live
-            && is_late
-            && verification.options.verifier_keys.is_some()
+        if unsigned_count > 0 && is_live && is_late && verification.options.verifier_keys.is_some()
         {
             let text = format!(
                 "no signature covers the last {unsigned_count} entries of {name:?}, so anyone with access to the folder can have added them"
             );
             report.assessment.add_warning("signature", proof::CheckStatus::Open, text);
-            // A process that was killed a moment ago signs them at its next start.
-            let is_signature_required =
-                has_no_writer && (was_closed || age_us.unsigned_abs() > UNSIGNED_AGE_US_MAX);
             report
                 .assessment
                 .requirements
                 .last_mut()
                 .into_iter()
-                .for_each(|it| it.is_required = is_signature_required);
+                .for_each(|it| it.is_required = true);
         }
         if is_overdue
             && is_live

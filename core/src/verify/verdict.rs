@@ -10,9 +10,6 @@ use crate::verify::evidence::{
 };
 use crate::verify::{Fault, VerifyOptions, VerifyReport};
 
-/// The number of collections that a sentence names.
-const NAMES_LISTED_MAX: usize = 5;
-
 /// The source of a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReportSource {
@@ -166,23 +163,6 @@ impl VerifyReport {
         self.assessment.warn_if_signers_revoked(keys, note);
         if options.collection.is_some() && options.against.is_none() {
             self.assessment.warn_if_log_may_replace_earlier(keys, note);
-        }
-    }
-
-    /// Warns of the live collections that the caller's keys have not signed.
-    pub(crate) fn warn_of_unsigned_collections(&mut self) {
-        let unsigned = self
-            .collections
-            .iter()
-            .filter(|it| it.status == "live" && it.leaves > 0 && it.signed_size.is_none());
-        let names: Vec<&str> = unsigned.map(|it| &*it.name).collect();
-        if !names.is_empty() {
-            let more_suffix = if names.len() > NAMES_LISTED_MAX { " and more" } else { "" };
-            let names = names[..names.len().min(NAMES_LISTED_MAX)].join(", ");
-            let text = format!(
-                "no signature of the verifier keys covers the logs of {names}{more_suffix}"
-            );
-            self.assessment.add_warning("signature", Open, text);
         }
     }
 

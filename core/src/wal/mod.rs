@@ -47,6 +47,7 @@ mod reader;
 mod replay;
 mod segment_reader;
 mod sync;
+mod tail;
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
 mod tests;
@@ -62,6 +63,7 @@ pub(crate) use live_segment::ZERO_FILL_BYTES_MAX;
 pub use reader::{FrameHandle, FrameReader, WalReadGuard};
 pub use replay::{ReplayOutcome, replay};
 pub use sync::SyncHandle;
+pub use tail::{WalChange, WalTail};
 pub use writer::WalWriter;
 
 /// The default size of a segment. Rotation is rare with it, and a restart reads at most one unused

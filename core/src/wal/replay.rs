@@ -66,14 +66,32 @@ pub fn replay(
     from_generation: u64,
     on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
 ) -> Result<ReplayOutcome> {
+    replay_with_tail_check(vfs, dir, database_id, known_end, from_generation, on_frame, true)
+}
+
+/// [`replay`]. The end of the newest segment can be classified only if no process writes to it.
+pub(super) fn replay_with_tail_check(
+    vfs: &Arc<dyn Vfs>,
+    dir: &Path,
+    database_id: [u8; 16],
+    known_end: Option<WalPosition>,
+    from_generation: u64,
+    on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
+    should_classify_tail: bool,
+) -> Result<ReplayOutcome> {
     let generations = needed_segments(&**vfs, dir, known_end, from_generation)?;
     let oldest_generation = generations.first().copied().unwrap_or(0);
     let mut outcome = ReplayOutcome { oldest_generation, ..ReplayOutcome::default() };
     for (segment_index, generation) in generations.iter().enumerate() {
         let mut reader = WalSegmentReader::open(&**vfs, dir, database_id, *generation)?;
-        let stop = replay_segment(&mut reader, on_frame, &mut outcome)?;
+        let offset = reader.first_frame_offset;
+        let stop = replay_segment(&mut reader, offset, on_frame, &mut outcome)?;
         if segment_index + 1 == generations.len() {
-            classify_tail(&mut reader, stop, known_end, &mut outcome)?;
+            outcome.end = WalPosition { generation: *generation, offset: stop.offset };
+            outcome.has_end_frame = matches!(stop.ending, SegmentEnding::Complete(_));
+            if should_classify_tail {
+                classify_tail(&mut reader, stop, known_end, &mut outcome)?;
+            }
         } else if let SegmentEnding::Unterminated(detail) = stop.ending {
             let detail = format!("{detail}, but a newer segment of the log exists");
             fail_as_corrupt(&reader, stop.offset, detail)?;
@@ -112,7 +130,7 @@ fn needed_segments(
     }
 }
 
-enum SegmentEnding {
+pub(super) enum SegmentEnding {
     /// With an End or Close frame.
     Complete(WalFrameKind),
     /// The segment has no End or Close frame. The text says what follows its last valid frame.
@@ -120,19 +138,19 @@ enum SegmentEnding {
 }
 
 /// The end of the valid frames of a segment, and the reason why they end there.
-struct ReplayStop {
-    offset: u64,
-    ending: SegmentEnding,
+pub(super) struct ReplayStop {
+    pub offset: u64,
+    pub ending: SegmentEnding,
 }
 
-/// Passes the valid frames of one segment to `on_frame`, up to the first invalid one.
-fn replay_segment(
+/// Passes the valid frames of one segment to `on_frame`, from `offset` up to the first invalid one.
+pub(super) fn replay_segment(
     reader: &mut WalSegmentReader,
+    mut offset: u64,
     on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
     outcome: &mut ReplayOutcome,
 ) -> Result<ReplayStop> {
-    let mut offset = reader.first_frame_offset;
-    outcome.first_frame_offset = offset;
+    outcome.first_frame_offset = reader.first_frame_offset;
     outcome.synced_offset = offset;
     loop {
         let (frame, watermark) = match frame_at(reader, offset)? {
@@ -196,9 +214,8 @@ fn classify_tail(
     known_end: Option<WalPosition>,
     outcome: &mut ReplayOutcome,
 ) -> Result<()> {
-    let end = WalPosition { generation: reader.generation, offset: stop.offset };
+    let end = outcome.end;
     assert!(outcome.synced_offset <= end.offset, "the watermark covers only replayed frames");
-    outcome.end = end;
     if known_end.is_some_and(|synced_end| synced_end > end) {
         let reason = match stop.ending {
             SegmentEnding::Complete(_) => "the log ends",
@@ -212,7 +229,6 @@ fn classify_tail(
     }
     match stop.ending {
         SegmentEnding::Complete(kind) => {
-            outcome.has_end_frame = true;
             // A power loss can undo the cut of a closed segment, which then ends with zeros.
             outcome.was_closed_cleanly =
                 kind == WalFrameKind::Close && reader.is_zero_from(end.offset)?;

@@ -33,6 +33,7 @@ __all__ = [
     "Database",
     "Feed",
     "Outbox",
+    "OutputFile",
     "Pages",
     "Record",
     "ResultSet",
@@ -43,7 +44,6 @@ __all__ = [
     "check",
     "check_answer",
     "check_period",
-    "check_output",
     "codes",
     "connect",
     "diff",
@@ -147,7 +147,6 @@ def check_answer(
 ) -> dict[str, Any]: ...
 def unpack(receipt: bytes) -> dict[str, bytes]: ...
 def arrow_of(records: Sequence[Record[Any]], schema: list[tuple[str, str]]) -> object: ...
-def check_output(path: str) -> None: ...
 def await_threads() -> None: ...
 def diff(
     collection: Collection,
@@ -182,6 +181,15 @@ def operands(given: _Document) -> _Document: ...
 @final
 class Call:
     def cancel(self) -> None: ...
+
+@final
+class OutputFile:
+    def __new__(cls, path: str) -> OutputFile: ...
+    @property
+    def closed(self) -> bool: ...
+    def write(self, data: bytes) -> None: ...
+    def commit(self) -> None: ...
+    def discard(self) -> None: ...
 
 @final
 class Outbox:

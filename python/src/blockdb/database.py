@@ -167,7 +167,7 @@ class Database(Transfers):
         *,
         reason: str,
         tenant: str | None = None,
-        on: str | Sequence[str] = (),
+        on: str | Sequence[str] = "*",
         all_revisions: bool = False,
         dry_run: bool = False,
     ) -> results.SubjectReport:
@@ -202,15 +202,16 @@ class Database(Transfers):
         subject: str,
         *,
         tenant: str | None = None,
-        on: str | Sequence[str] = (),
+        on: str | Sequence[str] = "*",
         all_revisions: bool = False,
         cursor: str | None = None,
     ) -> results.SubjectExport:
         """Returns the records of all collections that are about one person.
 
         `tenant` and `on` limit the search to a tenant, and to collections or prefixes such as
-        `shop.*`. `all_revisions` adds the revisions of the same keys that do not name the person.
-        If the result has a `cursor`, repeat the call with it to get more records.
+        `shop.*`. An empty list is refused. `all_revisions` adds the revisions of the same keys that
+        do not name the person. If the result has a `cursor`, repeat the call with it to get more
+        records.
 
         >>> schema = {"properties": {"mail": {"type": "string", "x-subject": True}}}
         >>> users = db.create_collection("users", schema=schema)

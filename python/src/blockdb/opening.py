@@ -46,8 +46,8 @@ def open(
 
     The path `:memory:` opens a new database in memory, for tests. It ends with its last handle.
 
-    With `read_only`, no file is changed, and another process may write at the same time; its sealed
-    records are visible. `durability` defines when an acknowledged write is on disk: `sync` (before
+    With `read_only`, no file is changed, and another process may write at the same time; each read
+    has its writes. `durability` defines when an acknowledged write is on disk: `sync` (before
     the acknowledgement), `interval:<ms>` or `none`. `verifier_key` contains the trusted keys for
     verified reads, as a line or a file. `state` is a file that stores the last checkpoint of each
     log. The defaults are `BLOCKDB_VERIFIER_KEY` and `BLOCKDB_STATE`. `wait_ms` is how long to wait

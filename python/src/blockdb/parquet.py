@@ -9,11 +9,10 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
 
-from blockdb._native import Record, check_output
+from blockdb._native import OutputFile, Record
 from blockdb.errors import InvalidArgument
 from blockdb.rows import Row, documents
 from blockdb.tables import arrow_table
@@ -34,17 +33,20 @@ class ParquetFile:
     def __init__(
         self, path: str | os.PathLike[str], schema: Mapping[str, str] | None = None
     ) -> None:
-        self._path = os.fspath(path)
-        check_output(self._path)
         self._chosen = schema
         self._schema: pyarrow.Schema = arrow_table([], schema).schema
         self._chunks = 0
-        self._spool = tempfile.TemporaryFile(dir=os.path.dirname(self._path) or ".")
+        self._output = OutputFile(os.fspath(path))
+        # The folder of a pipe or a device may not be writable.
+        is_stream = os.path.exists(path) and not os.path.isfile(path)
+        folder = None if is_stream else os.path.dirname(os.path.realpath(path))
+        self._spool = tempfile.TemporaryFile(dir=folder)
 
     def __enter__(self) -> ParquetFile:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._output.discard()
         self._spool.close()
 
     def add(self, records: Sequence[Record[Any]]) -> None:
@@ -67,21 +69,18 @@ class ParquetFile:
         import pyarrow
         import pyarrow.parquet
 
-        part = f"{self._path}.part"
         try:
-            with pyarrow.parquet.ParquetWriter(part, self._schema, compression="zstd") as writer:
+            sink = pyarrow.PythonFile(self._output, mode="w")
+            with pyarrow.parquet.ParquetWriter(sink, self._schema, compression="zstd") as writer:
                 for group in self._groups():
                     writer.write_table(group)
-            os.replace(part, self._path)
         except (
             pyarrow.ArrowInvalid,
             pyarrow.ArrowTypeError,
             pyarrow.ArrowNotImplementedError,
         ) as error:
             raise _mixed(error) from error
-        finally:
-            with suppress(FileNotFoundError):
-                os.remove(part)
+        self._output.commit()
 
     def _groups(self) -> Iterator[pyarrow.Table]:
         """Returns all records in tables with the same columns."""

@@ -146,7 +146,8 @@ class Transfers:
     ) -> results.ExportReport:
         """Writes the records of a collection to a file, by default all revisions as JSON lines.
 
-        An existing file is overwritten. A name that ends with `.gz` or `.zst` compresses it.
+        An existing file is replaced when the export is complete. A name that ends with `.gz` or
+        `.zst` compresses it.
 
         >>> db.export_file("events", "events.jsonl.gz").exported
         2

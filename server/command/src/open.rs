@@ -73,15 +73,17 @@ impl GlobalOptions {
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
     /// the recovery report.
     #[cfg(feature = "server")]
-    pub fn open_for_server(&self, options: Options, has_tokens: bool) -> Result<Db> {
+    pub fn open_for_server(&self, options: Options, config: &blockdb_server::Config) -> Result<Db> {
         if self.folder().is_err() {
             return self.open(options);
         }
         // `shared` lets this process serve the folder to local clients.
         let options = blockdb_server::shared(options)?;
-        let options = options.process_kind(ProcessKind::Server { has_tokens });
-        let db = self.open(options.clone())?;
-        self.serve_local_clients(&options, &db);
+        let server_options =
+            |has_tokens| options.clone().process_kind(ProcessKind::Server { has_tokens });
+        let db = self.open(server_options(config.auth.required))?;
+        let has_tokens = blockdb_server::requires_tokens(db.database(), config)?;
+        self.serve_local_clients(&server_options(has_tokens), &db);
         Ok(db)
     }
 

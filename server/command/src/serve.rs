@@ -50,9 +50,14 @@ pub struct ServeCommand {
     #[arg(long, value_name = "FOLDER")]
     certs: Option<PathBuf>,
 
-    /// Require a token from every client; the first start creates an administrator token
+    /// Require a token from every client, also at later starts; the first start creates an administrator token. Without
+    /// tokens, only processes of the server's user are served
     #[arg(long)]
     auth: bool,
+
+    /// End a protection that the database requires, such as `tokens`
+    #[arg(long, value_name = "PROTECTION")]
+    give_up: Vec<String>,
 
     /// On a node of a cluster whose administrator token is lost: create another one at this start
     #[arg(long)]
@@ -62,7 +67,7 @@ pub struct ServeCommand {
     #[arg(long)]
     encrypt: bool,
 
-    /// Allow any address without TLS and tokens
+    /// Allow any address and any user without TLS and tokens
     #[arg(long, conflicts_with = "auth")]
     insecure: bool,
 
@@ -134,6 +139,9 @@ impl ServeCommand {
             auth: self.auth,
             insecure: self.insecure,
         };
+        if !self.give_up.is_empty() {
+            sources.environment.push(("BLOCKDB_SERVER_GIVE_UP".to_owned(), self.give_up.join(",")));
+        }
         if sources.file.is_none() {
             sources.file = folder_settings_file(global, &sources)?;
         } else if global.names_server_folder {
@@ -175,9 +183,6 @@ impl ServeCommand {
         }
         let options = global.server_options(&config)?.encrypts(self.encrypt);
         let has_files = global.url().is_none() && !global.is_in_memory();
-        if config.auth.required && has_files {
-            options.make_private_folder(global.folder()?)?;
-        }
         let is_cluster_member =
             has_files && cluster_bootstrap::is_cluster_folder(&options, global.folder()?)?;
         if self.new_admin && !is_cluster_member {
@@ -236,7 +241,7 @@ impl ServeCommand {
             blockdb_server::run_node(&folder, &sources, config)?;
             return Ok(String::new());
         }
-        let db = global.open_for_server(options.clone(), config.auth.required)?;
+        let db = global.open_for_server(options.clone(), &config)?;
         blockdb_server::run(db, options, &sources, config)?;
         Ok(String::new())
     }

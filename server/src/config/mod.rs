@@ -144,7 +144,7 @@ settings! {
         start required: bool = false;
         /// Collections whose reads are recorded in the audit log, as `["payroll", "acme.*"]`.
         live audited_reads: Vec<String> = Vec::new();
-        /// PEM file with the public key of an identity provider. Its JSON Web Tokens are then accepted.
+        /// File with the public keys of an identity provider, as JWKS or PEM. Its JSON Web Tokens are then accepted.
         live jwt_key: String = String::new();
         /// The only accepted algorithm: `EdDSA`, `ES256` or `RS256`.
         live jwt_algorithm: String = "RS256".to_owned();
@@ -152,7 +152,7 @@ settings! {
         live jwt_issuer: String = String::new();
         /// The only accepted audience.
         live jwt_audience: String = String::new();
-        /// The claim that contains roles, such as `writer` or `writer@acme.*`.
+        /// The claim that contains roles, such as `writer` or `writer@acme.*`. `realm_access.roles` names a nested claim.
         live jwt_roles_claim: String = "roles".to_owned();
         /// The claim that names the tenant of a token. If this is set, a token without the claim is refused.
         live jwt_tenant_claim: String = String::new();

@@ -1,27 +1,14 @@
 //! Writes settings as TOML, for `--print-config`, the folder of a server, its recovery folder and invitations.
 
 use super::{Config, SETTINGS, Setting};
-use crate::add_ons::AddOns;
 
 impl Config {
-    /// The configuration as TOML for display, with a description of each setting. An address with a password is left out.
+    /// The configuration as TOML, with a description of each setting.
     pub fn to_documented_toml(&self) -> String {
-        self.redacted().to_toml(SETTINGS)
+        self.to_toml(SETTINGS)
     }
 
-    /// A copy that others may see. It lacks `follow.address`, unless that is known to have no password.
-    pub(crate) fn redacted(&self) -> Config {
-        let mut redacted = self.clone();
-        let address = &self.follow.address;
-        let is_printable = address.is_empty()
-            || AddOns::of_program().iter().any(|it| it.is_address_without_password(address));
-        if !is_printable {
-            "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
-        }
-        redacted
-    }
-
-    /// These settings with their descriptions and their true values, for a file that is as secret as the master key.
+    /// These settings with their descriptions.
     pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
         let mut text = String::new();
         let mut section = "";

@@ -3,6 +3,7 @@
 use blockdb::unstable::access::CollectionPattern;
 use blockdb::{Durability, Error, Result};
 use toml::Value;
+use url::Url;
 
 use super::{Config, SETTINGS, TlsSettings, hosts, protection, proxies};
 use crate::add_ons::AddOns;
@@ -46,6 +47,7 @@ impl Config {
                 return Err(Error::invalid(format!("{section}.{name} must be more than 0")));
             }
         }
+        self.check_no_secrets_in_urls()?;
         // Let each part of the server check its own settings.
         Durability::parse(&self.server.durability)
             .map_err(|error| Error::invalid(format!("server.durability: {}", error.detail())))?;
@@ -100,6 +102,37 @@ impl Config {
         }
         self.listen_address().map(drop)
     }
+
+    /// Refuses the parts of a URL that can contain a secret. Settings are printed, copied into invitations, and recorded
+    /// where auditors read them.
+    fn check_no_secrets_in_urls(&self) -> Result<()> {
+        let may_have_secret = |word: &str| {
+            Url::parse(word).is_ok_and(|url| {
+                let has_user = !url.username().is_empty() || url.password().is_some();
+                ["http", "https"].contains(&url.scheme()) && (has_user || url.query().is_some())
+            })
+        };
+        for setting in SETTINGS {
+            let value = self.setting_value(setting);
+            let values = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
+            if values
+                .iter()
+                .filter_map(Value::as_str)
+                .flat_map(str::split_whitespace)
+                .any(may_have_secret)
+            {
+                let advice = match setting.section {
+                    "forward" => "send these values as headers, with forward.headers",
+                    _ => "remove this part, or let a proxy add it",
+                };
+                return Err(Error::invalid(format!(
+                    "{}.{} has a URL with a user or a query, which can be secret, but settings are printed and copied; {advice}",
+                    setting.section, setting.name
+                )));
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -113,5 +146,19 @@ mod tests {
         config.validate().unwrap();
         config.health.interval_ms = 0;
         assert!(config.validate().is_err());
+    }
+
+    #[test]
+    fn a_url_with_a_secret_is_refused_and_not_printed() {
+        for url in ["https://logs.example/?token=s3cret", "https://app:s3cret@logs.example"] {
+            let mut configs = [Config::default(), Config::default(), Config::default()];
+            configs[0].forward.url = url.to_owned();
+            configs[1].timestamp.url = url.to_owned();
+            configs[2].log.traces = url.to_owned();
+            for config in configs {
+                let error = config.validate().unwrap_err().to_string();
+                assert!(error.contains("can be secret") && !error.contains("s3cret"), "{error}");
+            }
+        }
     }
 }

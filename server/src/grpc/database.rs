@@ -38,10 +38,8 @@ pub async fn verify(
         };
         let message = |done, total| v1::VerifyResponse { done, total, report: None };
         let reporter = ProgressReporter::new(sender, message, stop);
-        // Trust only the keys of the request, and not those of the server's own handle.
-        let report = app.db.verify_as_given(&options, &|done, total| reporter.send(done, total))?;
-        // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
-        let report = wire::encode_json(&report.into_claim()).json;
+        let report = app.verify(&options, &|done, total| reporter.send(done, total))?;
+        let report = wire::encode_json(&report).json;
         let parts = if request.in_parts { split_text(&report) } else { vec![report] };
         parts.into_iter().try_for_each(|part| {
             sender.blocking_send(v1::VerifyResponse { done: 0, total: 0, report: Some(part) })

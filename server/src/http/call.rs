@@ -30,6 +30,7 @@ use crate::app::App;
 use crate::requests::admission::memory::BodyMemory;
 use crate::requests::middleware::{BodyIdleError, request_limits};
 use crate::requests::problem::{HttpProblem, body_incomplete_error};
+use crate::requests::verification::OtherReplicas;
 
 /// The default page size.
 const PAGE_RECORDS_DEFAULT: u64 = 100;
@@ -43,6 +44,8 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = REQUEST_NAME_BYTES_MAX;
 pub struct HttpCall {
     /// The server's state, with the rights of the caller.
     pub app: App,
+    /// The same for this node's replicas of further groups, if the request concerns all files of the node.
+    pub(crate) other_replicas: Vec<App>,
     /// Whether the method is HEAD. The handler must not write anything then.
     pub is_head: bool,
     /// Whether the method only reads (RFC 9110, section 9.2.1).
@@ -88,7 +91,11 @@ impl HttpCall {
         check_headers(route, &parts.headers)?;
         refuse_misdirected_lines(route, &parts.headers)?;
         let query = parse_query(route, parts.uri.query().unwrap_or_default())?;
+        let others = parts.extensions.get::<OtherReplicas>().into_iter().flat_map(|it| &it.0);
         let mut call = HttpCall {
+            other_replicas: others
+                .map(|it| it.for_request(&parts.extensions))
+                .collect::<Result<_>>()?,
             forced_media_type: route.forced_media_type,
             is_head: parts.method == Method::HEAD,
             is_safe_method: parts.method.is_safe(),

@@ -198,6 +198,13 @@ impl Route {
         self.with_param(ParamLocation::Query, name.into(), schema, description.into())
     }
 
+    /// Adds the parameter `local`, which `node/groups/local_requests.rs` applies. The handler only checks its value.
+    pub fn with_local_param(self) -> Route {
+        let description = "A node of a cluster answers for its own files, and not for the leader's. The response header \
+                           `BlockDB-Node` names the node that has answered.";
+        self.with_query_param("local", json!({ "type": "boolean" }), description)
+    }
+
     /// Adds an optional header.
     pub fn with_header_param(
         self,

@@ -85,7 +85,9 @@ impl LocalClientServer for LocalServerFactory {
                 return Err(unavailable_error(error));
             }
         };
-        let connections = spawn_on(runtime.handle(), connections::accept(listener, middleware));
+        // The permissions of the socket decide who can connect.
+        let connections =
+            spawn_on(runtime.handle(), connections::accept(listener, middleware, |_| false));
         spawn_on(runtime.handle(), monitor::roll_back_abandoned_transactions(server.clone()));
         let shutdown_timeout = match owner_kind {
             ProcessKind::Command => COMMAND_SHUTDOWN_TIMEOUT,

@@ -41,7 +41,8 @@ pub fn serve(start: impl FnOnce(App, SocketAddr) -> Result<Router>) -> Result<()
 
         let router = start(app, address)?;
         let middleware = Arc::new(Middleware::new(router, server));
-        spawn(connections::accept(ServerListener::Network(listener), middleware));
+        // The routes have a token of their own.
+        spawn(connections::accept(ServerListener::Network(listener), middleware, |_| false));
         // Nothing is written, so nothing needs to be completed. SIGHUP means that the terminal was closed.
         signals.next().await;
         Ok(())

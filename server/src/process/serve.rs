@@ -25,9 +25,9 @@ use crate::requests::access::Authenticator;
 use crate::requests::call_streams::CallStreams;
 use crate::requests::middleware::Middleware;
 use crate::tasks::{Task, run_blocking, spawn, spawn_blocking};
-use crate::transport::connections;
 use crate::transport::socket::ServerListener;
 use crate::transport::tls::TlsConfigs;
+use crate::transport::{connections, peer_user};
 
 /// How long the start waits for the first check of the protections.
 const PROTECTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,6 +78,11 @@ impl Server {
             &db,
             &AuthSettings { required: requires_tokens, ..config.auth.clone() },
         )?);
+        if is_for_own_user(&config, &authenticator) {
+            peer_user::check_is_supported(
+                "start the server with --auth, so that its clients need a token",
+            )?;
+        }
         // A node rejoins its cluster before it opens the port for clients.
         let is_node = db.database().is_replica();
         let listen_address =
@@ -149,7 +154,10 @@ impl Server {
         let middleware =
             Middleware::new(ServerRouter::new(&context, groups.clone()), context.clone());
         let middleware = Arc::new(CallStreams::new(middleware));
-        let connections = spawn(connections::accept(ServerListener::Network(listener), middleware));
+        let listener = ServerListener::Network(listener);
+        let connections = spawn(connections::accept(listener, middleware, |server| {
+            is_for_own_user(&server.config.load(), &server.app.authenticator)
+        }));
         Ok(Ok(Server {
             address,
             context,
@@ -280,6 +288,12 @@ fn start_add_on_jobs(
         Some((add_on.kind(), spawn(job)))
     });
     tasks.collect()
+}
+
+/// Whether nothing else keeps the other users of this machine out, and the operator has not let them in.
+fn is_for_own_user(config: &Config, authenticator: &Authenticator) -> bool {
+    let needs_certificates = config.tls.client_certificates && !config.tls.certificate.is_empty();
+    !(config.insecure || needs_certificates || authenticator.is_required())
 }
 
 /// Logs a warning if other users of the machine can read the folder of a database. Tokens would not keep them out.

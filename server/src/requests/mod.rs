@@ -6,6 +6,7 @@
 //! a node of a cluster keeps with a request. `traffic` counts requests per token and collection. `import` inserts the
 //! items of a stream. `call_streams` unpacks the calls that share a stream. `memory` reserves what a request needs
 //! outside of the engine. `forwarded_copies` adds the destinations of forwarding to the report of an erasure.
+//! `verification` verifies for a client.
 
 pub mod access;
 pub(crate) mod admission;
@@ -27,4 +28,5 @@ pub mod problem;
 pub mod stream;
 pub mod traffic;
 pub mod transactions;
+pub(crate) mod verification;
 pub(crate) mod write_tracking;

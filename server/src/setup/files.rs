@@ -1,10 +1,9 @@
 //! Reads and writes single files in the folders of servers.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use blockdb::unstable::system::{
-    FileReadPermission, FileReplacement, RealVfs, Vfs, list_if_exists,
+    FileReadPermission, FileReplacement, RealVfs, list_if_exists, make_private_folder,
 };
 use blockdb::{Error, MasterKey, Result};
 
@@ -40,13 +39,9 @@ fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
     FileReplacement::new(path).readable_by(read_permission_of(path)).write(&RealVfs, bytes)
 }
 
-/// Creates a folder for its owner only, unless it exists. Its path must be absolute.
+/// Creates a folder for its owner only, unless it exists.
 pub fn create_folder(path: &Path) -> Result<()> {
-    let created = match RealVfs.create_private_dir(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| RealVfs.sync_dir(path.parent().unwrap_or(path))),
-    };
-    created.map_err(|error| Error::storage("create the folder", path, error))
+    make_private_folder(&RealVfs, path)
 }
 
 /// Copies those files of the folder `from` that `to` lacks.

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use blockdb::unstable::system::{RealVfs, Vfs};
+use blockdb::unstable::system::{RealVfs, Vfs, make_private_folder};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
@@ -23,6 +23,8 @@ use crate::runtime::run_blocking;
 #[derive(Clone, Debug)]
 pub struct FolderStorage {
     root: PathBuf,
+    /// Whether a new folder gets the usual permissions, and not only those of its owner.
+    is_public: bool,
 }
 
 /// The content of folders, with names within the storage.
@@ -41,13 +43,26 @@ impl fmt::Display for FolderStorage {
 }
 
 impl FolderStorage {
-    pub fn new(root: PathBuf) -> Self {
-        FolderStorage { root }
+    pub fn new(root: PathBuf, is_public: bool) -> Self {
+        FolderStorage { root, is_public }
     }
 
-    /// Creates the folder of the storage.
+    /// Creates the folder of the storage, if it is missing.
     pub fn create(&self) -> Result<()> {
-        create_folder(&self.root)
+        match self.is_public || self.root.is_dir() {
+            true => create_folder(&self.root),
+            false => make_private_folder(&RealVfs, &self.root),
+        }
+    }
+
+    /// Runs `write` for the file of the object `name`, on a thread that may block.
+    async fn write_object<T: Send + 'static>(
+        &self,
+        name: &str,
+        write: impl FnOnce(PathBuf) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (storage, path) = (self.clone(), self.root.join(name));
+        run_blocking(move || storage.create().and_then(|()| write(path))).await
     }
 
     /// Returns `unavailable` if the folder of the storage is missing.
@@ -58,14 +73,14 @@ impl FolderStorage {
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
-        let path = self.root.join(name);
-        run_blocking(move || persist_temp_file(write_temp_file(&path, &mut &bytes[..])?, &path))
-            .await
+        self.write_object(name, move |path| {
+            persist_temp_file(write_temp_file(&path, &mut &bytes[..])?, &path)
+        })
+        .await
     }
 
     pub async fn put_if_absent(&self, name: &str, bytes: Bytes) -> Result<bool> {
-        let path = self.root.join(name);
-        run_blocking(move || {
+        self.write_object(name, move |path| {
             if path.try_exists().map_err(|error| Error::storage("reading", &path, error))? {
                 return Ok(false);
             }
@@ -79,9 +94,8 @@ impl FolderStorage {
     }
 
     pub async fn put_file(&self, name: &str, from: &Path) -> Result<()> {
-        let path = self.root.join(name);
         let from = from.to_owned();
-        run_blocking(move || {
+        self.write_object(name, move |path| {
             let mut file =
                 File::open(&from).map_err(|error| Error::storage("opening", &from, error))?;
             persist_temp_file(write_temp_file(&path, &mut file)?, &path)

@@ -105,7 +105,9 @@ impl ObjectStorage {
                 let reason = "a folder cannot retain objects; use an S3 bucket with object lock, or omit the retention";
                 return Err(Error::invalid(format!("{address}: {reason}")));
             }
-            StorageAddress::Folder(root) => StorageBackend::Folder(FolderStorage::new(root)),
+            StorageAddress::Folder(root) => {
+                StorageBackend::Folder(FolderStorage::new(root, options.is_public))
+            }
             StorageAddress::Bucket { bucket, prefix } => {
                 StorageBackend::Bucket(S3Storage::open(&bucket, &prefix, options, retries)?)
             }

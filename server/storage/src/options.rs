@@ -14,10 +14,12 @@ pub(crate) const AMAZON_ENDPOINT_NAME: &str = "amazon";
 /// A file of credentials has a few lines.
 const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
-/// Options of [`ObjectStorage::open`](crate::ObjectStorage::open). Each is for buckets. The variables of AWS in the
+/// Options of [`ObjectStorage::open`](crate::ObjectStorage::open). All but the first are for buckets. The variables of AWS in the
 /// environment replace those that are `None`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ObjectStoreOptions {
+    /// Whether other users may read a folder that is created, such as a web server. Otherwise only its owner can.
+    pub is_public: bool,
     /// The URL of an S3-compatible service. Otherwise `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or that of Amazon.
     pub endpoint: Option<String>,
     /// The region. Otherwise `AWS_REGION`, `AWS_DEFAULT_REGION` or `us-east-1`. If the service names another one, that

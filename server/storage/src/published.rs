@@ -255,8 +255,8 @@ impl PublishedCheckpoints {
             }
         }
         let newest_checkpoints;
-        let (logs, db) = match &self.source {
-            CheckpointSource::Storage(_) => (&self.logs, db.clone()),
+        let logs = match &self.source {
+            CheckpointSource::Storage(_) => &self.logs,
             CheckpointSource::Web(web) => {
                 let description = "earlier checkpoints and logs: this address has no list, and only shows the newest checkpoint of each log";
                 report.not_checked.push(description.to_owned());
@@ -264,8 +264,7 @@ impl PublishedCheckpoints {
                     web,
                     live_origins.keys().flat_map(|origin| candidate_origins(origin)).collect(),
                 )?;
-                // They can be newer than the state that `db` shows.
-                (&newest_checkpoints, db.refreshed()?)
+                &newest_checkpoints
             }
         };
         // Check each published log against the collection of its name.

@@ -39,12 +39,10 @@ fn compare(db: &Db, address: &str, options: &PublishedOptions) -> Result<Publish
     let storage_options =
         ObjectStoreOptions { endpoint: options.endpoint.clone(), ..ObjectStoreOptions::default() };
     let published = PublishedCheckpoints::list(address, &storage_options)?;
-    // The checkpoints can be newer than the state that a read-only handle shows.
-    let db = db.refreshed()?;
     let evidence_path_prefix =
         options.evidence.clone().unwrap_or_else(|| PathBuf::from("published"));
     published.check(
-        &db,
+        db,
         options.collection.as_deref(),
         trust.as_ref().map(Trust::keys),
         evidence_path_prefix,

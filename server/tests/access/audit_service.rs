@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use blockdb::internals::access::{AccessRequest, NewTenant};
-use blockdb::{CollectionOptions, doc};
+use blockdb::internals::access::{AccessRequest, CollectionPattern, Grant, NewTenant, Permission};
+use blockdb::{CollectionOptions, IndexOptions, doc};
 use blockdb_test_support::wait;
 use serde_json::{Value, json};
 
@@ -78,15 +78,32 @@ fn plain_documents_are_stored_once_as_lines_or_as_an_array() {
 }
 
 #[test]
-fn skipped_lines_are_counted_and_a_broken_array_is_never_acknowledged() {
+fn refused_lines_are_counted_and_a_broken_array_is_never_acknowledged() {
     let backend = Backend::new(TestServer::with_auth(|_| {}));
     let path = "events/import?plain=true&on_error=skip";
     let reply = backend.post(path, LINES, "{\"text\": \"\\ud83d\"}\n[INFO not JSON\n{}\n");
     let result: Value = serde_json::from_str(&reply.body).unwrap();
-    assert_eq!((reply.status, &result["inserted"]), (200, &json!(1)));
-    assert!(backend.has_metric("blockdb_skipped_records_total 2"));
+    assert_eq!((reply.status, &result["inserted"]), (200, &json!(3)));
+    assert!(backend.has_metric("blockdb_skipped_records_total 1"));
     for body in [r#"[{"a": 1}, {"a": 2}"#, r#"[{"a": "1}, {"a": 2}, {"a": 3}]"#] {
         assert_eq!(backend.post(path, JSON, body).status, 400, "{body}");
+    }
+}
+
+#[test]
+fn a_shipper_that_may_not_read_repeats_its_lines_without_doubling_them() {
+    let mut backend = Backend::new(TestServer::with_auth(|_| {}));
+    let db = &backend.server.db;
+    let grants = vec![Grant { may: vec![Permission::Write], on: CollectionPattern::all() }];
+    db.manage_access(&AccessRequest::SetRole { name: "sender".to_owned(), grants }).unwrap();
+    let logs = db.create_collection("logs", CollectionOptions::new().key_field("id")).unwrap();
+    let unique = IndexOptions { unique: true, sparse: true, ..IndexOptions::default() };
+    logs.create_index("by_n", &["n"], unique).unwrap();
+    backend.token = backend.server.issue_role_token("shipper", "sender", "*");
+    let lines = "{\"id\": \"a\", \"n\": 1}\n{\"id\": \"b\", \"n\": 1}\nping\n".repeat(2);
+    for _ in 0..2 {
+        let reply = backend.post("logs/import?plain=true&on_error=skip", LINES, &lines);
+        assert_eq!((reply.status, logs.count().unwrap()), (200, 3), "{}", reply.body);
     }
 }
 
@@ -95,7 +112,8 @@ fn a_full_tenant_has_its_reason_metrics_and_alert_and_is_not_a_failure() {
     let backend = Backend::new(TestServer::with_auth(|config| config.health.interval_ms = 100));
     let db = &backend.server.db;
     db.create_collection("acme.events", Default::default()).unwrap().insert(doc! {}).unwrap();
-    let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(1), ..Default::default() };
+    let tenant =
+        NewTenant { name: "acme".to_owned(), records_max: Some(Some(1)), ..Default::default() };
     db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     for (path, media_type) in [("acme.events/records", JSON), ("acme.events/import", LINES)] {
         let reply = backend.post(path, media_type, r#"{"document": {}}"#);
@@ -118,7 +136,8 @@ fn lines_that_are_stored_already_need_no_room_in_the_tenant() {
     let options = CollectionOptions::new().set("key_field", "id");
     let events = db.create_collection("acme.events", options).unwrap();
     events.insert_many((0..20).map(|n| doc! { "id": format!("e-{n}") })).unwrap();
-    let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(23), ..Default::default() };
+    let tenant =
+        NewTenant { name: "acme".to_owned(), records_max: Some(Some(23)), ..Default::default() };
     db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let lines =
         |count: u32| (0..count).map(|n| json!({ "id": format!("e-{n}") }).to_string() + "\n");

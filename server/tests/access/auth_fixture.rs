@@ -56,7 +56,7 @@ impl TestServer {
         let patterns = vec![CollectionPattern::parse(collection_pattern).unwrap()];
         let name = name.to_owned();
         let roles = vec![role.to_owned()];
-        self.issue_token(NewToken { name, roles, on: patterns, ..NewToken::default() })
+        self.issue_token(NewToken { name, roles, on: Some(patterns), ..NewToken::default() })
     }
 
     pub fn issue_token(&self, new_token: NewToken) -> String {

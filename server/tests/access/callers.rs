@@ -90,8 +90,8 @@ fn a_tenant_is_held_to_its_limits_and_sees_no_other() {
     let server = TestServer::with_auth(|_| {});
     let tenant = NewTenant {
         name: "acme".to_owned(),
-        requests_per_second: Some(20),
-        feeds_max: Some(1),
+        requests_per_second: Some(Some(20)),
+        feeds_max: Some(Some(1)),
         ..NewTenant::default()
     };
     server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();

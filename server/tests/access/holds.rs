@@ -12,7 +12,7 @@ fn keys_and_filters_of_holds_are_shown_only_to_users_who_may_read() {
     let operator =
         server.connect_with_token(&server.issue_role_token("ops", "operator", "*")).unwrap();
     let roles = vec!["operator".to_owned(), "reader".to_owned()];
-    let on = vec![CollectionPattern::parse("*").unwrap()];
+    let on = Some(vec![CollectionPattern::parse("*").unwrap()]);
     let officer = NewToken { name: "officer".to_owned(), roles, on, ..NewToken::default() };
     let officer = server.connect_with_token(&server.issue_token(officer)).unwrap();
     let events = operator.collection("events");

@@ -8,7 +8,7 @@ use crate::serving::TestServer;
 /// A token with several roles.
 pub fn token_with_roles(server: &TestServer, roles: &[&str]) -> String {
     let name = format!("the-{}", roles.join("-"));
-    let on = vec![CollectionPattern::parse("*").unwrap()];
+    let on = Some(vec![CollectionPattern::parse("*").unwrap()]);
     let roles = roles.iter().map(|role| (*role).to_owned()).collect();
     server.issue_token(NewToken { name, roles, on, ..NewToken::default() })
 }

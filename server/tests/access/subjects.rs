@@ -95,7 +95,7 @@ fn an_administrator_can_name_one_tenant() {
         eraser.erase_subject_with(ADA, "request 1", &tenant_options("globe")).unwrap_err();
     assert_eq!(unknown_tenant_error.code(), Code::NotFound);
     let outside_tenant_options =
-        SubjectOptions { on: vec!["acme.*".to_owned()], ..tenant_options("globex") };
+        SubjectOptions { on: Some(vec!["acme.*".to_owned()]), ..tenant_options("globex") };
     let outside_tenant_error =
         eraser.erase_subject_with(ADA, "request 1", &outside_tenant_options).unwrap_err();
     assert_eq!(outside_tenant_error.code(), Code::InvalidArgument);

@@ -25,7 +25,11 @@ fn create_tenant_token(
     name: &str,
     requests_per_second: Option<u32>,
 ) -> String {
-    let tenant = NewTenant { name: name.to_owned(), requests_per_second, ..NewTenant::default() };
+    let tenant = NewTenant {
+        name: name.to_owned(),
+        requests_per_second: Some(requests_per_second),
+        ..NewTenant::default()
+    };
     server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let roles = vec!["writer".to_owned()];
     let tenant = Some(name.to_owned());

@@ -3,6 +3,7 @@
 use base64::Engine;
 use blockdb::internals::access::{AccessRequest, NewTenant};
 use blockdb::{Code, Reason, doc};
+use blockdb_server::Config;
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -70,6 +71,8 @@ fn web_tokens_of_the_configured_provider_are_accepted_and_no_others() {
         changed[name] = value;
         changed
     };
+    let with_fraction = claims_with("exp", json!(4_000_000_000.5));
+    server.connect_with_token(&provider.sign("EdDSA", &with_fraction)).unwrap();
     for (case, token) in [
         ("a stranger's signature", Provider::new().sign("EdDSA", &claims)),
         ("another algorithm", provider.sign("HS256", &claims)),
@@ -97,8 +100,12 @@ fn a_claim_puts_a_web_token_into_a_tenant_and_it_ends_with_the_tenant() {
     let provider = Provider::new();
     let server = provider.start_server("org");
     let set_tenant = || {
-        let tenant =
-            NewTenant { name: "acme".to_owned(), records_max: Some(2), ..Default::default() };
+        let tenant = NewTenant {
+            name: "acme".to_owned(),
+            records_max: Some(Some(2)),
+            take_over: true,
+            ..Default::default()
+        };
         server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     };
     let connect = |tenant: Value| {
@@ -122,7 +129,12 @@ fn a_claim_puts_a_web_token_into_a_tenant_and_it_ends_with_the_tenant() {
     );
 
     assert_eq!(connect(json!("*")).unwrap().collection("events").count().unwrap(), 1);
-    for tenant in [Value::Null, json!(""), json!("globex"), json!(["acme"])] {
+    for tenant in [json!(["acme"]), json!({ "acme": { "id": "17" } })] {
+        assert_eq!(connect(tenant).unwrap().collections("").unwrap()[0].name, "acme.events");
+    }
+    // A user may be able to found an organisation with the name `*`.
+    let ambiguous = [json!([]), json!(["acme", "globex"]), json!(["*"]), json!({ "*": {} })];
+    for tenant in [Value::Null, json!(""), json!("globex")].into_iter().chain(ambiguous) {
         let error = connect(tenant.clone()).map(drop).unwrap_err();
         assert_eq!(error.code(), Code::Unauthenticated, "{tenant}");
     }
@@ -131,4 +143,23 @@ fn a_claim_puts_a_web_token_into_a_tenant_and_it_ends_with_the_tenant() {
     set_tenant();
     let error = events.count().unwrap_err();
     assert!(error.detail().contains("an earlier tenant of this name"), "{error}");
+}
+
+/// Keycloak 26.7.3 has issued these keys and this token after the steps of the manual, with a lifetime of 60 years.
+#[test]
+fn the_recipe_of_the_manual_accepts_a_token_of_keycloak() {
+    let manual = include_str!("../../../docs/operate/identity-providers.md");
+    let recipe = manual.split("```toml").nth(1).and_then(|it| it.split("```").next()).unwrap();
+    let server = TestServer::with_auth(|config| {
+        config.auth = toml::from_str::<Config>(recipe).unwrap().auth;
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/access/keycloak");
+        config.auth.jwt_key = format!("{folder}/{}", config.auth.jwt_key);
+    });
+    let tenant = NewTenant { name: "acme".to_owned(), ..Default::default() };
+    server.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
+
+    let db = server.connect_with_token(include_str!("keycloak/token.txt").trim()).unwrap();
+    let events = db.create_collection("acme.events", Default::default()).unwrap();
+    assert!(events.insert(doc! {}).unwrap().actor.unwrap().starts_with("jwt@acme:"));
+    assert_eq!(db.collection("events").count().unwrap_err().code(), Code::PermissionDenied);
 }

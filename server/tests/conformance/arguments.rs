@@ -76,7 +76,7 @@ impl Arguments {
     pub fn take_subject_options(&mut self) -> blockdb::SubjectOptions {
         blockdb::SubjectOptions {
             tenant: self.take_string("tenant"),
-            on: self.take_strings("on"),
+            on: self.contains("on").then(|| self.take_strings("on")),
             all_revisions: self.take_bool("all_revisions").unwrap_or_default(),
             dry_run: self.take_bool("dry_run").unwrap_or_default(),
             cursor: self.take_string("cursor"),

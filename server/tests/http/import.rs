@@ -1,12 +1,12 @@
-//! Imports of records as NDJSON.
+//! Imports of records as NDJSON, and the lines of log shippers.
 
 use std::io::Write;
 
-use blockdb::Collection;
+use blockdb::{Collection, CollectionOptions, EraseOptions, ErasedRevisions, IndexOptions, doc};
 use blockdb_test_support::wait;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::HttpResponse;
 use crate::serving::TestServer;
@@ -227,4 +227,135 @@ fn all_members_of_joined_gzip_files_are_imported_and_a_cut_one_is_an_error() {
     {
         assert_eq!(send(invalid_body).expect_json(400)["reason"], "body_incomplete");
     }
+}
+
+/// Starts a server whose collection `logs` has the key field `id`.
+fn start_for_shipper(options: CollectionOptions) -> (TestServer, Collection) {
+    let (server, _) = TestServer::start_with_events_collection();
+    let logs = server.db.create_collection("logs", options.key_field("id")).unwrap();
+    (server, logs)
+}
+
+fn ship(server: &TestServer, lines: impl AsRef<[u8]>) -> HttpResponse {
+    let path = "/v1/collections/logs/import?plain=true&on_error=skip";
+    server.send("POST", path, &[NDJSON], lines.as_ref())
+}
+
+/// The documents in the order in which they were stored.
+fn documents(logs: &Collection) -> Vec<Value> {
+    let mut records = logs.scan(..).all().unwrap();
+    records.sort_by_key(|record| record.seq);
+    records.iter().map(|it| serde_json::from_str(&it.document.to_json()).unwrap()).collect()
+}
+
+#[test]
+fn a_value_of_a_shipper_that_no_document_can_contain_becomes_text() {
+    let (server, logs) = start_for_shipper(CollectionOptions::new());
+    let cases: [(&[u8], Value); 6] = [
+        (b"12345678901234567890", json!("12345678901234567890")),
+        (b"12345678901234567.89", json!("12345678901234567.89")),
+        (br#""cut \ud83d""#, json!(r"cut \ud83d")),
+        (b"\"cut \xf0\x9f\"", json!(r"cut \xf0\x9f")),
+        (br#"1, "v": 2"#, json!([1, 2])),
+        (br#"{"$binary": 1}"#, json!({ "_$binary": 1 })),
+    ];
+    for (id, (value, expected)) in cases.into_iter().enumerate() {
+        let line = [format!("{{\"id\": {id}, \"v\": ").as_bytes(), value, b"}"].concat();
+        let strict =
+            server.send("POST", "/v1/collections/logs/import?plain=true", &[NDJSON], &line);
+        assert_eq!(strict.status, 400, "{expected}");
+        for inserted in [1, 0] {
+            assert_eq!(ship(&server, &line).expect_json(200)["inserted"], inserted, "{expected}");
+        }
+        assert_eq!(documents(&logs)[id], json!({ "id": id, "v": expected }));
+    }
+    let deep = format!("{{\"id\": \"deep\", \"v\": {}{}}}", "[".repeat(300), "]".repeat(300));
+    assert_eq!(ship(&server, deep).expect_json(200)["rejected"], 0);
+    assert!(logs.get("deep").unwrap().is_some());
+}
+
+#[test]
+fn a_refused_line_of_a_shipper_is_stored_once_as_text_in_its_place() {
+    let schema = doc! { "properties": { "n": { "type": "integer" } } };
+    let (server, logs) = start_for_shipper(CollectionOptions::new().schema(schema.to_object()));
+    let unique = IndexOptions { unique: true, sparse: true, ..IndexOptions::default() };
+    logs.create_index("by_n", &["n"], unique).unwrap();
+    let refused = [
+        r#"{"id": "a", "n": 2}"#,
+        r#"{"id": "b", "n": 1}"#,
+        r#"{"id": "c", "n": "one"}"#,
+        r#"{"id": null}"#,
+        r#"{"id": ""}"#,
+        "[1]",
+        "ping",
+        "ping",
+    ];
+    let accepted = r#"{"id": "a", "n": 1}"#;
+    let lines = format!("started\n{accepted}\n{}\n{accepted}\n", refused.join("\n"));
+    let result = ship(&server, &lines).expect_json(200);
+    assert_eq!((&result["inserted"], &result["errors"][1]["index"]), (&json!(10), &json!(2)));
+    assert_eq!(ship(&server, &lines).expect_json(200)["inserted"], 0);
+
+    let stored = documents(&logs);
+    let texts: Vec<_> = stored.iter().map(|it| it["refused"]["line"].as_str()).collect();
+    assert_eq!(texts[..2], [Some("started"), None]);
+    assert_eq!(texts[2..], refused.map(Some));
+    let reason = stored[4]["refused"]["reason"].as_str().unwrap();
+    assert!(reason.contains("integer") && !reason.contains("inserted"), "{reason}");
+}
+
+#[test]
+fn equal_lines_of_a_shipper_without_any_id_are_different_events() {
+    let (server, logs) = start_for_shipper(CollectionOptions::new());
+    for _ in 0..2 {
+        ship(&server, b"{}\nping \xff").expect_json(200);
+    }
+    let stored = documents(&logs);
+    assert_eq!((stored.len(), &stored[2]), (4, &json!({})));
+    assert_eq!(stored[3]["refused"]["line"], r"ping \xff");
+}
+
+#[test]
+fn more_refused_lines_than_a_response_lists_are_all_stored() {
+    let (server, logs) = start_for_shipper(CollectionOptions::new());
+    let lines: String =
+        (0..1250).map(|n| format!("{{\"id\": {}, \"n\": {n}}}\n", n % 1100)).collect();
+    let result = ship(&server, &lines).expect_json(200);
+    assert_eq!(
+        (&result["rejected"], result["errors"].as_array().unwrap().len()),
+        (&json!(150), 100)
+    );
+    assert_eq!(record_count(&logs), 1250);
+}
+
+#[test]
+fn the_beginning_of_a_line_that_is_too_large_is_stored() {
+    let (server, logs) = start_for_shipper(CollectionOptions::new());
+    let line_of = |mib: usize| format!("{{\"text\": \"{}\"}}\n", "x".repeat(mib << 20));
+    ship(&server, line_of(17) + &line_of(65) + "{}").expect_json(200);
+    let stored = documents(&logs);
+    assert_eq!(stored.len(), 3);
+    for substitute in &stored[..2] {
+        assert_eq!(substitute["truncated"], true);
+        assert!(substitute["refused"]["line"].as_str().unwrap().starts_with("{\"text\": \"xx"));
+    }
+}
+
+#[test]
+fn a_shipper_gets_an_error_and_stores_nothing_if_the_collection_refuses_substitutes() {
+    let schema = doc! { "required": ["user"] };
+    let (server, logs) = start_for_shipper(CollectionOptions::new().schema(schema.to_object()));
+    let (_, detail) = ship(&server, "{\"user\": \"ada\"}\n{}\n").expect_problem(400);
+    assert!(detail.contains("item 1") && detail.contains("\"refused\""), "{detail}");
+    assert_eq!(record_count(&logs), 0);
+}
+
+#[test]
+fn a_repeated_line_of_a_shipper_does_not_bring_back_an_erased_record() {
+    let (server, logs) = start_for_shipper(CollectionOptions::new());
+    let line = r#"{"id": "a", "user": "ada"}"#;
+    ship(&server, line).expect_json(200);
+    let (revisions, reason) = (ErasedRevisions::All, "request".to_owned());
+    logs.erase(&["a"], &EraseOptions { revisions, reason, in_background: true }).unwrap();
+    assert_eq!(ship(&server, line).expect_json(200)["inserted"], 0);
 }

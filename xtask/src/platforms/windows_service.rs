@@ -20,7 +20,8 @@ pub fn run(blockdb: &PlatformCli, wine: &Emulator, folder: &Path) -> anyhow::Res
     let address = ports::reserve_address();
     let program = wine_path(blockdb.program());
     let folder = wine_path(db);
-    let service_command_line = format!(r#""{program}" --db "{folder}" serve --listen {address}"#);
+    let service_command_line =
+        format!(r#""{program}" --db "{folder}" serve --insecure --listen {address}"#);
     run_service_control(&["create", "blockdb", "binPath=", &service_command_line])?;
     run_service_control(&["start", "blockdb"])?;
     let url = format!("http://{address}");

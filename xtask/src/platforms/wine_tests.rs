@@ -22,6 +22,10 @@ pub fn run(folder: &Path) -> anyhow::Result<()> {
     let options = ["nextest", "run", "--locked", "-p", "blockdb-cli", "--tests", "-E", &filter];
     let tests = TaskStep::new("windows-x64 tests", options)
         .override_program(tools::ensure_tool("cargo-nextest")?)
+        .args(
+            ["-p", "blockdb-peer-user", "--features", "blockdb-peer-user/single-user-tests"]
+                .map(str::to_owned),
+        )
         .args(["--target", ReleaseTarget::WindowsX64.triple()].map(str::to_owned))
         .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine.runner_args().join(" "));
     wine.with_wine_running(|| tests.run())

@@ -49,7 +49,8 @@ pub struct Protection {
     pub state: Coverage,
     /// Whether the copies are on the file system of the database. Then they are lost or replaced with it.
     pub is_local: bool,
-    /// The time, RFC 3339. Signatures have no time, so for them this is when the last signed block was closed.
+    /// The time of the last success or verification, RFC 3339. Signatures have no time, so for them this is when the last
+    /// signed block was closed.
     pub at: Option<String>,
     /// The number of leaves that are covered, if it is known.
     pub size: Option<u64>,
@@ -113,6 +114,8 @@ pub struct ProtectionJobs {
 struct TrustInputs {
     name: String,
     size: u64,
+    /// When the collection was created.
+    created_us: i64,
     /// The time of the newest leaf.
     last_change_us: i64,
     /// Whether this is a folder without a server.
@@ -144,6 +147,7 @@ pub fn build_report(
     let inputs = TrustInputs {
         name: name.to_owned(),
         size: view.end_seq,
+        created_us: view.descriptor.created_us,
         last_change_us: if view.is_sealed() {
             prefix_with_close_time(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us)
         } else {

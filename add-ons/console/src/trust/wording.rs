@@ -184,11 +184,9 @@ fn describe_verification(inputs: &TrustInputs) -> Protection {
             "All records were hashed again, and match their stored hashes.",
             "No fault was found. Newer records were not hashed again yet.",
         ),
-        None if inputs.is_serverless_folder => Protection::new(
-            NAME,
-            Unknown,
-            "This console has not verified the collection. Start a verification under Operate, or run the command.",
-        ),
+        None if inputs.is_serverless_folder => {
+            Protection::new(NAME, Unknown, "This console has not verified the collection.")
+        }
         None => Protection::new(
             NAME,
             Unknown,
@@ -196,9 +194,8 @@ fn describe_verification(inputs: &TrustInputs) -> Protection {
         ),
     };
     let fault = inputs.verification.as_ref().and_then(|it| it.fault.as_ref());
-    protection
-        .with_failure("Data is damaged", fault.or(inputs.damage.as_ref()))
-        .with_command(&["verify", &inputs.name])
+    // No command is advised, because it could verify in another process or on another node.
+    protection.with_failure("Data is damaged", fault.or(inputs.damage.as_ref()))
 }
 
 fn describe_backups(inputs: &TrustInputs) -> Protection {
@@ -215,12 +212,22 @@ fn describe_backups(inputs: &TrustInputs) -> Protection {
             .with_setting(BACKUP_SETTING),
         };
     };
+    let at = last_success.map(format_time);
     let protection = match *last_success {
         Some(last_us) if last_us >= inputs.last_change_us => Protection {
+            at,
             size: Some(inputs.size),
             ..Protection::new(NAME, Complete, "The last backup contains all records.")
         },
-        Some(_) => Protection::new(NAME, Partial, "Newer records follow with the next backup."),
+        Some(last_us) if last_us < inputs.created_us => Protection::new(
+            NAME,
+            Missing,
+            "No backup has this collection, because it is newer than the last backup.",
+        ),
+        Some(_) => Protection {
+            at,
+            ..Protection::new(NAME, Partial, "Newer records follow with the next backup.")
+        },
         None => Protection::new(
             NAME,
             Unknown,
@@ -228,12 +235,8 @@ fn describe_backups(inputs: &TrustInputs) -> Protection {
         ),
     };
     let risk = "The backups are on the disk of the database, and are lost with it.";
-    let protection = Protection { at: last_success.map(format_time), ..protection }.warn_if_local(
-        job,
-        risk,
-        BACKUP_SETTING,
-    );
     protection
+        .warn_if_local(job, risk, BACKUP_SETTING)
         .with_failure("The last attempt failed", failure.as_ref())
         .with_command(&["backup", "--now"])
 }
@@ -251,11 +254,9 @@ mod tests {
     fn only_what_the_files_show_is_called_missing() {
         let folder = TrustInputs { size: 3, is_serverless_folder: true, ..TrustInputs::default() };
         assert_eq!(states(&folder), [Missing, Missing, Unknown, Unknown, Unknown]);
-        assert!(
-            describe_protections(&folder)
-                .iter()
-                .all(|it| it.command.is_some() || it.setting.is_some())
-        );
+        let has_advice =
+            describe_protections(&folder).map(|it| it.command.is_some() || it.setting.is_some());
+        assert_eq!(has_advice, [true, true, true, false, true]);
         let node = TrustInputs { size: 3, is_cluster_node: true, ..TrustInputs::default() };
         assert_eq!(states(&node), [Missing, Unknown, Unknown, Unknown, Unknown]);
     }

@@ -138,7 +138,7 @@ export async function open(url, { token, ...options } = {}) {
   })
   if (token) {
     await page.keyboard.press('Enter')
-    await page.getByRole('navigation').waitFor()
+    await page.getByRole('banner').waitFor()
   }
   return page
 }

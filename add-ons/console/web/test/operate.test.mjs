@@ -2,9 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { after, test } from 'node:test'
+import { cluster } from '../../../../node/test/support/server.mjs'
+import { waitUntil } from '../../../../node/test/support/waiting.mjs'
 import {
   assertAccessible,
   blockdb,
@@ -35,6 +45,24 @@ function database(name = 'data') {
 const card = (page, name) =>
   page.locator('.card').filter({ has: page.getByRole('heading', { name, exact: true }) })
 
+/** The state and the time of a fact in Trust. */
+const fact = (page, collection, name) =>
+  card(page, collection).locator('.trust-fact').filter({ hasText: name })
+
+/** The ledger file that has the record of `orders`. */
+function ledgerOf(folder) {
+  const ledgers = readdirSync(folder, { recursive: true }).filter(it => it.includes('blockchain_'))
+  return ledgers.map(it => join(folder, it)).find(it => readFileSync(it).includes('cents'))
+}
+
+/** Overwrites that record. */
+function damage(folder) {
+  const ledger = ledgerOf(folder)
+  const file = openSync(ledger, 'r+')
+  writeSync(file, Buffer.alloc(16), 0, 16, readFileSync(ledger).indexOf('cents') - 8)
+  closeSync(file)
+}
+
 async function verify(page) {
   await page.getByRole('link', { name: 'Operate' }).press('Enter')
   await page.getByRole('button', { name: 'Verify' }).press('Enter')
@@ -55,12 +83,15 @@ test('Trust shows what is missing, and its command works in a shell', async () =
 
   const programs = temporaryFolder()
   symlinkSync(COMMAND, join(programs, 'blockdb'))
-  const line = await page.locator('code', { hasText: 'verify orders' }).textContent()
+  const line = await page.locator('code', { hasText: 'backup /mnt/backup' }).textContent()
   const env = { ...process.env, PATH: `${programs}${delimiter}${process.env.PATH}` }
-  assert.match(execFileSync('sh', ['-c', line], { env, encoding: 'utf8', stdio: 'pipe' }), /orders/)
+  execFileSync('sh', ['-c', line.replace('/mnt', programs)], { env, stdio: 'pipe' })
 
-  await verify(page)
-  await page.getByText('No faults.').waitFor()
+  await page.getByRole('link', { name: 'Open the verification' }).first().click()
+  await button(page, 'Verify').click()
+  await page.getByText(/^No faults\. Read 1 record of “orders” in .* at [\d :-]+ UTC/).waitFor()
+  await page.getByLabel('What to verify').selectOption('')
+  await page.getByText('No faults.').waitFor({ state: 'detached' })
   await page.getByRole('link', { name: 'Trust' }).click()
   assert.equal((await states())[3], 'Up to date')
   assert.deepEqual(page.faults, [])
@@ -82,6 +113,73 @@ test('copies next to the database do not count, and the auditor gets a file', as
   blockdb('--db', server.url, 'verify', '--verifier-key', file)
   await page.getByText('proves nothing against its operator').waitFor()
   await assertAccessible(page)
+
+  // No backup has a newer collection, until the advice is followed.
+  blockdb('--db', server.url, 'create', 'newer')
+  await page.reload()
+  const backup = fact(page, 'newer', 'Backed up')
+  assert.equal(await backup.textContent(), 'Backed upMissing')
+  const advice = await card(page, 'newer').locator('code', { hasText: '--now' }).textContent()
+  blockdb(...advice.split(' ').slice(1))
+  blockdb('--db', server.url, 'verify', 'newer')
+  await page.reload()
+  await backup.getByText('Last backup').waitFor()
+  await fact(page, 'newer', 'Verified').getByText('Last run').waitFor()
+})
+
+test('Trust labels the time of a failed job, and advises only what the role may do', async () => {
+  const server = await serve(database(), '--auth')
+  const at = new Date(Date.now() - 9.5 * 3_600_000).toISOString()
+  const changes = {
+    signed: { state: 'partial', command: ['checkpoint', 'orders'] },
+    witnessed: { state: 'failed', at },
+    verified: { state: 'unknown' },
+    backed_up: { state: 'partial', command: ['backup', '--now'] },
+  }
+  for (const [role, steps] of [
+    ['reader', [/checkpoint orders.*BLOCKDB_TOKEN/, /role auditor/, /role operator/]],
+    ['operator', [/role reader/, /role auditor/, /backup --now.*BLOCKDB_TOKEN/]],
+  ]) {
+    const { token } = await server.call('POST', '/v1/access/tokens', { name: role, roles: [role] })
+    const page = await open(`${server.url}/console#trust`, { token })
+    await page.route('**/orders/trust?*', async route => {
+      const json = await (await route.fetch()).json()
+      for (const it of json.facts) Object.assign(it, { setting: null }, changes[it.name])
+      await route.fulfill({ json })
+    })
+    await page.reload()
+    await fact(page, 'orders', 'Witnessed').getByText('Last cosignature 9 hours ago').waitFor()
+    const shown = await card(page, 'orders').locator('.trust-help').allTextContents()
+    assert.equal(shown.length, steps.length)
+    for (const [index, step] of steps.entries()) assert.match(shown[index], step)
+    await page.close()
+  }
+})
+
+test('no mark stays green while the server is silent or fails', async () => {
+  const page = await open(`${(await serve(database())).url}/console#operate`)
+  await page.clock.install()
+  await page.reload()
+  const green = page.locator('.good')
+  const alert = card(page, 'Alerts').getByRole('alert')
+  await green.first().waitFor()
+  await page.route('**/health/ready', route => route.fulfill({ status: 502 }))
+  await page.clock.runFor(5000)
+  await alert.waitFor()
+  assert.equal(await green.count(), 0)
+  await page.unrouteAll()
+  await page.clock.runFor(5000)
+  await green.first().waitFor()
+
+  // The first alert belongs to the whole page, so it also appears in views that do not reload.
+  await page.route(/\/(v1|health)\//, () => {})
+  const silence = page.locator('main > [role=alert]').or(alert).getByText('does not respond')
+  await waitUntil('the requests have reached their limit', async () => {
+    await page.clock.runFor(10_000)
+    return (await silence.count()) === 2
+  })
+  assert.equal(await green.count(), 0)
+  assert.deepEqual(page.faults, [])
 })
 
 test('Trust and empty results show who has erased records', async () => {
@@ -148,14 +246,7 @@ test('saved evidence says what it proves, also that no record matches', async ()
 
 test('damage appears in the verification and in Trust', async () => {
   const folder = database()
-  const id = JSON.parse(blockdb('--db', folder, '--output', 'json', 'describe', 'orders')).id
-  const files = join(folder, 'collections', `col_${id}`)
-  const ledger = join(
-    files,
-    readdirSync(files).find(name => name.startsWith('blockchain_')),
-  )
-  const bytes = readFileSync(ledger)
-  writeFileSync(ledger, bytes.fill(0, bytes.indexOf('cents') - 8, bytes.indexOf('cents') + 8))
+  damage(folder)
   const page = await open((await start('--db', folder, 'ui', '--no-open')).url, NARROW)
   await verify(page)
   await page
@@ -165,6 +256,40 @@ test('damage appears in the verification and in Trust', async () => {
   await assertAccessible(page)
   await page.getByRole('link', { name: 'Trust' }).click()
   await page.getByText('Data is damaged').waitFor()
+  await page.getByText('blockdb --db FOLDER repair').waitFor()
+  await assertAccessible(page)
+})
+
+test('a node of a cluster verifies its own replicas, whichever node leads', async t => {
+  const folder = temporaryFolder()
+  const nodes = await cluster(folder)
+  t.after(nodes.stop)
+  const urls = nodes.urls.split(',')
+  const run = (...args) => blockdb('--db', nodes.urls, ...args)
+  run('create', 'orders')
+  run('cluster', 'add-groups', '1')
+  run('cluster', 'move', 'orders', '--to', '1')
+  run('insert', 'orders', '{"cents": 1200}')
+  run('checkpoint', 'orders')
+  const { groups } = await (await fetch(`${urls[0]}/health/groups`)).json()
+  const node = (groups[1].leader % 3) + 1
+  const files = join(folder, `node-${node}`)
+  await waitUntil('the follower has the block', () => ledgerOf(files))
+  damage(files)
+
+  const page = await open(`${urls[node - 1]}/console#operate`)
+  for (const [collection, subject] of [
+    ['', 'the whole database'],
+    ['orders', '“orders”'],
+  ]) {
+    await page.getByLabel('What to verify').selectOption(collection)
+    await button(page, 'Verify').click()
+    await page.getByText(new RegExp(`^\\d+ faults?\\. .* of ${subject} on node ${node} `)).waitFor()
+    await page.getByText('Verify each node').waitFor()
+  }
+  await page.getByRole('link', { name: 'Trust' }).click()
+  await fact(page, 'orders', `Verified on node ${node}`).getByText('Failed').waitFor()
+  await page.getByText(`blockdb cluster remove ${node}`).waitFor()
   await assertAccessible(page)
 })
 
@@ -197,9 +322,9 @@ test('Operate offers each role only its parts, and keeps markup as text', async 
   await operator.page.getByText(/^Half within [\d.]+ m?s/).waitFor()
 
   // A verification that has not answered can be cancelled.
-  await auditor.page.route('**/v1/verify', () => {})
+  await auditor.page.route('**/v1/verify?*', () => {})
   await auditor.page.getByRole('button', { name: 'Verify' }).press('Enter')
-  const aborted = auditor.page.waitForEvent('requestfailed', it => it.url().endsWith('/verify'))
+  const aborted = auditor.page.waitForEvent('requestfailed', it => it.url().includes('/verify?'))
   await auditor.page.getByRole('button', { name: 'Cancel' }).press('Enter')
   await aborted
   await auditor.page.getByText('The verification was cancelled.').waitFor()

@@ -1,6 +1,7 @@
 // The sign-in, and what the console offers to each role.
 
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import {
@@ -56,6 +57,31 @@ test('the sign-in keeps the question, and the token stays in the tab', async () 
   await page.getByLabel('Token').waitFor()
   assert.equal(await page.evaluate(() => sessionStorage.length), 0)
   await page.close()
+})
+
+test('each role sees the views that the manual lists', async () => {
+  const manual = readFileSync(
+    new URL('../../../../docs/guides/console.md', import.meta.url),
+    'utf8',
+  )
+  const rows = [...manual.matchAll(/^\| `(\w+)` \| (.*) \|$/gm)]
+  assert.equal(rows.length, 6)
+  for (const [, role, row] of rows) {
+    const { token } = await server.call('POST', '/v1/access/tokens', {
+      name: `a-${role}`,
+      roles: [role],
+    })
+    const page = await open(`${server.url}/console`, { token })
+    await settled(page)
+    const cells = row.split(' | ')
+    assert.deepEqual(
+      await page.getByRole('navigation').getByRole('link').allTextContents(),
+      ['Investigate', 'Trust', 'Operate'].filter((_, index) => cells[index] !== 'no'),
+      role,
+    )
+    assert.deepEqual(page.faults, [])
+    await page.close()
+  }
 })
 
 test('an auditor sees records, proofs and the audit log, and no request is refused', async () => {

@@ -38,7 +38,9 @@ fn an_idle_forwarder_writes_and_sends_nothing() {
             fixture.run(&mut forwarder, 10);
             fixture.db.run_background().unwrap();
         }
-        (fixture.db.database().leaf_counts(), fixture.inbox.lock().request_count)
+        let collections = ["", "_"].map(|prefix| fixture.db.collections(prefix).unwrap());
+        let sizes: Vec<u64> = collections.iter().flatten().map(|info| info.size).collect();
+        (sizes, fixture.inbox.lock().request_count)
     };
     assert_eq!(sizes_after_a_while(), sizes_after_a_while());
 }

@@ -229,9 +229,8 @@ impl ComparisonPoint {
         snapshot_conn: &mut Connection,
     ) -> Result<Option<ComparisonPoint>> {
         let StatementSupervisor { server, progress, .. } = supervisor;
-        let db = db.refreshed()?;
         let slot_name = settings.slot_name();
-        let journal = Journal::load(&db, settings.journal_name())?;
+        let journal = Journal::load(db, settings.journal_name())?;
         let source = &journal.source;
         let mut tables = Vec::new();
         for followed in selected_tables(source, settings)? {
@@ -315,13 +314,8 @@ impl ComparisonPoint {
             // The journal is read after the lock, so that a follower that has ended cannot move it any more.
             let is_running = server::is_follower_connected(conn, &slot_name)?;
             let slot = Slot::read(conn, &slot_name)?.filter(|_| is_running);
-            let db = db.refreshed()?;
-            let journal = Journal::load(&db, settings.journal_name())?;
-            // A read-only handle lacks the newest commits of a process that writes, so its journal can be behind its own slot.
-            // Such a journal counts as that of another history only when it has stopped moving.
-            if !db.is_beside_writer() {
-                check_slot_owner(&slot_name, slot.as_ref(), &journal)?;
-            }
+            let journal = Journal::load(db, settings.journal_name())?;
+            check_slot_owner(&slot_name, slot.as_ref(), &journal)?;
             if is_copying(&journal.source) {
                 return wait_or_fail(conn);
             }
@@ -346,9 +340,8 @@ impl ComparisonPoint {
                 }
                 let unfollowed_reasons =
                     describe_unfollowed_tables(conn, server, &journal.source, settings)?;
-                let db = wait_for_sealing(&db, &tables)?;
                 return Ok(Some(ComparisonPoint {
-                    db,
+                    db: db.clone(),
                     tables,
                     snapshot,
                     backlog,
@@ -373,22 +366,6 @@ impl ComparisonPoint {
             sleep_ms(POLL_INTERVAL_MS);
         }
     }
-}
-
-/// A handle that has the revisions of `tables` up to the position in the journal of `db`. While another process writes, a
-/// read-only handle sees only sealed records, and the journal can be sealed before the other collections.
-fn wait_for_sealing(db: &Db, tables: &[(FollowedTable, u64)]) -> Result<Db> {
-    if !db.is_beside_writer() {
-        return Ok(db.clone());
-    }
-    let mut interval_ms = 0;
-    for (followed, _) in tables {
-        let settings = db.collection(&followed.collection).describe()?.settings;
-        interval_ms = interval_ms.max(settings.seal_interval_ms);
-    }
-    // The second interval is for writing the blocks.
-    sleep_ms(interval_ms.saturating_mul(2).min(STALL_TIMEOUT_US / 1000));
-    db.refreshed()
 }
 
 /// One sentence for each table that exists and is selected, but is not followed.

@@ -69,6 +69,7 @@ pub fn routes() -> Vec<Route> {
             "Returns how far a collection is signed, witnessed, published, verified and backed up.",
             get_trust
         )
+        .with_local_param()
         .with_json_response(
             200,
             "Five facts, each with advice if something is missing.",
@@ -129,6 +130,7 @@ async fn get_inclusion(call: HttpCall) -> HttpResult {
 
 async fn get_trust(call: HttpCall) -> HttpResult {
     let name = call.path_param("collection");
+    call.bool_param("local")?;
     call.run_to_json(move |app| trust_report(app, &name)).await
 }
 

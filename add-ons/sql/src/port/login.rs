@@ -36,6 +36,7 @@ const PROTOCOL_EXTENSION_PREFIX: &str = "_pq_.";
 pub async fn serve(server: Arc<PgServer>, socket: TcpStream, login_permit: OwnedSemaphorePermit) {
     let deadline = Instant::now() + LOGIN_TIMEOUT;
     let tls = server.tls.as_ref().map(ReloadingCertificate::current_acceptor);
+    let user_check = if server.needs_token { Ok(()) } else { check_is_own_user(&socket) };
     // A client that leaves or fails in the handshake cannot get a message.
     let Ok(Ok(Some(socket))) = timeout_at(deadline, negotiate_tls::<()>(socket, tls)).await else {
         return;
@@ -43,7 +44,8 @@ pub async fn serve(server: Arc<PgServer>, socket: TcpStream, login_permit: Owned
     let (peer, is_encrypted) = (socket.socket_addr(), socket.is_secure());
     let mut socket = socket.map_codec(|_| PgCodec::new());
     let timeout_error = || Err(SqlError::new(sqlstate::CANCELED, "the login has taken too long"));
-    let login_result = timeout_at(deadline, authenticate(&server, &mut socket, is_encrypted)).await;
+    let login = authenticate(&server, &mut socket, is_encrypted, user_check);
+    let login_result = timeout_at(deadline, login).await;
     let outcome = match login_result.unwrap_or_else(|_| timeout_error()) {
         Ok(Some((session, _connection_permit))) => {
             drop(login_permit);
@@ -62,11 +64,27 @@ pub async fn serve(server: Arc<PgServer>, socket: TcpStream, login_permit: Owned
     let _ = timeout(LOGIN_TIMEOUT, socket.close()).await;
 }
 
+/// Refuses a client of another user, who may not be allowed to read the folder.
+fn check_is_own_user(socket: &TcpStream) -> SqlResult<()> {
+    let is_own = || blockdb_peer_user::is_own_socket(socket.peer_addr()?, socket.local_addr()?);
+    let cause = match is_own() {
+        Ok(true) => return Ok(()),
+        Ok(false) => "this client has another user".to_owned(),
+        Err(error) => format!("the user of this client is unknown: {error}"),
+    };
+    let message = format!(
+        "this port has no passwords, so it serves only processes of its own user, and {cause}; \
+         let --db name a server with tokens"
+    );
+    Err(SqlError::new(sqlstate::INVALID_AUTHORIZATION, message))
+}
+
 /// Returns the session and its connection permit, or `None` if the client does not want a session.
 async fn authenticate(
     server: &Arc<PgServer>,
     socket: &mut PgSocket,
     is_encrypted: bool,
+    user_check: SqlResult<()>,
 ) -> SqlResult<Option<(Session, OwnedSemaphorePermit)>> {
     let startup = match socket.next().await.transpose()? {
         Some(Frontend::Startup(startup)) => startup,
@@ -81,6 +99,7 @@ async fn authenticate(
         }
         _ => return Ok(None),
     };
+    user_check?;
     if server.tls.is_some() && !is_encrypted {
         let message = "this port requires TLS; connect with sslmode=verify-full";
         return Err(SqlError::new(sqlstate::INVALID_AUTHORIZATION, message));

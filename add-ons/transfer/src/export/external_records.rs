@@ -11,7 +11,7 @@ use super::{FileFormat, output_file};
 use crate::failure::TransferResult;
 
 /// Writes records to `path`, in the format that its name promises, and returns their number. For a table, `read_records` is called twice,
-/// because the records determine the columns. After an error the file is empty.
+/// because the records determine the columns. After an error, an earlier file is unchanged.
 pub fn write_records<I: Iterator<Item = Result<Record>>>(
     path: &Path,
     read_records: impl Fn() -> Result<I>,

@@ -59,11 +59,11 @@ pub struct ExportReport {
     pub seconds: f64,
 }
 
-/// Writes records to a file. An existing one is overwritten, and a name that ends with `.gz` or `.zst` compresses it. An
-/// error while it is written leaves it empty. A path among the files of a database is refused.
+/// Writes records to a file. An existing one is replaced when the export is complete, and a name that ends with `.gz` or
+/// `.zst` compresses it. A path among the files of a database is refused.
 ///
 /// Errors: `invalid_argument` for options or a path that cannot be used, `unavailable` if the observer has cancelled the
-/// export, `locked` if another export writes the file, `corrupt` if damaged records are missing in the file, and those of the database.
+/// export, `corrupt` if damaged records are missing in the file, and those of the database.
 pub fn export_file(
     collection: &Collection,
     path: impl AsRef<Path>,

@@ -55,12 +55,11 @@ pub fn parse_note(note: &str) -> Result<Signed> {
     Signed::parse_text(Note::parse(note)?.text())
 }
 
-/// For a database opened for reading: true if the last checkpoint does not cover all leaves, or if another process is
-/// writing.
+/// For a database opened for reading: true if the last checkpoint does not cover all leaves.
 pub fn needs_signing(db: &Db, name: &str) -> Result<bool> {
     let collection = db.collection(name);
     let last_checkpoint = collection.last_checkpoint()?.as_deref().map(parse_note).transpose()?;
     let size = collection.describe()?.size;
     let is_covered = last_checkpoint.is_some_and(|checkpoint| checkpoint.size == size);
-    Ok(!is_covered || db.is_beside_writer())
+    Ok(!is_covered)
 }

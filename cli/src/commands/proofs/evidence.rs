@@ -346,12 +346,6 @@ impl EvidenceCommand {
         }
         if evidence.is_ok() || has_no_match {
             print_type_mismatch_notes(&selection.find(&collection)?, cli.output);
-            if db.is_beside_writer() {
-                print_note(
-                    cli.output,
-                    "another process has the database open, so only records in closed blocks were searched",
-                );
-            }
         }
         if let Some(reason) =
             evidence.as_ref().ok().and_then(|evidence| evidence.unproven_reason.as_ref())

@@ -123,15 +123,7 @@ impl ProveCommand {
         let keys = self.recipient_keys()?;
         let prove = |db: &blockdb::Db| {
             let recipient = proof_recipient(db, keys.as_ref());
-            recipient.issue_receipt(&db.collection(&self.name), key, options).map_err(|error| {
-                match error.code() {
-                    Code::NotFound if db.is_beside_writer() => error.note(
-                        "another process has the database open, and this command only sees the \
-                         records in closed blocks",
-                    ),
-                    _ => error,
-                }
-            })
+            recipient.issue_receipt(&db.collection(&self.name), key, options)
         };
         if self.cose {
             return Ok(warn_if_unwitnessed(cli.run_with_write_access(|db| Ok(prove(db)?))?, cli));

@@ -124,7 +124,7 @@ pub struct TenantCommand {
 
 #[derive(Subcommand, Debug)]
 enum TenantOp {
-    /// Create a tenant, or change its limits; a limit that is not given is removed
+    /// Create a tenant, or change its limits; those that are not given stay
     #[command(after_help = "Example:\n  blockdb tenant set acme --records 1000000 --requests 100")]
     Set {
         /// Name of the tenant
@@ -132,18 +132,21 @@ enum TenantOp {
         /// Prefix of its collection names; by default NAME followed by a dot
         #[arg(long)]
         prefix: Option<String>,
-        /// Maximum number of stored records, counting all revisions
+        /// Maximum number of stored records, counting all revisions, or `none`
         #[arg(long, value_name = "N")]
-        records: Option<u64>,
-        /// Maximum total size of stored documents in bytes
+        records: Option<Limit<u64>>,
+        /// Maximum total size of stored documents in bytes, or `none`
         #[arg(long, value_name = "N")]
-        bytes: Option<u64>,
-        /// Maximum number of requests per second
+        bytes: Option<Limit<u64>>,
+        /// Maximum number of requests per second, or `none`
         #[arg(long, value_name = "N")]
-        requests: Option<u32>,
-        /// Maximum number of open change feeds
+        requests: Option<Limit<u32>>,
+        /// Maximum number of open change feeds, or `none`
         #[arg(long, value_name = "N")]
-        feeds: Option<u32>,
+        feeds: Option<Limit<u32>>,
+        /// Give it the collections of an earlier tenant with this prefix, because it is the same customer
+        #[arg(long)]
+        take_over: bool,
     },
     /// List the tenants with their usage and limits
     #[command(after_help = "Example:\n  blockdb tenant list")]
@@ -154,6 +157,19 @@ enum TenantOp {
         /// Name of the tenant
         name: String,
     },
+}
+
+/// A number, or `none` for no limit.
+#[derive(Clone, Copy, Debug)]
+struct Limit<T>(Option<T>);
+
+impl<T: std::str::FromStr> std::str::FromStr for Limit<T> {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = (text != "none").then(|| text.parse()).transpose();
+        number.map(Limit).map_err(|_| "use a whole number, or `none` for no limit")
+    }
 }
 
 /// Parses a duration such as `90d` into seconds.
@@ -200,7 +216,7 @@ impl TokenCommand {
                 AccessRequest::CreateToken(NewToken {
                     name: name.clone(),
                     roles: role.clone(),
-                    on: parse_patterns(on)?,
+                    on: (!on.is_empty()).then(|| parse_patterns(on)).transpose()?,
                     tenant: tenant.clone(),
                     expires_in_seconds: *expires,
                 })
@@ -271,14 +287,15 @@ fn role_row(role: &RoleInfo) -> Vec<String> {
 impl TenantCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let request = match &self.operation {
-            TenantOp::Set { name, prefix, records, bytes, requests, feeds } => {
+            TenantOp::Set { name, prefix, records, bytes, requests, feeds, take_over } => {
                 AccessRequest::SetTenant(NewTenant {
                     name: name.clone(),
                     prefix: prefix.clone(),
-                    records_max: *records,
-                    bytes_max: *bytes,
-                    requests_per_second: *requests,
-                    feeds_max: *feeds,
+                    records_max: records.map(|limit| limit.0),
+                    bytes_max: bytes.map(|limit| limit.0),
+                    requests_per_second: requests.map(|limit| limit.0),
+                    feeds_max: feeds.map(|limit| limit.0),
+                    take_over: *take_over,
                 })
             }
             TenantOp::List => AccessRequest::Tenants {},

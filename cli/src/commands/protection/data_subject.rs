@@ -32,7 +32,7 @@ pub struct SubjectScope {
 impl SubjectScope {
     pub fn options(&self, all_revisions: bool) -> SubjectOptions {
         let tenant = self.tenant.clone();
-        let on = self.on.clone();
+        let on = Some(self.on.clone()).filter(|patterns| !patterns.is_empty());
         SubjectOptions { tenant, on, all_revisions, ..SubjectOptions::default() }
     }
 }
@@ -132,7 +132,7 @@ fn check_scope(
     let unmatched =
         patterns.iter().filter(|on| !names.iter().any(|name| matches_pattern(on, name)));
     let unmatched: Vec<&str> = unmatched.map(String::as_str).collect();
-    if unmatched.is_empty() || options.on.is_empty() && options.tenant.is_none() {
+    if unmatched.is_empty() || options.on.is_none() && options.tenant.is_none() {
         return Ok(());
     }
     let message =
@@ -235,7 +235,7 @@ pub fn export(
             &format!("cannot count the revisions that the person has made: {}", error.detail()),
         );
     }
-    if !options.on.is_empty() || options.tenant.is_some() {
+    if options.on.is_some() || options.tenant.is_some() {
         let collections = db.collections("")?;
         let names: Vec<&str> = collections.iter().map(|info| info.name.as_str()).collect();
         check_scope(&options, &page.on, &names, output)?;

@@ -53,7 +53,7 @@ pub struct ExportCommand {
     /// Name of the collection
     #[arg(required_unless_present = "subject")]
     name: Option<String>,
-    /// File to write instead of standard output; an existing file is overwritten
+    /// File to write instead of standard output; an existing file is replaced when the export is complete
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -122,7 +122,9 @@ impl ExportCommand {
             );
         }
         let stopwatch = Stopwatch::start();
-        let path = self.file.as_deref().filter(|file| *file != Path::new("-"));
+        // A report would be mixed with the records on standard output.
+        let is_stdout = |file: &Path| ["-", "/dev/stdout"].map(Path::new).contains(&file);
+        let path = self.file.as_deref().filter(|file| !is_stdout(file));
         if path.and_then(Path::to_str).is_some_and(|it| it.starts_with('{') && it.ends_with('}')) {
             let detail = "the name of the file looks like a filter; write --filter before it";
             return Err(Error::invalid(detail).into());

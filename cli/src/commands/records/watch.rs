@@ -96,7 +96,7 @@ impl WatchCommand {
         // The feed may not have delivered all records of the period yet.
         let filter =
             blockdb_transfer::period::parse_filter_for(&collection, &filter.unwrap_or_default())?;
-        for record in db.refreshed()?.collection(&self.name).changes(after, until)? {
+        for record in collection.changes(after, until)? {
             let record = record?;
             if filter.accepts_record(&record.encoded())? {
                 print_record(&record)?;

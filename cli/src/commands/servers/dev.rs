@@ -47,6 +47,9 @@ pub struct DevCommand {
     #[arg(long, default_value_t = 7420)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
     port: u16,
+    /// Serve all users of this machine; only on Linux can the nodes refuse other users
+    #[arg(long)]
+    insecure: bool,
 }
 
 impl DevCommand {
@@ -96,7 +99,10 @@ impl DevCommand {
                 let line_sender = line_sender.clone();
                 let shutdown = shutdown.clone();
                 let options = options.clone();
-                thread::spawn(move || supervise(node, &folder, &options, &line_sender, &shutdown))
+                let is_insecure = self.insecure;
+                thread::spawn(move || {
+                    supervise(node, &folder, is_insecure, &options, &line_sender, &shutdown)
+                })
             })
             .collect();
         drop(line_sender);
@@ -129,6 +135,7 @@ fn is_node_folder(options: &Options, folder: &Path) -> bool {
 fn supervise(
     node: u16,
     folder: &PathBuf,
+    is_insecure: bool,
     options: &Options,
     line_sender: &mpsc::Sender<String>,
     shutdown: &AtomicBool,
@@ -143,7 +150,7 @@ fn supervise(
             ));
             return Ok(());
         }
-        let mut child = spawn_node(folder)?;
+        let mut child = spawn_node(folder, is_insecure)?;
         log(format!("process {}: `kill -9 {}` ends it", child.id(), child.id()));
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
@@ -164,11 +171,11 @@ fn supervise(
     Ok(())
 }
 
-fn spawn_node(folder: &PathBuf) -> Result<Child> {
+fn spawn_node(folder: &PathBuf, is_insecure: bool) -> Result<Child> {
     let to_error = |error| Error::new(Code::Unavailable, format!("cannot start a node: {error}"));
     let program = std::env::current_exe().map_err(to_error)?;
     let mut command = Command::new(program);
-    command.arg("--db").arg(folder).arg("serve");
+    command.arg("--db").arg(folder).arg("serve").args(is_insecure.then_some("--insecure"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().map_err(to_error)
 }

@@ -5,8 +5,8 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use blockdb::unstable::backups::ARCHIVE_SETTINGS_FILE;
-use blockdb::unstable::system::RealVfs;
-use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error, Options};
+use blockdb::unstable::system::{RealVfs, make_private_folder};
+use blockdb::{ArchiveInfo, ArchiveOptions, ArchiveSettings, Db, Error};
 use clap::Args;
 use serde::Serialize;
 
@@ -223,7 +223,7 @@ impl ArchiveCommand {
             blockdb_storage::probe_archive(&settings)?;
         }
         if !has_database {
-            Options::new().make_private_folder(dir)?;
+            make_private_folder(&RealVfs, dir)?;
         }
         settings.store(&RealVfs, dir)?;
         Ok(Some(old_settings.place)

@@ -59,7 +59,7 @@ impl TopCommand {
         if output.is_json() || !output.is_terminal() {
             return Err(Error::invalid("top is for terminals; blockdb stats prints figures").into());
         }
-        let mut db = cli.open_read_only_or_connect()?;
+        let db = cli.open_read_only_or_connect()?;
         let stopwatch = Stopwatch::start();
         let mut screen =
             view::Screen::new(cli.db.display().to_string(), StatsSample::collect(&db, stopwatch)?);
@@ -74,15 +74,7 @@ impl TopCommand {
                 Ok(NextAction::Sample) => {}
                 Err(error) => break Err(error.into()),
             }
-            let sample_result = if db.is_beside_writer() {
-                cli.open_read_only_or_connect().and_then(|reopened_db| {
-                    db = reopened_db;
-                    StatsSample::collect(&db, stopwatch)
-                })
-            } else {
-                StatsSample::collect(&db, stopwatch)
-            };
-            match sample_result {
+            match StatsSample::collect(&db, stopwatch) {
                 Ok(sample) => screen.push_sample(sample),
                 Err(error) => break Err(error.into()),
             }

@@ -28,7 +28,7 @@ fn create_token(life: &mut LifeSimulation) -> CheckResult {
     life.log_detail(format!("{name}: {role} of {collection}"));
     let roles = vec![role.to_owned()];
     let patterns = vec![CollectionPattern::parse(collection)?];
-    let new_token = NewToken { name: name.clone(), roles, on: patterns, ..NewToken::default() };
+    let new_token = NewToken { name: name.clone(), roles, on: Some(patterns), ..NewToken::default() };
     let AccessResult::Issued(issued) =
         life.running_db.leader_db().manage_access(&AccessRequest::CreateToken(new_token))?
     else {

@@ -220,7 +220,7 @@ fn events_name_the_folder_of_a_backup_and_the_index() {
 #[test]
 fn events_do_not_fill_the_tenant_of_their_user() {
     let fixture = Fixture::new();
-    let bytes_max = Some(10_000);
+    let bytes_max = Some(Some(10_000));
     let tenant = NewTenant { name: "acme".to_owned(), bytes_max, ..Default::default() };
     fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let new_token = NewToken {
@@ -247,7 +247,8 @@ fn events_do_not_fill_the_tenant_of_their_user() {
 #[test]
 fn a_transaction_and_collections_are_held_to_the_limits_of_the_tenant() {
     let fixture = Fixture::new();
-    let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(10), ..Default::default() };
+    let tenant =
+        NewTenant { name: "acme".to_owned(), records_max: Some(Some(10)), ..Default::default() };
     fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let new_token = NewToken {
         name: "app".to_owned(),
@@ -281,7 +282,7 @@ fn a_thread_that_must_not_wait_leaves_refusals_and_counts_to_another_one() {
     assert!(non_blocking::try_non_blocking(|| fixture.audit.record_deduplicated(&event)).is_none());
     assert!(fixture.audit.record_deduplicated(&event).unwrap(), "the attempt does not count");
     let tenant =
-        NewTenant { name: "acme".to_owned(), bytes_max: Some(1000), ..NewTenant::default() };
+        NewTenant { name: "acme".to_owned(), bytes_max: Some(Some(1000)), ..NewTenant::default() };
     fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let table = fixture.registry.table().unwrap();
     let tenant = table.tenants().next().unwrap();

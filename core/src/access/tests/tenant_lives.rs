@@ -118,14 +118,14 @@ impl Life {
         let name = self.pick(&TENANTS);
         let records_max = self.pick(&[None, Some(3), Some(8)]);
         let bytes_max = self.pick(&[None, Some(700), Some(2000)]);
-        let tenant =
-            NewTenant { name: name.to_owned(), records_max, bytes_max, ..Default::default() };
-        let AccessResult::Tenants(infos) = self.manage(AccessRequest::SetTenant(tenant)) else {
-            panic!("no tenants");
-        };
-        let is_new = self.tenants.insert(name, Limits { records_max, bytes_max }).is_none();
-        let warnings = &infos.iter().find(|info| info.name == name).unwrap().warnings;
-        assert_eq!(warnings.iter().any(|it| it.contains("takes over")), is_new, "{warnings:?}");
+        self.manage(AccessRequest::SetTenant(NewTenant {
+            name: name.to_owned(),
+            records_max: Some(records_max),
+            bytes_max: Some(bytes_max),
+            take_over: true,
+            ..Default::default()
+        }));
+        self.tenants.insert(name, Limits { records_max, bytes_max });
     }
 
     fn remove_tenant(&mut self) {

@@ -1,9 +1,9 @@
-//! Tenants and roles that an earlier release has stored, and the cost of many tokens.
+//! Tenants that change or return, those that an earlier release has stored, and the cost of many tokens.
 
 use std::sync::Arc;
 
 use super::{Fixture, error_code};
-use crate::access::{AccessRegistry, AccessRequest, NewTenant, NewToken};
+use crate::access::{AccessRegistry, AccessRequest, AccessResult, NewTenant, NewToken};
 use crate::error::Code;
 use crate::host::simulated::SimClock;
 use crate::shard::commit::admin_op::AdminOp;
@@ -28,7 +28,11 @@ impl Fixture {
     }
 
     fn set_acme(&self, records_max: Option<u64>) {
-        let tenant = NewTenant { name: "acme".to_owned(), records_max, ..NewTenant::default() };
+        let tenant = NewTenant {
+            name: "acme".to_owned(),
+            records_max: Some(records_max),
+            ..NewTenant::default()
+        };
         self.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     }
 
@@ -95,6 +99,59 @@ fn a_tenant_that_an_earlier_release_has_removed_does_not_return_to_its_tokens() 
     fixture.store_as_earlier_release(&clock, "tenant/acme", old_tenant(true));
     fixture.set_acme(None);
     assert_eq!(error_code(fixture.registry.authenticate(&token)), Code::Unauthenticated);
+}
+
+#[test]
+fn a_tenant_gets_the_collections_of_an_earlier_one_only_on_request() {
+    let fixture = Fixture::simulated(&SimClock::new(0));
+    let set = |name: &str, prefix: &str, take_over| {
+        let (name, prefix) = (name.to_owned(), Some(prefix.to_owned()));
+        let tenant = NewTenant { name, prefix, take_over, ..NewTenant::default() };
+        fixture.db.manage_access(&AccessRequest::SetTenant(tenant))
+    };
+    fixture.db.create_collection("acme.events", Default::default()).unwrap();
+    set("acme", "acme.", false).expect("no tenant has had this collection");
+    set("acme", "acme.", false).expect("it is its own");
+    set("acme", "moved.", false).unwrap();
+    fixture.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
+    for (name, prefix) in
+        [("acme", "acme."), ("globex", "acme."), ("globex", "ac"), ("globex", "acme.e")]
+    {
+        let error = set(name, prefix, false).unwrap_err();
+        assert!(error.detail().contains("earlier tenant \"acme\": acme.events"), "{error}");
+    }
+    set("globex", "moved.", false).expect("the earlier tenant has left nothing there");
+    set("acme", "acme.", true).unwrap();
+}
+
+#[test]
+fn the_limits_of_a_tenant_stay_unless_they_are_named() {
+    let fixture = Fixture::simulated(&SimClock::new(0));
+    let limits_after = |json: &str| {
+        let request = AccessRequest::SetTenant(serde_json::from_str(json).unwrap());
+        let Ok(AccessResult::Tenants(tenants)) = fixture.db.manage_access(&request) else {
+            panic!("no tenants after {json}");
+        };
+        (tenants[0].records_max, tenants[0].requests_per_second)
+    };
+    assert_eq!(limits_after(r#"{"name": "acme", "requests_per_second": 5}"#), (None, Some(5)));
+    assert_eq!(limits_after(r#"{"name": "acme", "records_max": 20}"#), (Some(20), Some(5)));
+    assert_eq!(limits_after(r#"{"name": "acme", "requests_per_second": null}"#), (Some(20), None));
+}
+
+#[test]
+fn a_token_for_an_empty_list_of_collections_is_refused() {
+    let fixture = Fixture::simulated(&SimClock::new(0));
+    let roles = vec!["reader".to_owned()];
+    let token =
+        NewToken { name: "app".to_owned(), roles, on: Some(Vec::new()), ..NewToken::default() };
+    let error = fixture.db.manage_access(&AccessRequest::CreateToken(token)).unwrap_err();
+    assert!(error.detail().contains("\"*\" for all"), "{error}");
+    for list in ["[]", "null"] {
+        let json = format!(r#"{{"name": "app", "roles": ["reader"], "on": {list}}}"#);
+        let error = serde_json::from_str::<NewToken>(&json).unwrap_err();
+        assert!(error.to_string().contains("\"*\" for all"), "{error}");
+    }
 }
 
 #[test]

@@ -150,12 +150,6 @@ impl Db {
         self.0.clone()
     }
 
-    /// Returns a handle with the current state, for a database that was opened read-only ([`crate::Db::refreshed`]).
-    pub async fn refreshed(&self) -> Result<Db> {
-        let blocking_db = self.0.clone();
-        offload_resumable(move || blocking_db.refreshed()).await.map(Db)
-    }
-
     async_wrappers! {
         /// Returns the collections whose names begin with `prefix` ([`crate::Db::collections`]).
         collections(prefix: by_ref str) -> Vec<CollectionInfo>;

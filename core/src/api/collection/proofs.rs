@@ -96,17 +96,14 @@ impl Collection {
         let export =
             |database: &Database| export_tlog(database, &self.name, dir.as_ref(), progress);
         if let Some(database) = self.engine.embedded() {
-            return export(database);
+            return database.read_current(true, &|database| export(database));
         }
         // The owner of a shared folder signs. This process writes the export, with its own rights.
         // For a shared folder, this returns a function that opens it read-only.
         match self.engine.shared_folder() {
             Some(open_read_only) => {
                 self.checkpoint()?;
-                // The files name a new collection only after the system collection has ended its block.
-                let collection = crate::collection::SYSTEM_COLLECTION_NAME.to_owned();
-                self.perform(&Checkpoint { collection, last: false })?;
-                export(&*open_read_only()?)
+                export(&*open_read_only()?.current()?)
             }
             None => Err(Error::new(
                 Code::Unsupported,

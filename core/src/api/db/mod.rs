@@ -185,6 +185,10 @@ impl Db {
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
     pub fn manage_access(&self, request: &AccessRequest) -> Result<AccessResult> {
+        if let AccessRequest::CreateToken(token) = request {
+            // A server of 0.3 would take an empty list for all collections.
+            crate::access::check_not_empty(token.on.as_deref())?;
+        }
         self.perform(&ManageAccess { act: request.clone() })
     }
 
@@ -199,8 +203,7 @@ impl Db {
         self.engine.embedded().map(|database| &database.recovery)
     }
 
-    /// True if this database was opened read-only while another process was writing to it. Only sealed
-    /// records are visible then.
+    /// True if this database was opened read-only while another process was writing to it.
     pub fn is_beside_writer(&self) -> bool {
         self.engine.embedded().is_some_and(|database| database.has_concurrent_writer())
     }

@@ -1,5 +1,6 @@
 //! Exporting and erasing the records about one person.
 
+use crate::access::check_not_empty;
 use crate::api::db::Db;
 use crate::api::operation::subjects::{EraseSubject, ExportSubject};
 use crate::erasure::subjects::{SubjectExport, SubjectReport};
@@ -11,8 +12,8 @@ pub struct SubjectOptions {
     /// Search only the collections of this tenant.
     pub tenant: Option<String>,
     /// Search only these collections: names, or prefixes such as `shop.*`. The default is all for which the caller has the
-    /// permission.
-    pub on: Vec<String>,
+    /// permission. An empty list is refused.
+    pub on: Option<Vec<String>>,
     /// Take all revisions of a key if one of them names the person.
     pub all_revisions: bool,
     /// For an erasure: only count the records, and change nothing.
@@ -38,6 +39,7 @@ impl Db {
         options: &SubjectOptions,
     ) -> Result<SubjectReport> {
         let SubjectOptions { tenant, on, all_revisions, dry_run, .. } = options.clone();
+        check_not_empty(on.as_deref())?;
         let subject = subject.to_owned();
         let reason = reason.to_owned();
         self.perform(&EraseSubject { subject, reason, tenant, on, all_revisions, dry_run })
@@ -58,6 +60,7 @@ impl Db {
     /// ```
     pub fn export_subject(&self, subject: &str, options: &SubjectOptions) -> Result<SubjectExport> {
         let SubjectOptions { tenant, on, all_revisions, cursor, .. } = options.clone();
+        check_not_empty(on.as_deref())?;
         let subject = subject.to_owned();
         self.perform(&ExportSubject { subject, tenant, on, all_revisions, cursor })
     }

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     Operation, OperationContext, OperationResponse, OperationSpec, database_operation_spec,
 };
-use crate::access::{AccessGuard, CollectionPattern, Permission, permitted_patterns};
+use crate::access::{
+    AccessGuard, CollectionPattern, Permission, deserialize_list, permitted_patterns,
+};
 use crate::database::Database;
 use crate::erasure::subjects::{SubjectExport, SubjectId, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
@@ -25,8 +27,14 @@ pub struct EraseSubject {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
     /// Search only these collections: names, or prefixes such as `shop.*`. The default is all in which the caller may erase.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub on: Vec<String>,
+    /// An empty list is refused.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "deserialize_list"
+    )]
+    #[schemars(with = "Vec<String>")]
+    pub on: Option<Vec<String>>,
     /// Erase all revisions of a key if one of them names the person.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_revisions: bool,
@@ -43,8 +51,13 @@ impl EraseSubject {
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
         let requirement = (Self::FACTS.name, Permission::Erase);
-        let patterns =
-            permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
+        let patterns = permitted_patterns(
+            database,
+            guard,
+            requirement,
+            self.tenant.as_deref(),
+            self.on.as_deref(),
+        )?;
         Ok(EraseSubject { tenant: None, on: pattern_strings(patterns), ..self.clone() })
     }
 }
@@ -86,7 +99,8 @@ impl Operation for EraseSubject {
     }
 
     fn run(&self, context: &OperationContext<'_>) -> Result<SubjectReport> {
-        let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
+        let patterns =
+            self.restrict_to_caller(context.database, context.guard)?.on.unwrap_or_default();
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
         if self.dry_run {
             context.database.eraser().preview_subject_erasure(&query, &self.reason)
@@ -107,8 +121,14 @@ pub struct ExportSubject {
     #[serde(default)]
     pub tenant: Option<String>,
     /// Search only these collections: names, or prefixes such as `shop.*`. The default is all that the caller may read.
-    #[serde(default)]
-    pub on: Vec<String>,
+    /// An empty list is refused.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "deserialize_list"
+    )]
+    #[schemars(with = "Vec<String>")]
+    pub on: Option<Vec<String>>,
     /// Return all revisions of a key if one of them names the person.
     #[serde(default)]
     pub all_revisions: bool,
@@ -126,8 +146,13 @@ impl ExportSubject {
         guard: Option<&AccessGuard>,
     ) -> Result<Self> {
         let requirement = (Self::FACTS.name, Permission::Read);
-        let patterns =
-            permitted_patterns(database, guard, requirement, self.tenant.as_deref(), &self.on)?;
+        let patterns = permitted_patterns(
+            database,
+            guard,
+            requirement,
+            self.tenant.as_deref(),
+            self.on.as_deref(),
+        )?;
         if let Some(guard) = guard {
             for pattern in &patterns {
                 let text = pattern.to_string();
@@ -158,19 +183,17 @@ impl Operation for ExportSubject {
     }
 
     fn run(&self, context: &OperationContext<'_>) -> Result<SubjectExport> {
-        let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
+        let patterns =
+            self.restrict_to_caller(context.database, context.guard)?.on.unwrap_or_default();
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
         context.database.eraser().export_subject(&query, self.cursor.as_deref())
     }
 }
 
-/// The argument `on` for these patterns. It is empty for all collections.
-fn pattern_strings(patterns: Vec<CollectionPattern>) -> Vec<String> {
-    if patterns.iter().any(CollectionPattern::matches_all_collections) {
-        Vec::new()
-    } else {
-        patterns.into_iter().map(String::from).collect()
-    }
+/// The argument `on` for these patterns. It is left out for all collections.
+fn pattern_strings(patterns: Vec<CollectionPattern>) -> Option<Vec<String>> {
+    let has_all = patterns.iter().any(CollectionPattern::matches_all_collections);
+    (!has_all).then(|| patterns.into_iter().map(String::from).collect())
 }
 
 fn subject_query<'a>(

@@ -20,9 +20,7 @@ use crate::proof::{Checkpoint, root_at};
 use crate::shard::environment::{ShardEnv, Tuning};
 use crate::shard::erasure::pending_removals::PendingRemovalStats;
 use crate::shard::placement::transfer::advance_commit_time;
-use crate::shard::restart_point::RestartPoint;
 use crate::shard::retention_stats::DeletionCounts;
-use crate::sorting::SizeOptimizedSort;
 
 /// The state of a database at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -46,10 +44,6 @@ pub struct DatabaseStatus {
     /// Whether it is group 0 of a cluster with further groups.
     pub has_groups: bool,
 }
-
-/// Identifies the state in which a writer has left a folder.
-#[derive(Debug, PartialEq)]
-pub struct FolderVersion(RestartPoint);
 
 /// Counts the commits of a database. It does not keep the database open.
 #[derive(Clone, Debug)]
@@ -132,35 +126,9 @@ impl Database {
         views.map(CollectionSnapshot::from_view).collect()
     }
 
-    /// Returns the number of leaves of each collection, also of dropped ones.
-    pub fn leaf_counts(&self) -> Vec<(CollectionId, u64)> {
-        let state = self.shard.snapshot();
-        let mut leaf_counts: Vec<_> =
-            state.collections.iter().map(|(id, it)| (*id, it.end_seq)).collect();
-        leaf_counts.size_optimized_sort();
-        leaf_counts
-    }
-
     /// Returns the signal of its commits.
     pub fn commit_signal(&self) -> CommitSignal {
         CommitSignal(self.shard.env.clone())
-    }
-
-    /// Returns whether a folder that was opened read-only may have changed since it had the version `previous_version`, and its
-    /// current version. Each writer that ends stores a new one.
-    pub fn has_changed(
-        &self,
-        previous_version: Option<FolderVersion>,
-    ) -> Result<(bool, Option<FolderVersion>)> {
-        let env = self.env();
-        let vfs = &*env.host.vfs;
-        let lock_path = env.dir.join("LOCK");
-        let has_writer = vfs
-            .is_locked(&lock_path)
-            .map_err(|error| Error::storage("look at the lock", &lock_path, error))?;
-        let current = RestartPoint::load(vfs, &env.dir, env.shard_number)?;
-        let current = current.map(|(_, point)| FolderVersion(point));
-        Ok((has_writer || env.has_external_writer || current != previous_version, current))
     }
 
     /// Changes the size of the block cache.

@@ -69,6 +69,13 @@ impl Prover<'_> {
                 Some(time_query) => time_query.validate(&view)?,
                 None => request.validate(&view.descriptor)?,
             }
+            let needs_all_records = request.query.form == ResultForm::Totals
+                && request.cursor.is_none()
+                && !request.uses_last_commitment;
+            if needs_all_records && attempts == 0 && self.erase_expired(&view, 0..view.end_seq)? {
+                attempts += 1;
+                continue;
+            }
             let result = match request.cursor {
                 Some(cursor) => self.next_chunk(&view, request, cursor),
                 None => self.first_chunk(&view, request, time_query.as_ref()),
@@ -79,9 +86,9 @@ impl Prover<'_> {
                 env.file_pool.damage_registry().report(&error);
             }
             attempts += 1;
-            if error.code() != Code::Erased
-                && !view.collection.discard_run_if_damaged(env, &error)?
-            {
+            if error.code() == Code::Erased {
+                self.erase_expired(&view, 0..view.end_seq)?;
+            } else if !view.collection.discard_run_if_damaged(env, &error)? {
                 return Err(error);
             }
             if request.cursor.is_some() || attempts == FIRST_PAGE_ATTEMPTS_MAX {
@@ -276,6 +283,7 @@ impl Prover<'_> {
             ledger,
             tree_size,
             erasures: &collection.erasures_including_pending(),
+            is_expired: &|seq| self.shard.has_expired_among(view, seq..seq + 1),
             runs: &commitment.runs[header.map as usize],
             query: &header.question,
             records_max: PAGE_RECORDS_MAX.min(collection.leaves_per_shortest_run() as usize / 2),

@@ -21,13 +21,14 @@ pub mod range;
 pub mod time_query;
 pub mod timestamps;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::database::Database;
 use crate::database::handle::GroupHandle;
 use crate::error::{Code, Error, Result};
-use crate::host::{BackgroundMode, supervision};
+use crate::host::{BackgroundMode, non_blocking, supervision};
 use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::header::HEADER_SALT;
 use crate::proof::history::forked_history_error;
@@ -148,9 +149,27 @@ impl Prover<'_> {
         key: &str,
         revision: Option<u64>,
     ) -> Result<LeafInclusion> {
-        let (view, leaf) = self.leaf_to_prove(name, key, revision)?;
+        let (mut view, mut leaf) = self.leaf_to_prove(name, key, revision)?;
+        if self.erase_expired(&view, leaf.seq..leaf.seq + 1)? {
+            (view, leaf) = self.leaf_to_prove(name, key, revision)?;
+        }
         let (view, note) = self.checkpoint_covering(&view, leaf.seq)?;
         LeafInclusion::new(view, leaf, note)
+    }
+
+    /// Erases the expired records of a collection if any of them is among `seqs`, and returns whether it did. A proof cannot
+    /// just hide such a record, because it must show the erasure of each document that it lacks.
+    pub(crate) fn erase_expired(&self, view: &CollectionView, seqs: Range<u64>) -> Result<bool> {
+        if !self.shard.has_expired_among(view, seqs)? {
+            return Ok(false);
+        }
+        if self.shard.env.read_only {
+            let detail = "the proof would contain expired records, and a database that was opened read-only cannot erase \
+                          them; open it for writing";
+            return Err(Error::new(Code::ReadOnly, detail));
+        }
+        non_blocking::check_may_block()?;
+        self.shard.erase_expired_now(view.collection.id).map(|()| true)
     }
 
     /// Verifies the path, because tiles have no checksums.
@@ -271,7 +290,9 @@ impl Prover<'_> {
         let note =
             view.collection.signed_note.load_full().filter(|note| note.tree_head.size > leaf.seq);
         // The erasure of a record can need a new signature.
-        let Some(note) = note.filter(|_| !leaf.is_erased()) else { return Ok(None) };
+        let is_gone =
+            leaf.is_erased() || self.shard.has_expired_among(&view, leaf.seq..leaf.seq + 1)?;
+        let Some(note) = note.filter(|_| !is_gone) else { return Ok(None) };
         self.build_receipt(LeafInclusion::new(view, leaf, note)?, caller_checkpoint, options)
             .map(Some)
     }

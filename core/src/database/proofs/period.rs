@@ -45,7 +45,7 @@ impl Prover<'_> {
         }
         let (view, note) = self.checkpoint_for_period(
             name,
-            *period_times.range_us.end(),
+            &period_times,
             query.as_of_seq,
             request.uses_last_commitment,
         )?;
@@ -79,7 +79,7 @@ impl Prover<'_> {
     pub(super) fn checkpoint_for_period(
         &self,
         name: &str,
-        end_us: i64,
+        period_times: &PeriodTimes,
         as_of_seq: Option<u64>,
         uses_last_checkpoint: bool,
     ) -> Result<(CollectionView, Arc<SignedNote>)> {
@@ -91,6 +91,11 @@ impl Prover<'_> {
         };
         // The coverage says what the history of a followed table is known to contain.
         let coverage = self.handle.coverage(name)?.filter(|_| !uses_last_checkpoint);
+        let view = resolved_view()?;
+        let end_us = *period_times.range_us.end();
+        if view.descriptor.settings.retain_max_days > 0 {
+            self.erase_expired(&view, period_times.leaf_range(&view)?)?;
+        }
         let view = resolved_view()?;
         if let Some(coverage) = coverage
             && !find_coverage_leaf(&view)?.is_some_and(|it| it.is_sufficient(&coverage, end_us))

@@ -51,12 +51,8 @@ impl Prover<'_> {
     ) -> Result<(AnswerHeader, PeriodCursor)> {
         self.handle.check_open()?;
         let period_times = PeriodTimes::from_filter(filter)?;
-        let (view, note) = self.checkpoint_for_period(
-            name,
-            *period_times.range_us.end(),
-            None,
-            uses_last_checkpoint,
-        )?;
+        let (view, note) =
+            self.checkpoint_for_period(name, &period_times, None, uses_last_checkpoint)?;
         let signed_view = view.clone().truncated_to(note.tree_head.size.min(view.end_seq));
         let range = period_times.leaf_range(&signed_view)?;
         let coverage_seq = period_times.coverage_seq(&signed_view)?;

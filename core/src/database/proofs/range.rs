@@ -71,7 +71,7 @@ impl Prover<'_> {
     ) -> Result<Option<(String, ProvenRange)>> {
         self.handle.check_open()?;
         let view = self.shard.current_state().by_name(name)?.clone();
-        if first_seq > view.end_seq && !self.shard.env.read_only {
+        if first_seq > view.end_seq {
             let detail = format!(
                 "the log of collection {name:?} ends at {}, before sequence number {}: the database was \
                  restored from an older backup, or the collection was created again; start again \
@@ -86,6 +86,7 @@ impl Prover<'_> {
         else {
             return Ok(None);
         };
+        self.erase_expired(&view, first_seq..end_seq)?;
         let (view, note) = self.checkpoint_covering(&view, last_seq)?;
         let leaves = view.collection.ledger.iter(first_seq).leaving_keys_in_bodies();
         let tree_size = note.tree_head.size;

@@ -113,7 +113,7 @@ impl Eraser<'_> {
         page.not_searched.extend(not_searched.into_iter().filter(|_| is_first_page));
         let mut bytes = 0;
         for collection in marked_collections {
-            let view = collection.view;
+            let view = &self.shard.without_expired(collection.view.clone())?;
             let name = &collection.view.descriptor.name;
             if *name < start_collection || (page.cursor.is_some() && !is_first_page) {
                 continue;
@@ -132,7 +132,7 @@ impl Eraser<'_> {
                     page.cursor.get_or_insert_with(|| format_cursor(name, seq));
                     break;
                 }
-                let leaf = view.collection.read(seq)?;
+                let leaf = view.hide_if_expired(view.collection.read(seq)?)?;
                 // It can have been erased since the search.
                 let (Some(key), LedgerBodySlot::Live { body, .. }) = (leaf.key, leaf.body_slot)
                 else {

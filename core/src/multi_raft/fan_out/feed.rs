@@ -76,9 +76,7 @@ impl FetchEventsCall {
         advance_commit_time(context.shard(), self.until_us)?;
         let mut events = Vec::new();
         let mut bytes = 0;
-        for event in
-            change_feed::events_after(&context.shard().snapshot(), &self.prefix, self.after)?
-        {
+        for event in change_feed::events_after(context.shard(), &self.prefix, self.after)? {
             let (position, record) = event?;
             if position.time_us > self.until_us {
                 break;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::retirement::RetirementReason;
 use crate::collection::CollectionId;
-use crate::database::folder_lock::SERVER_LOCK_FILE;
+use crate::database::folder_lock::{SERVER_LOCK_FILE, make_private_folder};
 use crate::database::{Database, Options, recovery};
 use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::reserve::RESERVE_FILE;
@@ -222,7 +222,7 @@ pub fn bootstrap_cluster(options: &Options, nodes: &[(PathBuf, MemberAddresses)]
 }
 
 fn copy_folder(vfs: &dyn Vfs, from: &Path, to: &Path) -> Result<()> {
-    vfs.create_dir(to).during("copy", from)?;
+    make_private_folder(vfs, to)?;
     let mut entries = vfs.list(from).during("copy", from)?;
     // With the keys of the folder, its other files are encrypted when they are written.
     entries.size_optimized_sort_by_key(|entry| !ENCRYPTION_KEY_FILES.contains(&&*entry.name));

@@ -7,6 +7,9 @@
 //! Expired records are erased without the locks of their keys, because there can be millions. A transaction that has
 //! read one of them may find it erased when it reads it again.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
 use crate::host::sync::Mutex;
@@ -14,16 +17,74 @@ use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::trusted_clock::TrustedTimes;
 use crate::proof::assessment::removals::expiry_reason;
 use crate::proof::{Erasure, LeafKind, Positions};
+use crate::shard::Shard;
 use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
 use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
 use crate::shard::erasure::postponed;
-use crate::shard::erasure::retention::{RetentionChecker, days_to_us};
+use crate::shard::erasure::retention::RetentionChecker;
+use crate::shard::read::expired::{ExpiryCutoff, days_to_us};
 use crate::shard::retention_stats::DeletionCounts;
 use crate::shard::state::CollectionView;
 
 /// Leaves that one step examines.
 const LEAVES_PER_STEP: u64 = 20_000;
+
+/// How long readers share one cutoff, in microseconds. It includes the records that expire within this time.
+const CUTOFF_VALIDITY_US: i64 = 1_000_000;
+
+impl Shard {
+    /// Returns `view` without the records that have expired, for a reader. All who erase or check records use the plain view.
+    #[inline]
+    pub fn without_expired(&self, mut view: CollectionView) -> Result<CollectionView> {
+        if view.descriptor.settings.retain_max_days > 0 {
+            view.expiry_cutoff = self.cutoff_for_readers(view.collection.id)?;
+        }
+        Ok(view)
+    }
+
+    fn cutoff_for_readers(&self, id: CollectionId) -> Result<Option<Arc<ExpiryCutoff>>> {
+        // The newest rules also apply to earlier states.
+        let state = self.current_state();
+        let has_max_age = |view: &&CollectionView| view.descriptor.settings.retain_max_days > 0;
+        let Some(view) = state.live_view(id).filter(has_max_age) else { return Ok(None) };
+        let now_us = self.env.host.clock.wall_us();
+        let shared_cutoff = view.collection.expiry_cutoff.load_full().filter(|cutoff| {
+            cutoff.valid_us.contains(&now_us) && Arc::ptr_eq(&cutoff.descriptor, &view.descriptor)
+        });
+        if shared_cutoff.is_some() {
+            return Ok(shared_cutoff);
+        }
+        let Some(mut times) = self.clock_guard().trusted_times() else { return Ok(None) };
+        times.time_for_expiry_us = times.time_for_expiry_us.saturating_add(CUTOFF_VALIDITY_US);
+        times.for_min_age_us = times.for_min_age_us.saturating_add(CUTOFF_VALIDITY_US);
+        let valid_us = now_us..now_us.saturating_add(CUTOFF_VALIDITY_US);
+        let cutoff = Arc::new(ExpiryCutoff::new(view, times, valid_us)?);
+        view.collection.expiry_cutoff.store(Some(cutoff.clone()));
+        Ok(Some(cutoff))
+    }
+
+    /// Whether a record among `seqs` has expired by now, and is not erased yet.
+    pub fn has_expired_among(&self, view: &CollectionView, seqs: Range<u64>) -> Result<bool> {
+        if seqs.start >= self.without_expired(view.clone())?.expired_end_seq() {
+            return Ok(false);
+        }
+        let Some(times) = self.clock_guard().trusted_times() else { return Ok(false) };
+        let expiry_cutoff = Some(Arc::new(ExpiryCutoff::new(view, times, 0..0)?));
+        let view = CollectionView { expiry_cutoff, ..view.clone() };
+        Ok(view.next_expired(&mut view.collection.ledger.reader(), seqs)?.is_some())
+    }
+
+    /// Erases the expired records of one collection now.
+    pub fn erase_expired_now(&self, id: CollectionId) -> Result<()> {
+        let admin_op = AdminOp::begin(self)?;
+        let mut next_seq = Some(0);
+        while let Some(from_seq) = next_seq {
+            next_seq = erase_expired(&admin_op, id, from_seq)?;
+        }
+        Ok(())
+    }
+}
 
 /// The state of the job that erases expired records.
 #[derive(Default)]

@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::collection::descriptor::LegalHold;
-use crate::disk::damage::none_if_corrupt;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::seeded_bug;
@@ -16,10 +14,10 @@ use crate::ledger::{LedgerBodySlot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::Filter;
 use crate::shard::Shard;
+use crate::shard::read::expired::days_to_us;
 use crate::shard::read::find::to_encoded_record;
+use crate::shard::read::holds::ActiveHold;
 use crate::shard::state::CollectionView;
-
-const DAY_US: i64 = 86_400_000_000;
 
 const LOCAL_CLOCK_HINT: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
                          right, `blockdb expire` shows what is due by it, and `blockdb expire --yes` confirms it";
@@ -34,63 +32,13 @@ pub struct RetentionChecker<'v> {
     /// time.
     clock_hint: Option<(i64, &'static str)>,
     min_age_us: i64,
-    holds: Vec<ActiveHold<'v>>,
-}
-
-/// A legal hold, ready to be compared with records.
-struct ActiveHold<'v> {
-    hold: &'v LegalHold,
-    keys: Vec<String>,
-    filter: Option<Filter>,
-    covers_all: bool,
-}
-
-impl ActiveHold<'_> {
-    fn covers(&self, leaf: &StoredLeaf, key: &[u8], body: &Bytes) -> Result<bool> {
-        if self.covers_all || self.keys.iter().any(|held_key| held_key.as_bytes() == key) {
-            return Ok(true);
-        }
-        let Some(filter) = &self.filter else { return Ok(false) };
-        filter.accepts_record(&to_encoded_record(leaf, &Document::from_trusted(body.clone()))?)
-    }
-}
-
-impl CollectionView {
-    /// Returns the keys that a legal hold covers. `None` if some of them are unknown. This is possible if keys are
-    /// personal, and a record that the hold names is damaged, or a restore up to an earlier block has removed it.
-    pub fn held_keys(&self, hold: &LegalHold) -> Result<Option<Vec<String>>> {
-        let mut keys = hold.keys.clone();
-        for seq in &hold.seqs {
-            if *seq >= self.end_seq {
-                return Ok(None);
-            }
-            let Some(leaf) = none_if_corrupt(self.collection.read(*seq))? else { return Ok(None) };
-            // After a restore, another record can have this number. It is newer than the hold.
-            let key = leaf.key.filter(|_| leaf.time_us <= hold.set_at_us);
-            let Some(key) = key else { return Ok(None) };
-            keys.push(String::from_utf8_lossy(&key).into_owned());
-        }
-        Ok(Some(keys))
-    }
+    holds: Vec<ActiveHold>,
 }
 
 impl<'v> RetentionChecker<'v> {
     /// The rules by which records are destroyed at the time `now_us`.
     pub fn at_time(view: &'v CollectionView, now_us: i64) -> Result<Self> {
-        let event_time_field = view.descriptor.settings.event_time()?;
-        // A stored hold can be from a version in which `$words` matched differently. A record for which a filter is
-        // undecided stays held.
-        let widen = |filter: Filter| {
-            filter.including_legacy_word_matches().including_undecided(event_time_field.as_ref())
-        };
-        let to_active_hold = |hold: &'v LegalHold| {
-            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(widen);
-            let keys = view.held_keys(hold)?;
-            // If it is unknown what the hold protects, it protects everything.
-            let covers_all = hold.covers_all() || keys.is_none();
-            Ok(ActiveHold { hold, keys: keys.unwrap_or_default(), filter, covers_all })
-        };
-        let holds = view.descriptor.holds.iter().map(to_active_hold).collect::<Result<_>>()?;
+        let holds = view.active_holds()?;
         let min_age_us = days_to_us(view.descriptor.settings.retain_min_days);
         Ok(RetentionChecker { view, now_us, clock_hint: None, min_age_us, holds })
     }
@@ -159,13 +107,13 @@ impl<'v> RetentionChecker<'v> {
     }
 
     /// The first legal hold that covers a record.
-    fn covering_hold(&self, leaf: &StoredLeaf) -> Result<Option<&'v LegalHold>> {
+    fn covering_hold(&self, leaf: &StoredLeaf) -> Result<Option<&ActiveHold>> {
         let (Some(key), LedgerBodySlot::Live { body, .. }) = (&leaf.key, &leaf.body_slot) else {
             return Ok(None);
         };
         for active_hold in &self.holds {
             if active_hold.covers(leaf, key, body)? {
-                return Ok(Some(active_hold.hold));
+                return Ok(Some(active_hold));
             }
         }
         Ok(None)
@@ -281,7 +229,7 @@ impl<'v> RetentionChecker<'v> {
     pub fn check_droppable(&self) -> Result<()> {
         let name = &self.view.descriptor.name;
         if let Some(active_hold) = self.holds.first() {
-            let hold = &active_hold.hold.name;
+            let hold = &active_hold.name;
             return Err(retained_error(format!("collection {name:?} has the legal hold {hold:?}")));
         }
         if self.min_age_us == 0 || seeded_bug!("drop_ignores_minimum") {
@@ -309,11 +257,6 @@ pub struct ExpiryForecast {
     pub held_count: u64,
     /// When the first of them expires or has expired, in microseconds since the epoch.
     pub first_expiry_us: Option<i64>,
-}
-
-/// A number of days in microseconds.
-pub(crate) fn days_to_us(days: u64) -> i64 {
-    i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_US)
 }
 
 fn retained_error(detail: String) -> Error {

@@ -41,7 +41,7 @@ impl CollectionView {
 
     /// The positions among which the first leaf at or after `time_us` is, as far as the metadata of the ledger shows
     /// them. The range ends at `u64::MAX` if the metadata gives no upper bound.
-    fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
+    pub(super) fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
         // The search may not need a damaged segment.
         Ok(none_if_corrupt(self.collection.ledger.seqs_around_time(time_us))?
             .unwrap_or(0..u64::MAX))

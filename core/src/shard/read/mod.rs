@@ -5,7 +5,9 @@
 
 pub mod backward;
 pub mod by_time;
+pub mod expired;
 pub mod find;
+pub(in crate::shard) mod holds;
 pub mod keys;
 mod leaf_batch;
 
@@ -86,7 +88,18 @@ fn prefix_successor(prefix: &[u8]) -> Option<Vec<u8>> {
 impl CollectionView {
     /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does
     /// not exist any more when its newest revision is erased (`keys.rs`).
+    #[inline]
     pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
+        if self.expiry_cutoff.is_none() {
+            return self.get_stored(key, revision);
+        }
+        let leaf = self.get_stored(key, revision)?.map(|leaf| self.hide_if_expired(leaf));
+        Ok(leaf
+            .transpose()?
+            .filter(|leaf| !(self.collection.has_personal_keys && leaf.is_erased())))
+    }
+
+    fn get_stored(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
         let tables = self.collection.tables.load();
         self.check_not_dropped()?;
         let Some(revision) = revision else {
@@ -154,7 +167,7 @@ impl CollectionView {
         let mut leaves = Vec::new();
         for entry in self.revision_entries(key)?.iter().rev() {
             supervision::check_cancelled()?;
-            leaves.push(self.collection.read(entry.seq)?);
+            leaves.push(self.hide_if_expired(self.collection.read(entry.seq)?)?);
         }
         Ok(leaves)
     }
@@ -228,6 +241,7 @@ impl KeyScan {
         if !erasures.leaves.is_empty() {
             seqs.retain(|seq| !erasures.contains(*seq));
         }
+        self.view.remove_expired(&mut seqs)?;
         Ok(seqs)
     }
 

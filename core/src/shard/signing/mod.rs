@@ -470,7 +470,11 @@ impl ShardSigner {
         shard: &Shard,
         view: &CollectionView,
     ) -> Result<Option<Arc<SignedNote>>> {
-        if let Some(note) = view.collection.signed_note.load_full() {
+        // Another process signs without replacing the note in the memory of this one.
+        let is_newest = |note: &Arc<SignedNote>| {
+            !shard.env.has_external_writer || Some(note.tree_head) == view.last_signed_checkpoint
+        };
+        if let Some(note) = view.collection.signed_note.load_full().filter(is_newest) {
             return Ok(Some(note));
         }
         let stored = self.read_valid_note(&shard.env, view)?;

@@ -134,8 +134,7 @@ impl PreparedBarrier<'_> {
 
     /// Whether no reader of `state` has to wait for a prepared transaction.
     fn is_resolved(self, state: &ShardState) -> bool {
-        // While another process writes, the views contain only sealed records, which do not change.
-        !state.two_phase.has_prepared() || self.shard.env.has_external_writer
+        !state.two_phase.has_prepared()
     }
 
     /// Returns the newest state without any prepared transaction, for a consistent read of many records without locks.

@@ -56,7 +56,7 @@ impl TransactionSession {
             if self.snapshot.is_none() && !seeded_bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;
             }
-            self.current_view(view)?.get(key.as_bytes(), None)
+            self.shard.without_expired(self.current_view(view)?)?.get(key.as_bytes(), None)
         })
     }
 
@@ -134,7 +134,7 @@ impl TransactionSession {
         predicate: impl FnOnce() -> ScanPredicate,
     ) -> Result<CollectionView> {
         if self.snapshot.is_some() || seeded_bug!("scan_without_predicate") {
-            return self.current_view(view);
+            return self.shard.without_expired(self.current_view(view)?);
         }
         self.track_movable_collection_read(inner, view);
         let collection = &view.collection;
@@ -145,7 +145,7 @@ impl TransactionSession {
                     || *registered_predicate == predicate)
         };
         if inner.predicates.iter().any(is_registered) {
-            return self.current_view(view);
+            return self.shard.without_expired(self.current_view(view)?);
         }
         if inner.predicates.len() >= TRANSACTION_PREDICATES_MAX {
             let limit_name = "the number of ranges and filters read by a transaction";
@@ -175,7 +175,7 @@ impl TransactionSession {
                     }
                     // Only now, because the next call does not wait again for a known range.
                     inner.predicates.push((collection.id, predicate));
-                    return view_in_state(&state, view);
+                    return self.shard.without_expired(view_in_state(&state, view)?);
                 }
                 Err(conflict) => {
                     drop(collection_guard);

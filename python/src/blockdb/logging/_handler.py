@@ -35,7 +35,8 @@ class Handler(logging.Handler):
     While the database is away, `buffer_mb` MiB of lines wait in memory. Further lines are dropped,
     and a document with the field `dropped` reports their number. Failures are printed on the
     standard error. A call waits at most one second for a connection, and five seconds for a write.
-    After a wait in vain, calls do not wait until the database is back.
+    After a wait in vain, calls do not wait until the database is back. If the process ends before
+    that, the lines of the buffer are printed on the standard error.
 
     With a subclass of `logging.Formatter`, only its result and the origin of the line are stored.
     """

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use blockdb::proof::{
     Checkpoint, KeptCheckpoint, LogName, VerifiedCheckpoint, VerifierKeys, hash_leaf,
 };
-use blockdb::unstable::system::{Host, if_exists, replace_file};
+use blockdb::unstable::system::{Host, RealVfs, if_exists, make_private_folder, replace_file};
 use blockdb::unstable::text::hex;
 use blockdb::{Error, Reason, Result};
 
@@ -103,7 +103,7 @@ pub fn store_checkpoint(folder: &Path, note: &str) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
-    std::fs::create_dir_all(folder).map_err(|error| Error::storage("create", folder, error))?;
+    make_private_folder(&RealVfs, folder)?;
     replace_file(&*Host::real().vfs, &path, note.as_bytes())
 }
 

@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::unstable::system::{Clock, Host, VfsLock, if_exists, replace_file};
+use blockdb::unstable::system::{
+    Clock, Host, VfsLock, if_exists, make_private_folder, replace_file,
+};
 use blockdb::{Code, Error, Result};
 
 use super::state::{MonitorState, STATE_FILE_VERSION};
@@ -24,10 +26,8 @@ pub struct MonitorStateStore {
 impl MonitorStateStore {
     /// Locks the folder, which is created if it is missing, and reads the state.
     pub fn open(folder: &Path, clock: Arc<dyn Clock>) -> Result<Self> {
-        std::fs::create_dir_all(folder).map_err(|error| {
-            Error::invalid(format!("the folder {} cannot be created: {error}", folder.display()))
-        })?;
         let host = Host::real();
+        make_private_folder(&*host.vfs, folder)?;
         let path = folder.join(STATE_FILE);
         let lock = folder.join("lock");
         let lock =

@@ -21,7 +21,7 @@ use blockdb::proof::history::forked_history_error;
 use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
 use blockdb::unstable::limits::NOTE_BYTES_MAX;
 use blockdb::unstable::system::{
-    Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
+    Host, Mutex, Vfs, VfsLock, list_if_exists, make_private_folder, read_if_exists, replace_file,
 };
 use blockdb::unstable::text::hex;
 use blockdb::{Code, Error, Result};
@@ -69,7 +69,7 @@ impl WitnessStore {
         let vfs = &*host.vfs;
         let logs_dir = dir.join("logs");
         let lock = lock_folder(vfs, dir)?;
-        create_folder(vfs, &logs_dir)?;
+        make_private_folder(vfs, &logs_dir)?;
         let key = key::read_or_create(host, dir, name)?;
         vfs.sync_dir(dir).map_err(|error| Error::storage("sync folder", dir, error))?;
         let entries = list_if_exists(vfs, &logs_dir)?;
@@ -277,7 +277,7 @@ pub fn verifier_keys(host: &Host, dir: &Path, name: Option<&str>) -> Result<[Ver
 
 /// Creates the folder of a witness if it is missing, and takes its lock.
 fn lock_folder(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>> {
-    create_folder(vfs, dir)?;
+    make_private_folder(vfs, dir)?;
     let path = dir.join("LOCK");
     vfs.lock(&path, "a witness\n").map_err(|error| match error.kind() {
         ErrorKind::WouldBlock => {
@@ -285,16 +285,6 @@ fn lock_folder(vfs: &dyn Vfs, dir: &Path) -> Result<Box<dyn VfsLock>> {
         }
         _ => Error::storage("lock", &path, error),
     })
-}
-
-/// Creates a private folder if it is missing. After that, a power loss cannot remove it.
-fn create_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    match vfs.create_private_dir(dir) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-        created => created.map_err(|error| Error::storage("create folder", dir, error))?,
-    }
-    let parent = dir.parent().unwrap_or(dir);
-    vfs.sync_dir(parent).map_err(|error| Error::storage("sync folder", parent, error))
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ pub fn routes() -> Vec<Route> {
             Method::PUT,
             "/v1/access/tenants/{name}",
             "setTenant",
-            "Creates a tenant, or changes its limits.",
+            "Creates a tenant, or changes its limits. A limit that is left out stays, and null removes it.",
             set_tenant,
         )
         .json_body(strict_object_schema(json!({
@@ -130,6 +130,7 @@ pub fn routes() -> Vec<Route> {
             "bytes_max?": nullable_count_schema(),
             "requests_per_second?": nullable_count_schema(),
             "feeds_max?": nullable_count_schema(),
+            "take_over?": bool_schema(),
         })))
         .with_json_response(200, "All tenants.", tenants_schema()),
         Route::new(
@@ -249,22 +250,12 @@ async fn list_tenants(call: HttpCall) -> HttpResult {
     manage_access(&call, AccessRequest::Tenants {}).await
 }
 
-/// The body of a request that sets a tenant.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SetTenantBody {
-    prefix: Option<String>,
-    records_max: Option<u64>,
-    bytes_max: Option<u64>,
-    requests_per_second: Option<u32>,
-    feeds_max: Option<u32>,
-}
-
 async fn set_tenant(mut call: HttpCall) -> HttpResult {
-    let SetTenantBody { prefix, records_max, bytes_max, requests_per_second, feeds_max } =
-        call.parse_body().await?;
-    let name = call.path_param("name");
-    let tenant = NewTenant { name, prefix, records_max, bytes_max, requests_per_second, feeds_max };
+    let tenant: NewTenant = call.parse_body().await?;
+    if !tenant.name.is_empty() {
+        return Err(Error::invalid("unknown field `name`; the path has the name").into());
+    }
+    let tenant = NewTenant { name: call.path_param("name"), ..tenant };
     manage_access(&call, AccessRequest::SetTenant(tenant)).await
 }
 

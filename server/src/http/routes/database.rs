@@ -6,7 +6,7 @@ use axum::http::Method;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::proof::VerifierKeys;
-use blockdb::{Code, Error, VerifyOptions};
+use blockdb::{Code, Error, VerifyOptions, VerifyReport};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -16,6 +16,7 @@ use crate::http::progress::{self, CallProgress};
 use crate::http::response::{NDJSON, TEXT, serialize_response, with_media_type};
 use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{nullable_count_schema, schema_ref, strict_object_schema, text_schema};
+use crate::requests::verification::is_plain;
 use crate::tasks::StopOnDrop;
 
 /// The routes of this module.
@@ -32,6 +33,7 @@ pub fn routes() -> Vec<Route> {
         .responds_as(200, "One key per line, the newest first.", TEXT, text_schema())
         .with_error_codes(&[Code::NotFound, Code::CollectionNotFound]),
         Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
+            .with_local_param()
             .json_body(verify_options_schema(false))
             .optional_body()
             .with_json_response(200, "The verified data, and its faults.", schema_ref("VerifyReport"))
@@ -125,6 +127,8 @@ async fn backup(mut call: HttpCall) -> HttpResult {
 
 /// Verifies the data that `options` select, with the options in the body.
 pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
+    call.bool_param("local")?;
+    let other_replicas = std::mem::take(&mut call.other_replicas);
     let body = call.body_text().await?;
     let stop = StopOnDrop::default();
     let progress = Arc::new(CallProgress::default());
@@ -148,16 +152,18 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
             stop: Some(stop_flag),
             ..options
         };
-        // Trust only the keys of the request, and not those of the server's own handle.
-        let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
-        // With the caller's own keys or claims, a fault need not be one of the database.
-        if body.is_empty() || body.trim() == "{}" {
-            app.add_ons
-                .iter()
-                .for_each(|it| it.on_verify_report(&app.unrestricted_engine, &report));
+        if !other_replicas.is_empty() && !is_plain(&options) {
+            return Err(Error::invalid(
+                "with local=true, keys and evidence cannot be checked for several groups; verify one collection",
+            ));
         }
-        // The client checks nothing itself, so `into_claim` marks all that the server has proven as its claim.
-        Ok(report.into_claim())
+        let mut total = app.verify(&options, &|done, total| progress.set(done, total))?;
+        for replica in &other_replicas {
+            let before: u64 = total.collections.iter().map(|it| it.leaves).sum();
+            let progress = |done, total| progress.set(before + done, before + total);
+            add_report(&mut total, replica.verify(&options, &progress)?);
+        }
+        Ok(total)
     };
     if !call.accepts(NDJSON) {
         return call.run_to_json(verify).await;
@@ -167,4 +173,16 @@ pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
         call.run(verify).await
     };
     progress::stream_progress(shared_progress, work).await
+}
+
+/// Adds the report about another replica. Neither run had keys or evidence of the caller.
+fn add_report(total: &mut VerifyReport, other: VerifyReport) {
+    total.collections.extend(other.collections);
+    total.faults.extend(other.faults);
+    total.not_checked.extend(other.not_checked);
+    total.interrupted = total.interrupted.take().or(other.interrupted);
+    total.assessment.requirements.extend(other.assessment.requirements);
+    total.seconds += other.seconds;
+    let records: u64 = total.collections.iter().map(|it| it.records).sum();
+    total.records_per_second = records as f64 / total.seconds.max(f64::EPSILON);
 }

@@ -37,6 +37,7 @@ pub fn routes() -> Vec<Route> {
             "Hashes a collection again, and checks its tables and indexes.",
             verify_collection
         )
+        .with_local_param()
         .json_body(super::database::verify_options_schema(true))
         .optional_body()
         .with_json_response(200, "The verified data, and its faults.", schema_ref("VerifyReport"))

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blockdb::unstable::Database;
-use blockdb::unstable::system::{RealVfs, Vfs};
+use blockdb::unstable::system::{RealVfs, Vfs, make_private_folder};
 use blockdb::{BackupReport, BackupRetention, Code, Error, Result, Timestamp};
 use blockdb_storage::backup::{self, BackupUpload, BlockingBucket, BucketManifest, FolderHashes};
 use blockdb_storage::runtime::run_blocking;
@@ -449,8 +449,8 @@ fn read_or_create_copy_id(copy_dir: &Path) -> Result<String> {
         Err(error) => return Err(Error::storage("read", &path, error)),
     }
     let id = backup::random_id()?;
+    make_private_folder(&RealVfs, copy_dir)?;
     let create = || {
-        std::fs::create_dir_all(copy_dir)?;
         let mut file = File::create(&path)?;
         file.write_all(id.as_bytes())?;
         file.sync_all()?;

@@ -177,7 +177,8 @@ pub fn with_recorded_settings(
 /// Whether a server of `database` with the settings `local` demands tokens.
 pub fn requires_tokens(database: &Database, local: &Config) -> Result<bool> {
     let is_waived = local.server.give_up.contains(&Protection::Tokens);
-    Ok(local.auth.required || !is_waived && read_required_protections(database)?.enforces_tokens)
+    Ok(local.auth.required
+        || !is_waived && read_required_protections(database)?.get(Protection::Tokens).is_some())
 }
 
 /// Records the protections of the new, encrypted `database` of the server in `folder`.
@@ -191,7 +192,6 @@ pub fn record_initial_protections(
     let site = DeploymentSite { folder, lineage: database.copy_generation(), is_cluster: false };
     let mut required = RequiredProtections::default();
     required.apply_declaration(0, &ProtectionDeclaration::new(site, config, true));
-    required.enforces_tokens = true;
     store_required_protections(database, None, &Document::from_serialize(&required)?, &[])
 }
 

@@ -42,7 +42,7 @@ pub struct ProtectionDeclaration {
 /// One required protection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Requirement {
-    /// Empty if it has none, or if they may contain a secret.
+    /// Empty if it has none.
     pub settings: ProtectionValues,
     /// Where they are from.
     pub site: DeploymentSite,
@@ -53,9 +53,6 @@ pub struct Requirement {
 #[serde(default)]
 pub struct RequiredProtections {
     pub protections: BTreeMap<String, Requirement>,
-    /// Whether a server demands tokens also without the setting. Only `init` sets this, because other databases can
-    /// have clients that use a second command line without tokens.
-    pub enforces_tokens: bool,
     /// The last declaration of each node, by its number. A single server has 0.
     nodes: BTreeMap<String, ProtectionDeclaration>,
 }
@@ -83,30 +80,15 @@ impl ProtectionDeclaration {
             if config.server.give_up.contains(&protection) {
                 declaration.given_up.insert(name);
             } else if let Some(values) = values {
-                let is_public = !values.values().any(may_be_secret);
-                declaration
-                    .enabled
-                    .insert(name, if is_public { values } else { ProtectionValues::new() });
+                declaration.enabled.insert(name, values);
             } else if let Some(values) =
                 protection.section().map(|section| section.non_default_values(config))
                 && !values.is_empty()
-                && !values.values().any(may_be_secret)
             {
                 declaration.adjusted.insert(name, values);
             }
         }
         declaration
-    }
-}
-
-/// Whether `value` has a URL with a user or a query. Auditors read the record, and it is never erased.
-fn may_be_secret(value: &Value) -> bool {
-    match value {
-        Value::Array(items) => items.iter().any(may_be_secret),
-        Value::String(text) => {
-            text.split(' ').any(|word| word.contains("://") && word.contains(['@', '?']))
-        }
-        _ => false,
     }
 }
 
@@ -183,7 +165,6 @@ impl RequiredProtections {
                 });
             }
         }
-        self.enforces_tokens &= self.get(Protection::Tokens).is_some();
 
         for protection in Protection::ALL {
             let current = self.get(protection);

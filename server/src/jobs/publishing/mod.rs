@@ -48,6 +48,7 @@ pub fn open_object_store(settings: &PublishSettings) -> Result<Option<ObjectStor
         return Ok(None);
     }
     let options = ObjectStoreOptions {
+        is_public: true,
         retain_days: Some(settings.retain_days).filter(|days| *days > 0),
         timeout: Some(duration_from_ms(settings.timeout_ms)),
         ..settings.place_options()

@@ -154,6 +154,9 @@ pub async fn serve_or_forward<F: Future<Output = Response<Body>>>(
     if let Some(retired_error) = cluster_node.leader_contact.retirement_error() {
         return error_response(protocol, &retired_error);
     }
+    if groups.select_local_replicas(&mut request) {
+        return Box::pin(groups.serve_locally(request, handler)).await;
+    }
     if groups.has_secondary_groups() {
         // The future is large, and most clusters have one group.
         return Box::pin(groups::serve_routed(groups, protocol, request, handler)).await;

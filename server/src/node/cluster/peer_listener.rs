@@ -25,6 +25,7 @@ use tower::ServiceExt;
 use crate::config::wildcard_address;
 use crate::node::groups::GroupCallService;
 use crate::requests::access::Authenticator;
+use crate::transport::peer_user;
 use crate::transport::socket::Socket;
 use crate::transport::tls::{TlsConfigs, TlsListenerConfig, TlsPeer, check_node_certificate};
 
@@ -100,12 +101,14 @@ pub async fn listen(addresses: &MemberAddresses, allows_remote: bool) -> Result<
 }
 
 /// Answers other nodes with the services until the future is dropped. That closes the port and all connections, so
-/// that no node reaches this one after it has stopped. New nodes are admitted by `authenticator`.
+/// that no node reaches this one after it has stopped. New nodes are admitted by `authenticator`. Nodes can
+/// copy all data. So without certificates, only processes of this user may connect, unless the node `is_insecure`.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<TlsConfigs>,
     (services, group_call_service): (PeerDispatcher, GroupCallService),
     authenticator: Arc<Authenticator>,
+    is_insecure: bool,
 ) {
     // The port has two services: that of Raft, and that of the calls between groups.
     let peer_server = PeerServer::new(services)
@@ -142,6 +145,10 @@ pub async fn serve(
         let authenticator = authenticator.clone();
         let tls = tls.clone();
         connections.spawn(async move {
+            if tls_config.is_none() && !is_insecure && peer_user::check_is_own_user(&stream).is_err() {
+                tracing::warn!(%address, "refused a process that has closed, or is of another user; nodes of different users need certificates");
+                return;
+            }
             let Some((socket, peer)) = handshake(stream, address, tls_config).await else { return };
             drop(permit);
             let has_certificate = peer.is_some();

@@ -42,6 +42,7 @@ use crate::config::{ClusterSettings, Config};
 use crate::node::groups::GroupCallService;
 use crate::requests::access::Authenticator;
 use crate::tasks::run_blocking;
+use crate::transport::peer_user;
 use crate::transport::tls::TlsConfigs;
 
 /// Interval of the log message while a starting node waits for a quorum.
@@ -84,6 +85,9 @@ impl ClusterNode {
         let identity = database.identity()?;
         let (_, addresses) = members::local_member(&database)?;
         let allows_remote = config.insecure || tls.node_listener_config.load().is_some();
+        if !allows_remote {
+            peer_user::check_is_supported("give the nodes certificates with --certs")?;
+        }
         let resources = NodeResources {
             raft_thread: RaftThread::start()?,
             peer_services: PeerDispatcher::default(),
@@ -129,7 +133,13 @@ impl ClusterNode {
             FeatureLevelUpgrade::new(identity.node_id, raft_node.clone(), database.clone(), peers);
         raft_thread.spawn(
             tasks,
-            peer_listener::serve(listener, tls, (services, group_call_service), authenticator),
+            peer_listener::serve(
+                listener,
+                tls,
+                (services, group_call_service),
+                authenticator,
+                config.insecure,
+            ),
         );
         tasks.spawn(membership_monitor.clone().run().boxed());
         tasks.spawn(members::promote_learners_loop(raft_node.clone(), database.clone()).boxed());

@@ -13,6 +13,7 @@
 
 mod admin;
 mod group_tasks;
+mod local_requests;
 mod recovery;
 mod replica_runner;
 mod request_target;

@@ -150,7 +150,8 @@ fn first_message_end_offset(buffer: &[u8]) -> Option<usize> {
     )
 }
 
-fn target_of_path(method: &Method, path: &str) -> RequestTarget {
+/// The target of an HTTP request.
+pub fn target_of_path(method: &Method, path: &str) -> RequestTarget {
     let Some(rest) = path.strip_prefix("/v1/") else { return RequestTarget::RootGroup };
     let mut parts = rest.split('/');
     let first = parts.next().unwrap_or_default();

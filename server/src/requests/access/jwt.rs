@@ -5,12 +5,13 @@ use blockdb::unstable::access::{AccessTable, CollectionPattern, Principal};
 use blockdb::{Code, Error, Result};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, Validation, decode};
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey,
-    VerificationAlgorithm,
+    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
+    UnparsedPublicKey, VerificationAlgorithm,
 };
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde_json::Value;
 use signature::Verifier;
 
 use crate::config::{AuthSettings, read_file};
@@ -34,7 +35,13 @@ fn no_signer() -> jsonwebtoken::errors::Result<Box<dyn JwtSigner>> {
 
 struct RingVerifier {
     algorithm: Algorithm,
-    key: UnparsedPublicKey<Vec<u8>>,
+    key: PublicKey,
+}
+
+enum PublicKey {
+    Encoded(UnparsedPublicKey<Vec<u8>>),
+    /// As a JSON Web Key has it.
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
 }
 
 fn create_verifier(
@@ -47,13 +54,22 @@ fn create_verifier(
         Algorithm::RS256 => &RSA_PKCS1_2048_8192_SHA256,
         _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
     };
-    let key = UnparsedPublicKey::new(scheme, key.try_get_as_bytes()?.to_vec());
+    let key = match key.kind() {
+        DecodingKeyKind::RsaModulusExponent { n, e } => {
+            PublicKey::Rsa(RsaPublicKeyComponents { n: n.clone(), e: e.clone() })
+        }
+        _ => PublicKey::Encoded(UnparsedPublicKey::new(scheme, key.try_get_as_bytes()?.to_vec())),
+    };
     Ok(Box::new(RingVerifier { algorithm: *algorithm, key }))
 }
 
 impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        self.key.verify(message, signature).map_err(|_| signature::Error::new())
+        let result = match &self.key {
+            PublicKey::Encoded(key) => key.verify(message, signature),
+            PublicKey::Rsa(key) => key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature),
+        };
+        result.map_err(|_| signature::Error::new())
     }
 }
 
@@ -61,6 +77,53 @@ impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
+}
+
+type KeyParser = fn(&[u8]) -> jsonwebtoken::errors::Result<DecodingKey>;
+
+/// Returns the keys of a text with one PEM block for each, or none if a block is invalid.
+fn parse_pem_keys(text: &str, parse_key: KeyParser) -> Vec<DecodingKey> {
+    let block_starts: Vec<_> = text.match_indices(PEM_BEGIN).map(|(offset, _)| offset).collect();
+    let block_ends = block_starts.iter().skip(1).copied().chain([text.len()]);
+    let blocks = block_starts.iter().zip(block_ends);
+    let keys = blocks.map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
+    keys.collect::<Result<_, _>>().unwrap_or_default()
+}
+
+/// A JSON Web Key Set (RFC 7517, section 5). Its readers must ignore the keys that they do not understand.
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Value>,
+}
+
+impl KeySet {
+    /// The keys for signatures with `algorithm`. Providers publish their keys for encryption in the same set.
+    fn signing_keys(self, algorithm: Algorithm) -> Vec<DecodingKey> {
+        let name = serde_json::json!(algorithm);
+        let curve = match algorithm {
+            Algorithm::ES256 => Value::from("P-256"),
+            Algorithm::EdDSA => Value::from("Ed25519"),
+            _ => Value::Null,
+        };
+        let is_suitable = |key: &Value| {
+            key.get("use").is_none_or(|purpose| purpose == "sig")
+                && key.get("alg").is_none_or(|key_algorithm| *key_algorithm == name)
+                && key["crv"] == curve
+                && key["kty"] != "oct"
+        };
+        let keys = self.keys.into_iter().filter(is_suitable);
+        keys.filter_map(|key| DecodingKey::from_jwk(&serde_json::from_value(key).ok()?).ok())
+            .collect()
+    }
+}
+
+/// Returns the claim that a setting names: by its name, or else by a JSON pointer (RFC 6901) or by a path with dots. The name
+/// comes first, because many providers use URLs as names.
+fn find_claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| match name.starts_with('/') {
+        true => claims.pointer(name),
+        false => name.split('.').try_fold(claims, Value::get),
+    })
 }
 
 /// Accepts the tokens of one provider.
@@ -89,8 +152,7 @@ impl JwtAuthenticator {
             let detail = "auth.jwt_key also needs auth.jwt_issuer and auth.jwt_audience";
             return Err(Error::invalid(detail));
         }
-        let pem = blockdb::unstable::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
-        type KeyParser = fn(&[u8]) -> jsonwebtoken::errors::Result<DecodingKey>;
+        let file = blockdb::unstable::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
         let (algorithm, parse_key): (_, KeyParser) = match jwt_algorithm.as_str() {
             "EdDSA" => (Algorithm::EdDSA, DecodingKey::from_ed_pem),
             "ES256" => (Algorithm::ES256, DecodingKey::from_ec_pem),
@@ -100,19 +162,14 @@ impl JwtAuthenticator {
                 return Err(Error::invalid(detail));
             }
         };
-        // The file may contain several keys, each in its own PEM block.
-        let text = String::from_utf8_lossy(&pem);
-        let block_starts =
-            text.match_indices(PEM_BEGIN).map(|(offset, _)| offset).collect::<Vec<_>>();
-        let block_ends = block_starts.iter().skip(1).copied().chain([text.len()]);
-        let blocks = block_starts
-            .iter()
-            .zip(block_ends)
-            .map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
-        let keys = blocks.collect::<Result<Vec<_>, _>>().unwrap_or_default();
+        let text = String::from_utf8_lossy(&file);
+        let keys = match serde_json::from_str::<KeySet>(&text) {
+            Ok(key_set) => key_set.signing_keys(algorithm),
+            Err(_) => parse_pem_keys(&text, parse_key),
+        };
         if keys.is_empty() {
             return Err(Error::invalid(format!(
-                "auth.jwt_key: {jwt_key} must contain public keys for {jwt_algorithm} in PEM, and nothing else"
+                "auth.jwt_key: {jwt_key} must contain public keys for {jwt_algorithm} in PEM and nothing else, or as a JSON Web Key Set"
             )));
         }
         // An error means that it is installed already.
@@ -133,7 +190,7 @@ impl JwtAuthenticator {
 
     /// The principal of a token. Its roles are in a claim: `writer` in all collections, `writer@acme.*` in some.
     pub fn authenticate(&self, token: &str, access_table: &AccessTable) -> Result<Principal> {
-        let decode_with = |key| decode::<Map<String, Value>>(token, key, &self.validation);
+        let decode_with = |key| decode::<Value>(token, key, &self.validation);
         let is_wrong_key = |error: &jsonwebtoken::errors::Error| {
             matches!(error.kind(), ErrorKind::InvalidSignature)
         };
@@ -162,7 +219,7 @@ impl JwtAuthenticator {
             ));
         }
         // The roles are a list, or a text with spaces or commas between them.
-        let roles = match claims.get(&self.roles_claim) {
+        let roles = match find_claim(&claims, &self.roles_claim) {
             Some(Value::Array(roles)) => roles.iter().filter_map(Value::as_str).collect(),
             Some(Value::String(roles)) => roles.split([' ', ',']).collect(),
             _ => Vec::new(),
@@ -185,9 +242,9 @@ impl JwtAuthenticator {
             None => format!("jwt:{name}"),
         };
         let principal = access_table.build_principal(&name, &role_patterns, tenant);
-        let expires_s = claims.get("exp").and_then(Value::as_i64).unwrap_or_default();
-        let expires_at_us =
-            Some(expires_s.saturating_add(LEEWAY_S as i64).saturating_mul(1_000_000));
+        // A time can have a fraction (RFC 7519, section 2).
+        let expires_s = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
+        let expires_at_us = Some(((expires_s + LEEWAY_S as f64) * 1e6) as i64);
         Ok(Principal { expires_at_us, ..principal })
     }
 
@@ -195,16 +252,24 @@ impl JwtAuthenticator {
     /// must say this with `*`, and a claim that the provider has left out is refused.
     fn tenant_name<'a>(
         &self,
-        claims: &Map<String, Value>,
+        claims: &Value,
         access_table: &'a AccessTable,
     ) -> Result<Option<&'a str>> {
         let claim = &self.tenant_claim;
         if claim.is_empty() {
             return Ok(None);
         }
-        let name = match claims.get(claim) {
-            Some(Value::String(name)) if name == NO_TENANT => return Ok(None),
-            Some(Value::String(name)) => name.clone(),
+        // Providers list the organisations of a person, or have an object with a field for each.
+        let value = match find_claim(claims, claim) {
+            Some(value) if value == NO_TENANT => return Ok(None),
+            Some(Value::Array(list)) if list.len() == 1 => list.first().cloned(),
+            Some(Value::Object(fields)) if fields.len() == 1 => {
+                fields.keys().next().cloned().map(Value::from)
+            }
+            value => value.cloned(),
+        };
+        let name = match value {
+            Some(Value::String(name)) => name,
             Some(Value::Number(id)) => id.to_string(),
             _ => {
                 return Err(unauthenticated_error(format!(

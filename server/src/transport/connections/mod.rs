@@ -34,6 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use crate::config::Limits;
 use crate::context::{ServerContext, ServerPhase, duration_from_ms};
 use crate::tasks::spawn;
+use crate::transport::peer_user;
 use crate::transport::socket::{ServerListener, Socket};
 use crate::transport::tls::CertificateCheckResult;
 
@@ -45,9 +46,9 @@ use reset::ResettableSocket;
 
 /// Pause after a failed accept, for example because the process has no free file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a connection beyond a limit stays open, so that its client can get the reason.
+/// How long a refused connection stays open, so that its client can get the reason.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of such connections. Further ones are closed at once.
+/// The number of such connections beyond a limit. Further ones are closed at once.
 const REFUSALS_MAX: usize = 128;
 /// The log reports refused connections at most once in this time.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -78,8 +79,13 @@ pub trait RequestHandler: Send + Sync + 'static {
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
 
-/// Accepts connections until the server ends, then waits until all are closed.
-pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>) {
+/// Accepts connections until the server ends, then waits until all are closed. While `is_for_own_user` returns true,
+/// processes of other users are refused.
+pub async fn accept(
+    listener: ServerListener,
+    handler: Arc<impl RequestHandler>,
+    is_for_own_user: fn(&ServerContext) -> bool,
+) {
     let server = handler.context().clone();
     let limiter = Arc::new(ConnectionLimiter::default());
     let (open_guard, mut all_closed) = mpsc::channel::<()>(1);
@@ -105,7 +111,16 @@ pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>)
                 let handler = handler.clone();
                 let open_guard = open_guard.clone();
                 spawn(async move {
-                    serve(socket, address, connection_permit, handler).await;
+                    let peer_check = match &socket {
+                        Socket::Plain(stream) if is_for_own_user(handler.context()) => {
+                            peer_user::check_is_own_user(stream)
+                        }
+                        _ => Ok(()),
+                    };
+                    match peer_check {
+                        Ok(()) => serve(socket, address, connection_permit, handler).await,
+                        Err(error) => refuse(socket, address, error, handler).await,
+                    }
                     drop(open_guard);
                 });
             }
@@ -121,9 +136,7 @@ pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>)
                     let handler = handler.clone();
                     let open_guard = open_guard.clone();
                     spawn(async move {
-                        // A client that sends no request in time is disconnected without a response.
-                        let _ =
-                            timeout(REFUSAL_TIMEOUT, refuse(socket, address, error, handler)).await;
+                        refuse(socket, address, error, handler).await;
                         drop((permit, open_guard));
                     });
                 }
@@ -135,8 +148,18 @@ pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>)
     let _ = all_closed.recv().await;
 }
 
-/// Serves a connection beyond a limit: each request gets `error`.
+/// Answers each request of a connection with `error`, for a short time.
 async fn refuse(
+    socket: Socket,
+    address: SocketAddr,
+    error: Error,
+    handler: Arc<impl RequestHandler>,
+) {
+    // A client that sends no request in time is disconnected without a response.
+    let _ = timeout(REFUSAL_TIMEOUT, answer_with_error(socket, address, error, handler)).await;
+}
+
+async fn answer_with_error(
     socket: Socket,
     address: SocketAddr,
     error: Error,

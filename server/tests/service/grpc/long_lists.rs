@@ -62,7 +62,7 @@ fn issue_token(db: &Db, name: &str, role: &str, patterns: Vec<CollectionPattern>
     match db.manage_access(&AccessRequest::CreateToken(NewToken {
         name,
         roles,
-        on: patterns,
+        on: Some(patterns).filter(|patterns| !patterns.is_empty()),
         ..NewToken::default()
     })) {
         Ok(AccessResult::Issued(issued)) => issued.token,

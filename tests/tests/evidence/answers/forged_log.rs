@@ -304,6 +304,7 @@ impl ForgedLog {
             ledger: &self.ledger,
             tree_size: self.size(),
             erasures: &self.erasures,
+            is_expired: &|_| Ok(false),
             runs,
             query,
             records_max,

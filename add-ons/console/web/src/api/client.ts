@@ -26,6 +26,18 @@ export interface Call {
   exact?: boolean
   /** Statuses other than 2xx whose body is an answer, such as 503 of a health check. */
   allow?: number[]
+  /** The request fails after this time without a byte from the server. */
+  silenceMsMax?: number
+}
+
+/** The limit for the server's state, which it returns at once. */
+export const STATE_SILENCE_MS_MAX = 15_000
+/** The limit for queries and files, for which the server may read a whole collection first. */
+const WORK_SILENCE_MS_MAX = 30 * 60_000
+
+/** The node of a cluster that has answered a request with `local=true`. Null for a single server. */
+export function nodeOf(response: Response): string | null {
+  return response.headers.get('blockdb-node')
 }
 
 /** The path of a collection's route, such as `collectionPath('orders', 'find')`. */
@@ -52,14 +64,19 @@ export class Client {
     for (const [name, value] of Object.entries(call.query ?? {})) {
       if (value !== undefined) query.set(name, String(value))
     }
-    const response = await fetch(query.size > 0 ? `${path}?${query}` : path, {
-      method: call.body === undefined ? 'GET' : 'POST',
-      headers,
-      body: call.body === undefined ? null : JSON.stringify(call.body),
-      signal: call.signal ?? null,
-      // Documents must not remain in the browser's cache on disk.
-      cache: 'no-store',
-    }).catch(failed(call, 'The server does not respond. Check that it runs, and try again.'))
+    const isQuery = call.body !== undefined
+    const response = await fetchWithLimit(
+      query.size > 0 ? `${path}?${query}` : path,
+      {
+        method: isQuery ? 'POST' : 'GET',
+        headers,
+        body: isQuery ? JSON.stringify(call.body) : null,
+        signal: call.signal ?? null,
+        // Documents must not remain in the browser's cache on disk.
+        cache: 'no-store',
+      },
+      call.silenceMsMax ?? (isQuery ? WORK_SILENCE_MS_MAX : STATE_SILENCE_MS_MAX),
+    ).catch(failed(call, 'The server does not respond. Check that it runs, and try again.'))
     if (response.ok || call.allow?.includes(response.status)) return response
     const problem = await problemOf(response)
     if (problem.status === 401) this.#onRefused(problem)
@@ -75,7 +92,8 @@ export class Client {
   }
 
   async file(path: string, call: Call = {}): Promise<{ data: Blob; headers: Headers }> {
-    const response = await this.send(path, { accept: '*/*', ...call })
+    const defaults = { accept: '*/*', silenceMsMax: WORK_SILENCE_MS_MAX }
+    const response = await this.send(path, { ...defaults, ...call })
     return {
       data: await response.blob().catch(failed(call, BROKEN_OFF)),
       headers: response.headers,
@@ -101,6 +119,29 @@ export class Client {
     } while (cursor)
     return all
   }
+}
+
+/** Like `fetch`, but aborts after `silenceMsMax` without progress, also while the body is read. */
+async function fetchWithLimit(url: string, init: RequestInit, silenceMsMax: number) {
+  const limit = new AbortController()
+  let timer: number | undefined
+  const stop = () => clearTimeout(timer)
+  const restart = () => {
+    stop()
+    timer = setTimeout(() => limit.abort(), silenceMsMax)
+  }
+  restart()
+  const signal = AbortSignal.any(init.signal ? [init.signal, limit.signal] : [limit.signal])
+  const response = await fetch(url, { ...init, signal }).finally(stop)
+  restart()
+  const watch = new TransformStream({
+    transform(chunk, output) {
+      restart()
+      output.enqueue(chunk)
+    },
+    flush: stop,
+  })
+  return new Response(response.body?.pipeThrough(watch), response)
 }
 
 const BROKEN_OFF = 'The response of the server broke off. Try again.'

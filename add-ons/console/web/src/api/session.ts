@@ -46,6 +46,11 @@ export function useSession(): Session {
   return session
 }
 
+/** Whether the token has one of `permissions`, on the whole database or in any collection. */
+export function mayAnywhere(access: Access, ...permissions: Permission[]): boolean {
+  return [access, ...access.collections].some(it => permissions.some(one => it.may.includes(one)))
+}
+
 /** Whether the token has `permission` in `collection`, or without one on the whole database. */
 export function may(access: Access, permission: Permission, collection?: string): boolean {
   const scope =

@@ -1,7 +1,7 @@
 // The newest events of the audit log. Investigate has all of them.
 
 import type { JSX } from 'preact'
-import { collectionPath } from '../api/client'
+import { collectionPath, STATE_SILENCE_MS_MAX } from '../api/client'
 import { own } from '../api/json'
 import { useSession } from '../api/session'
 import type { Page, StoredRecord } from '../api/types'
@@ -20,7 +20,12 @@ const TONES = new Map<string, Tone>([
 export function AuditLog(): JSX.Element {
   const { client } = useSession()
   const load = useLoad(
-    signal => client.json<Page>(collectionPath('_audit', 'find'), { body: NEWEST, signal }),
+    signal =>
+      client.json<Page>(collectionPath('_audit', 'find'), {
+        body: NEWEST,
+        signal,
+        silenceMsMax: STATE_SILENCE_MS_MAX,
+      }),
     [client],
     { everyMs: 10_000 },
   )

@@ -22,7 +22,7 @@ export function Health(): JSX.Element {
     { everyMs: 5000 },
   )
   return (
-    <Card title="Alerts" aside={!load.error && load.value && summary(load.value)}>
+    <Card title="Alerts" aside={load.value && summary(load.value)}>
       <Loaded load={load}>
         {({ alerts = [], checks = {} }) => (
           <div class="card-body stack">

@@ -1,29 +1,36 @@
 // Lets the user hash the data again, and shows the progress and the faults.
 
 import type { JSX } from 'preact'
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { may, useSession } from '../api/session'
-import { counted, formatDuration } from '../ui/format'
+import { link, navigate, useAddress } from '../ui/address'
+import { counted, formatDuration, formatTime } from '../ui/format'
 import { Card, Failure, Notice } from '../ui/parts'
+import { Repair } from '../ui/Repair'
 import { Text, visible } from '../ui/Text'
-import { type Progress, type Report, verify } from './verify'
+import { type Progress, type Result, verify } from './verify'
 
 const FAULTS_SHOWN = 20
 
 type Run =
   | { step: 'idle' | 'cancelled' }
   | { step: 'running'; progress?: Progress }
-  | { step: 'ended'; report: Report }
+  | { step: 'ended'; result: Result }
   | { step: 'failed'; error: Error }
 
 export function Verification(): JSX.Element | null {
   const { client, access } = useSession()
   const names = access.collections.filter(it => it.may.includes('verify')).map(it => it.name)
   const choices = may(access, 'verify') ? ['', ...names] : names
-  const [chosen, setChosen] = useState(choices[0] ?? '')
+  const wanted = useAddress().parameters.get('collection')
+  const chosen = choices.find(name => name === wanted) ?? choices[0] ?? ''
   const [run, setRun] = useState<Run>({ step: 'idle' })
   const request = useRef<AbortController | undefined>(undefined)
-  useEffect(() => () => request.current?.abort(), [])
+  // A run and its result belong to one choice.
+  useLayoutEffect(() => {
+    setRun({ step: 'idle' })
+    return () => request.current?.abort()
+  }, [chosen])
   if (choices.length === 0) return null
 
   const start = () => {
@@ -31,7 +38,7 @@ export function Verification(): JSX.Element | null {
     const { signal } = request.current
     setRun({ step: 'running' })
     verify(client, chosen, signal, progress => setRun({ step: 'running', progress })).then(
-      report => setRun({ step: 'ended', report }),
+      result => setRun({ step: 'ended', result }),
       (error: Error) => setRun(signal.aborted ? { step: 'cancelled' } : { step: 'failed', error }),
     )
   }
@@ -43,7 +50,9 @@ export function Verification(): JSX.Element | null {
         aria-label="What to verify"
         value={chosen}
         disabled={isRunning}
-        onChange={event => setChosen(event.currentTarget.value)}
+        onChange={event =>
+          navigate(link('operate', { collection: event.currentTarget.value }), { replace: true })
+        }
       >
         {choices.map(name => (
           <option key={name} value={name}>
@@ -71,7 +80,7 @@ export function Verification(): JSX.Element | null {
         {run.step === 'cancelled' && <Notice>The verification was cancelled.</Notice>}
         {run.step === 'running' && <Bar progress={run.progress} />}
         {run.step === 'failed' && <Failure error={run.error} />}
-        {run.step === 'ended' && <Findings report={run.report} />}
+        {run.step === 'ended' && <Findings {...run.result} />}
       </div>
     </Card>
   )
@@ -87,7 +96,7 @@ function Bar({ progress }: { progress: Progress | undefined }): JSX.Element {
   )
 }
 
-function Findings({ report }: { report: Report }): JSX.Element {
+function Findings({ report, collection, node, endedAtMs }: Result): JSX.Element {
   const { collections, faults, not_checked, interrupted, seconds } = report
   const records = counted(
     collections.reduce((sum, it) => sum + it.records, 0),
@@ -99,7 +108,8 @@ function Findings({ report }: { report: Report }): JSX.Element {
     <>
       <Notice tone={faults.length > 0 ? 'bad' : interrupted ? 'warn' : 'neutral'}>
         <strong>{faults.length > 0 ? counted(faults.length, 'fault') : verdict}.</strong> Read{' '}
-        {records} in {time}.
+        {records} of {collection ? <Text text={`“${collection}”`} /> : 'the whole database'}
+        {node && ` on node ${node}`} in {time}, at {formatTime(endedAtMs)} UTC.
         {faults.length > 0 && (
           <ul class="stack">
             {faults.slice(0, FAULTS_SHOWN).map(({ file, collection, what }, index) => (
@@ -112,12 +122,15 @@ function Findings({ report }: { report: Report }): JSX.Element {
             ))}
           </ul>
         )}
-        {faults.length > FAULTS_SHOWN && (
-          <p>
-            <code>blockdb verify</code> lists all faults.
-          </p>
-        )}
+        {faults.length > FAULTS_SHOWN && <p>These are the first {FAULTS_SHOWN} faults.</p>}
       </Notice>
+      {faults.length > 0 && <Repair node={node} />}
+      {node && (
+        <p class="muted small">
+          Not checked: the files of all nodes except node {node}. Verify each node in its own
+          console.
+        </p>
+      )}
       {not_checked.map(what => (
         <p key={what} class="muted small">
           Not checked: <Text text={what} lengthMax={1000} />

@@ -1,8 +1,8 @@
 // The whole page: the sign-in, and then the view that the address names.
 
 import type { ComponentChildren, ComponentType, JSX } from 'preact'
-import { useEffect, useErrorBoundary, useLayoutEffect, useMemo } from 'preact/hooks'
-import { type Access, may, type Session, SessionContext } from '../api/session'
+import { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import { mayAnywhere, type Permission, type Session, SessionContext } from '../api/session'
 import { Investigate } from '../investigate'
 import { Operate } from '../operate'
 import { Trust } from '../trust'
@@ -17,15 +17,8 @@ import { useSignIn } from './useSignIn'
 
 interface Offer extends Tab {
   Content: ComponentType
-  isAllowed: (access: Access) => boolean
-}
-
-const TRUST: Offer = {
-  view: 'trust',
-  name: 'Trust',
-  icon: 'shield',
-  Content: Trust,
-  isAllowed: () => true,
+  /** A token sees the view if it has one of these. A test compares this with docs/guides/console.md. */
+  needs: Permission[]
 }
 
 const OFFERS: Offer[] = [
@@ -34,18 +27,21 @@ const OFFERS: Offer[] = [
     name: 'Investigate',
     icon: 'search',
     Content: Investigate,
-    isAllowed: access =>
-      may(access, 'read') || access.collections.some(it => may(access, 'read', it.name)),
+    needs: ['read'],
   },
-  TRUST,
+  {
+    view: 'trust',
+    name: 'Trust',
+    icon: 'shield',
+    Content: Trust,
+    needs: ['read', 'prove', 'verify', 'audit', 'backup', 'operate'],
+  },
   {
     view: 'operate',
     name: 'Operate',
     icon: 'pulse',
     Content: Operate,
-    isAllowed: access =>
-      access.collections.length > 0 ||
-      (['operate', 'verify', 'audit'] as const).some(it => may(access, it)),
+    needs: ['verify', 'audit', 'configure', 'operate'],
   },
 ]
 
@@ -76,29 +72,38 @@ export function App(): JSX.Element {
 function Views({ first, leave }: { first: Session; leave: () => void }): JSX.Element {
   const { client } = first
   const { view, parameters } = useAddress()
-  // An address can name a collection that is newer than the sign-in. If this request fails, the old
-  // permissions remain, and the views report their own failed requests.
-  const text = useLoad(signal => client.text('/v1/access/self', { signal }), [client], {
-    everyMs: ACCESS_INTERVAL_MS,
-    version: parameters.get('collection'),
-  }).value
-  const known = useMemo(() => JSON.stringify(text ? JSON.parse(text) : first.access), [text, first])
+  // An address can name a collection that is newer than the sign-in. If this request fails, the last
+  // permissions remain. It also reveals a stopped server to views that wait for a long query.
+  const [known, setKnown] = useState(() => JSON.stringify(first.access))
+  const { error, reload } = useLoad(
+    async signal => setKnown(JSON.stringify(await client.json('/v1/access/self', { signal }))),
+    [client],
+    { everyMs: ACCESS_INTERVAL_MS, version: parameters.get('collection') },
+  )
   const session = useMemo<Session>(() => ({ client, access: JSON.parse(known) }), [client, known])
 
-  const tabs = OFFERS.filter(offer => offer.isAllowed(session.access))
-  const current = tabs.find(tab => tab.view === view) ?? tabs[0] ?? TRUST
+  const tabs = OFFERS.filter(offer => mayAnywhere(session.access, ...offer.needs))
+  const current = tabs.find(tab => tab.view === view) ?? tabs[0]
   useEffect(() => {
-    document.title = `${current.name} · BlockDB`
+    document.title = current ? `${current.name} · BlockDB` : 'BlockDB'
   }, [current])
   return (
     <SessionContext.Provider value={session}>
-      <Header tabs={tabs} current={current.view} leave={leave} />
+      <Header tabs={tabs} current={current?.view} leave={leave} />
       <main tabIndex={-1}>
-        <Guard key={current.view}>
-          <current.Content />
-        </Guard>
+        {error && <Failure error={error} retry={reload} />}
+        <Guard key={current?.view}>{current ? <current.Content /> : <NoView />}</Guard>
       </main>
     </SessionContext.Provider>
+  )
+}
+
+function NoView(): JSX.Element {
+  return (
+    <div class="page">
+      <h1>The console has no view for this token</h1>
+      <p>Sign out, and use a token with the role reader, auditor or operator.</p>
+    </div>
   )
 }
 

@@ -1,9 +1,10 @@
 // Runs a request for a component, and aborts it when its inputs change or the component is removed.
 
 import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import { STATE_SILENCE_MS_MAX } from '../api/client'
 
 export interface Load<Value> {
-  /** The newest result for these inputs. It remains during a reload, and after a failed one. */
+  /** The newest result for these inputs. It remains during a reload. With `everyMs`, it is fresh. */
   value: Value | undefined
   error: Error | undefined
   isLoading: boolean
@@ -12,7 +13,10 @@ export interface Load<Value> {
 }
 
 export interface LoadOptions {
-  /** Reloads this long after each result. */
+  /**
+   * Reloads this long after each result. The result then describes the present, so it is dropped
+   * when a reload fails or is overdue. Every green mark must come from such a result.
+   */
   everyMs?: number
   /** Reloads when this value changes, and keeps the old result meanwhile. */
   version?: unknown
@@ -47,6 +51,7 @@ interface Outcome<Value> {
   /** The identities of the inputs and of the attempt that this outcome belongs to. */
   subject: object
   attempt: object
+  endedAtMs: number
   value?: Value
   error?: Error
   isCancelled?: boolean
@@ -74,10 +79,11 @@ export function useLoad<Value>(
       ended?.()
       if (!isCurrent) return
       setOutcome(old => ({
-        value: old?.subject === subject ? old.value : undefined,
+        value: old?.subject === subject && everyMs === undefined ? old.value : undefined,
         ...result,
         subject,
         attempt,
+        endedAtMs: Date.now(),
       }))
       if (everyMs !== undefined) timer = setTimeout(reload, everyMs)
     }
@@ -94,8 +100,11 @@ export function useLoad<Value>(
 
   const current = outcome?.subject === subject ? outcome : undefined
   const isLoading = load !== undefined && current?.attempt !== attempt
+  // Timers do not run while the machine sleeps, so the age is checked too.
+  const ageMs = Date.now() - (current?.endedAtMs ?? 0)
+  const isOverdue = everyMs !== undefined && ageMs > everyMs + STATE_SILENCE_MS_MAX
   return {
-    value: current?.value,
+    value: isOverdue ? undefined : current?.value,
     // A polling view keeps its error during the next attempt, so that it does not flicker.
     error: isLoading && everyMs === undefined ? undefined : current?.error,
     isLoading,

@@ -80,14 +80,17 @@ impl ViewerGate {
         if (request.method(), request.uri().path()) == (&Method::POST, SESSION_PATH) {
             return self.exchange_ticket(request.into_body()).await;
         }
-        if !console::is_console_path(request.uri().path()) {
-            self.check_token_and_read_only(&request)?;
+        let respond = async |request| {
+            self.routes.clone().oneshot(request).await.unwrap_or_else(|never| match never {})
+        };
+        if console::is_console_path(request.uri().path()) {
+            return Ok(respond(request).await);
         }
-        let (app, snapshot_replaced) = self.snapshots.current();
+        self.check_token_and_read_only(&request)?;
+        let (app, snapshot_replaced) = self.snapshots.clone().current().await?;
         request.extensions_mut().insert(RoutedApp(app));
-        let result = self.routes.clone().oneshot(request).await;
-        let response = result.unwrap_or_else(|never| match never {});
-        // A snapshot gets no new records. Its feeds end, and their clients continue with the next one.
+        let response = respond(request).await;
+        // A replaced snapshot gets no new records. Its feeds end, and their clients continue with the next one.
         Ok(if response.headers().get(CONTENT_TYPE).is_some_and(|media| media == EVENT_STREAM) {
             response
                 .map(|it| Body::from_stream(it.into_data_stream().take_until(snapshot_replaced)))

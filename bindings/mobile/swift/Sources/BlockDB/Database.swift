@@ -158,7 +158,7 @@ public final class Database: Sendable {
     /// The call also succeeds if nothing matches, so check `outcome`. `dryRun` only counts. The other arguments are
     /// those of `exportSubject`.
     public func eraseSubject(
-        _ subject: String, reason: String, tenant: String? = nil, on: [String] = [], allRevisions: Bool = false,
+        _ subject: String, reason: String, tenant: String? = nil, on: [String] = ["*"], allRevisions: Bool = false,
         dryRun: Bool = false, isolation: isolated (any Actor)? = #isolation
     ) async throws -> SubjectReport {
         let place = calls.place(nil, nil)
@@ -176,7 +176,8 @@ public final class Database: Sendable {
     /// tenant, and to collections or prefixes such as `shop.*`. `allRevisions` adds the revisions of the same keys that
     /// do not name the person. If the result has a cursor, repeat the call with it to get more records.
     public func exportSubject(
-        _ subject: String, tenant: String? = nil, on: [String] = [], allRevisions: Bool = false, cursor: String? = nil
+        _ subject: String, tenant: String? = nil, on: [String] = ["*"], allRevisions: Bool = false,
+        cursor: String? = nil
     ) async throws -> SubjectExport {
         var arguments: Document = [
             "subject": .string(subject), "on": .array(on.map(Value.string)), "all_revisions": .bool(allRevisions),

@@ -165,12 +165,12 @@ final class Play {
             return .value(try valueOf(try await db.dropCollection(a.text("name")!, purge: a.flag("purge") ?? false)))
         case "erase_subject":
             let report = try await db.eraseSubject(
-                a.text("subject")!, reason: a.text("reason")!, tenant: a.text("tenant"), on: a.texts("on"),
+                a.text("subject")!, reason: a.text("reason")!, tenant: a.text("tenant"), on: a.collections,
                 allRevisions: a.flag("all_revisions") ?? false, dryRun: a.flag("dry_run") ?? false)
             return .value(try valueOf(report))
         case "export_subject":
             let page = try await db.exportSubject(
-                a.text("subject")!, tenant: a.text("tenant"), on: a.texts("on"),
+                a.text("subject")!, tenant: a.text("tenant"), on: a.collections,
                 allRevisions: a.flag("all_revisions") ?? false, cursor: a.text("cursor"))
             return .value(try valueOf(page))
         case "run":
@@ -410,6 +410,8 @@ private struct Arguments {
     func object(_ name: String) -> Document? { fields[name]?.fields }
     func list(_ name: String) -> [Value] { if case .array(let items)? = fields[name] { items } else { [] } }
     func texts(_ name: String) -> [String] { list(name).compactMap { if case .string(let text) = $0 { text } else { nil } } }
+
+    var collections: [String] { fields["on"] == nil ? ["*"] : texts("on") }
 
     var indexes: [Index] {
         list("indexes").map { Arguments($0.fields) }.map { index in

@@ -74,12 +74,11 @@ impl IndexRunGrouping {
 
 /// Iterates over the entries of some ranges of an index, in order. If requested, it returns each record only once.
 pub(super) struct IndexScan {
-    mismatch_tracker: Option<Arc<super::TypeMismatchTracker>>,
+    view: CollectionView,
     index: Arc<SecondaryIndex>,
     tables: Arc<TableSet>,
     ranges: VecDeque<ByteRange>,
     is_reverse: bool,
-    end_seq: u64,
     scan: Option<TableSetScan>,
     /// The records returned so far, if each may be returned only once.
     seen: Option<SeqSet>,
@@ -105,8 +104,7 @@ impl IndexScan {
             index,
             ranges: ranges.to_vec().into(),
             is_reverse,
-            end_seq: view.end_seq,
-            mismatch_tracker: view.mismatch_tracker.clone(),
+            view: view.clone(),
             scan: None,
             seen: is_distinct.then(SeqSet::default),
             field_runs,
@@ -154,14 +152,14 @@ impl IndexScan {
                 };
                 let Some(range) = range else { return Ok(None) };
                 let (from, to) = (Bound::Included(&range.from[..]), Bound::Excluded(&range.to[..]));
-                self.scan = Some(self.tables.scan(from, to, self.end_seq, self.is_reverse));
+                self.scan = Some(self.tables.scan(from, to, self.view.end_seq, self.is_reverse));
             }
             let Some(entry) = self.scan.as_mut().and_then(Iterator::next) else {
                 self.scan = None;
                 continue;
             };
             let entry = entry?;
-            if self.erasures.contains(entry.seq) {
+            if self.erasures.contains(entry.seq) || self.view.is_expired(entry.seq)? {
                 continue;
             }
             if let Some(seen) = &mut self.seen {
@@ -232,7 +230,7 @@ impl IndexScan {
             return Ok(true);
         }
         super::TypeMismatchTracker::check_filter(
-            self.mismatch_tracker.as_deref(),
+            self.view.mismatch_tracker.as_deref(),
             filter,
             &self.decode(entry)?,
         )

@@ -234,7 +234,7 @@ impl CollectionView {
         if filter.matches_everything() {
             return match self.is_historical {
                 true => self.scan(&KeyRange::all()).count_keys(),
-                false => Ok(self.readable_key_count()),
+                false => Ok(self.readable_key_count().saturating_sub(self.expired_key_count()?)),
             };
         }
         let (plan, index) = self.plan_with_ready_indexes(|planner_indexes, estimates| {

@@ -31,6 +31,7 @@ pub(super) struct Postings {
     next_position: u64,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
+    view: CollectionView,
 }
 
 impl Postings {
@@ -55,6 +56,7 @@ impl Postings {
             list,
             next_position: 0,
             erasures: view.collection.erasures.load_full(),
+            view: view.clone(),
         })
     }
 
@@ -63,7 +65,7 @@ impl Postings {
         while let Some(position) = self.list.seek(self.next_position, &self.source)? {
             self.next_position = position + 1;
             let seq = self.source.seq_at(position);
-            if !self.erasures.contains(seq) {
+            if !self.erasures.contains(seq) && !self.view.is_expired(seq)? {
                 return Ok(Some(seq));
             }
         }

@@ -51,7 +51,7 @@ impl ResidualFilter {
         known_superseded: Option<&SupersededSet>,
     ) -> Result<bool> {
         let (LeafKind::Record, Some(key)) = (leaf.kind, leaf.key) else { return Ok(false) };
-        if matches!(leaf.body, BorrowedBody::Erased) {
+        if matches!(leaf.body, BorrowedBody::Erased) || view.is_expired(leaf.seq)? {
             return Ok(false);
         }
         non_blocking::charge_examined_bytes(document_bytes(leaf))?;

@@ -90,6 +90,7 @@ impl RevisionIter {
                     self.seqs.push(entry?.seq);
                 }
                 self.seqs.retain(|seq| !collection.is_erased(*seq));
+                self.view.remove_expired(&mut self.seqs)?;
                 self.seqs.sort_unstable_by(|a, b| b.cmp(a));
                 return Ok(true);
             }

@@ -215,6 +215,11 @@ impl RowSelector {
             return Ok(selection);
         };
         stripe.mark_rows_without_values(value_targets, &mut selection);
+        // Only its record shows whether an old row is held.
+        let expired_end_seq = self.view.expired_end_seq();
+        if span.seqs.start < expired_end_seq {
+            selection.mark_undecided(|row| stripe.seq(row) < expired_end_seq);
+        }
         let erasures = &self.view.collection.erasures;
         let erased = erasures.load().positions.restricted_to(span.seqs.start, span.seqs.end);
         if !erased.is_empty() && !seeded_bug!("column_counts_erased") {

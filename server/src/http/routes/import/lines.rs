@@ -34,6 +34,8 @@ pub struct LineReader {
     line_bytes: usize,
     /// Why the current line is refused.
     line_error: Option<Error>,
+    /// The beginning of the last line that was too long.
+    pub long_line_beginning: Vec<u8>,
     /// Set at the end of the body, or after a fault that ends the import.
     has_ended: bool,
     /// Decides whether a line that is too long is skipped, or ends the import.
@@ -70,6 +72,7 @@ impl LineReader {
             line: Vec::new(),
             line_bytes: 0,
             line_error: None,
+            long_line_beginning: Vec::new(),
             has_ended: false,
             on_error,
             line_bytes_max: LINE_BYTES_MAX,
@@ -163,21 +166,20 @@ impl LineReader {
             return;
         }
         if self.line_bytes > self.line_bytes_max {
-            // Free the memory while the rest of the line is skipped.
-            self.line = Vec::new();
             let limit = "the length of a line in bytes";
             self.line_error =
                 Some(Error::too_large(limit, self.line_bytes as u64, self.line_bytes_max as u64));
-            return;
+        } else if self.line_bytes > LINE_BYTES_UNCOUNTED {
+            let counted_bytes = (self.line_bytes - LINE_BYTES_UNCOUNTED) as u64;
+            self.line_error = self.line_memory.grow_to(counted_bytes).err();
         }
-        if self.line_bytes > LINE_BYTES_UNCOUNTED
-            && let Err(fault) =
-                self.line_memory.grow_to((self.line_bytes - LINE_BYTES_UNCOUNTED) as u64)
-        {
-            self.line_error = Some(fault);
-            return;
+        if self.line_error.is_none() {
+            return self.line.extend_from_slice(part);
         }
-        self.line.extend_from_slice(part);
+        // Free the memory while the rest of the line is skipped.
+        let line = std::mem::take(&mut self.line);
+        self.long_line_beginning =
+            line.iter().chain(part).take(LINE_BYTES_UNCOUNTED).copied().collect();
     }
 
     /// Ends the current line.

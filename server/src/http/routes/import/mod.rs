@@ -4,6 +4,7 @@
 
 mod array_scanner;
 mod lines;
+mod shipper;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,6 +44,11 @@ const RETRY_ADVICE: &str =
 const PLAIN_ADVICE: &str =
     "POST …/import?plain=true takes plain documents in lines, or as an array with application/json";
 
+const SKIPPED_WARNING: &str =
+    "lines of an import were skipped and are not stored; the response names them";
+const SUBSTITUTED_WARNING: &str =
+    "lines of a shipper were refused; new ones are kept as text in the field `refused`";
+
 /// What a line of the body contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LineFormat {
@@ -65,7 +71,7 @@ pub fn routes() -> Vec<Route> {
     let batch = json!({ "type": "integer", "minimum": 1, "maximum": BATCH_RECORDS_MAX });
     vec![
         route
-            .with_query_param("on_error", on_error, "Stop at a refused line, or skip it.")
+            .with_query_param("on_error", on_error, "Stop at a refused line, or skip it. With `plain`, a skipped line is stored as text in the field `refused`.")
             .with_query_param("batch", batch, "The number of records per commit.")
             .with_query_param(
                 "plain",
@@ -105,11 +111,17 @@ async fn import(mut call: HttpCall) -> HttpResult {
     );
     // In lines, a bracket is more likely the beginning of a text such as `[INFO]` than that of an array.
     let has_arrays = call.media_type() == JSON;
-    let decoder = LineDecoder { lines: lines.with_arrays(has_arrays), format };
+    let lines = lines.with_arrays(has_arrays);
+    let is_shipper = format == LineFormat::Plain && import.skip_policy.on_error == OnError::Skip;
     // If the client disconnects, the batches that have arrived are inserted all the same.
     let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
-        let result = import.run(app, decoder, &mut |_, _| {}).map_err(add_retry_advice)?;
-        report_skipped_lines(app, &import.collection, &result);
+        let (result, warning) = if is_shipper {
+            (shipper::store_lines(app, &import, lines)?, SUBSTITUTED_WARNING)
+        } else {
+            let result = import.run(app, LineDecoder { lines, format }, &mut |_, _| {});
+            (result.map_err(add_retry_advice)?, SKIPPED_WARNING)
+        };
+        report_refused_lines(app, &import.collection, &result, warning);
         Ok(result)
     });
     let forward_result = forward_body(&mut call, chunk_sender).await;
@@ -144,9 +156,9 @@ async fn forward_body(
     }
 }
 
-/// Logs and counts the lines that a successful import has not stored, because a shipper reads only the status. The log
+/// Logs and counts the lines that a successful import has refused, because a shipper reads only the status. The log
 /// gets only the causes, since an error can quote a document.
-fn report_skipped_lines(app: &App, collection: &str, result: &BulkResult) {
+fn report_refused_lines(app: &App, collection: &str, result: &BulkResult, warning: &str) {
     let causes = result.causes.iter().filter(|cause| cause.cause != BulkCause::IDENTICAL);
     let skipped: u64 = causes.clone().map(|cause| cause.count).sum();
     if skipped > 0 {
@@ -158,7 +170,7 @@ fn report_skipped_lines(app: &App, collection: &str, result: &BulkResult) {
             skipped,
             inserted = result.inserted,
             causes = causes.join(", "),
-            "lines of an import were skipped and are not stored; the response names them"
+            "{warning}"
         );
     }
 }

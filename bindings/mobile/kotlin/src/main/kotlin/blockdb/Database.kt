@@ -96,7 +96,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         subject: String,
         reason: String,
         tenant: String? = null,
-        on: List<String> = emptyList(),
+        on: List<String> = listOf("*"),
         allRevisions: Boolean = false,
         dryRun: Boolean = false,
     ): SubjectReport = calls.inOrder(collection = null, keys = null) {
@@ -111,7 +111,7 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     suspend fun exportSubject(
         subject: String,
         tenant: String? = null,
-        on: List<String> = emptyList(),
+        on: List<String> = listOf("*"),
         allRevisions: Boolean = false,
         cursor: String? = null,
     ): SubjectExport = calls.away { blocking.exportSubject(subject, tenant, on, allRevisions, cursor) }

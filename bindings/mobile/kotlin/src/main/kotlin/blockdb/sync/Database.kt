@@ -121,7 +121,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         subject: String,
         reason: String,
         tenant: String? = null,
-        on: List<String> = emptyList(),
+        on: List<String> = listOf("*"),
         allRevisions: Boolean = false,
         dryRun: Boolean = false,
     ): SubjectReport =
@@ -141,7 +141,7 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
     fun exportSubject(
         subject: String,
         tenant: String? = null,
-        on: List<String> = emptyList(),
+        on: List<String> = listOf("*"),
         allRevisions: Boolean = false,
         cursor: String? = null,
     ): SubjectExport =
