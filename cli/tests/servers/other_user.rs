@@ -1,4 +1,5 @@
 //! Another user of the machine tries each file, socket and port that the usual commands create, and reads nothing.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::io::Read;
 use std::net::TcpStream;

@@ -1,5 +1,6 @@
 //! Commands next to a program that does not share its folder. Each has all writes that were acknowledged before it, and no
 //! record that is erased or has expired. `BLOCKDB_SEED` chooses the steps.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,7 +61,7 @@ fn commands_have_all_acknowledged_writes_and_nothing_erased_or_expired() {
                     keys.remove(&key);
                 }
                 None => {
-                    drop(keys.insert(events.insert((format!("e-{step}"), doc! {})).unwrap().key))
+                    keys.insert(events.insert((format!("e-{step}"), doc! {})).unwrap().key);
                 }
             }
             check_commands(&shell, &mut rng, &keys);

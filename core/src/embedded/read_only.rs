@@ -50,5 +50,6 @@ pub(super) fn iterate_current<T: 'static>(
     ))
 }
 
-#[cfg(all(test, not(schedule_exploration)))]
+#[cfg(test)]
+#[cfg(not(schedule_exploration))]
 mod tests;

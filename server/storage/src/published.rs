@@ -275,7 +275,7 @@ impl PublishedCheckpoints {
                     report.not_checked.push(reason);
                     continue;
                 }
-                self.check_log(&db, name, published_origin == origin, objects, &keys, &evidence)?;
+                self.check_log(db, name, published_origin == origin, objects, &keys, &evidence)?;
                 report.logs += 1;
                 report.checkpoints += objects.len() as u64;
             }

@@ -18,7 +18,7 @@ struct ReducedCrate {
     removed_dependencies: &'static [&'static str],
 }
 
-const REDUCED_CRATES: [ReducedCrate; 5] = [
+const REDUCED_CRATES: [ReducedCrate; 6] = [
     ReducedCrate {
         name: "blockdb",
         is_program: false,
@@ -73,11 +73,18 @@ const REDUCED_CRATES: [ReducedCrate; 5] = [
         removed_features: &[],
         removed_dependencies: &[],
     },
+    ReducedCrate {
+        name: "blockdb_logs",
+        is_program: false,
+        removed_features: &[],
+        removed_dependencies: &[],
+    },
 ];
 
 /// The libraries between the engine and the command, each after those that it uses. All must have the same variant of the
 /// engine.
-const LIBRARIES: [&str; 3] = ["blockdb_arguments", "blockdb_transfer", "blockdb_command"];
+const LIBRARIES: [&str; 4] =
+    ["blockdb_arguments", "blockdb_logs", "blockdb_transfer", "blockdb_command"];
 
 /// Returns the arguments of each run of the compiler that checks this crate without the server.
 ///
@@ -205,7 +212,7 @@ mod tests {
         assert!(checks(library).is_empty());
         let runs = checks("--crate-name blockdb --crate-type bin");
         assert_eq!(runs.len(), LIBRARIES.len() + 1);
-        let args_file = runs[1][0].to_str().unwrap().strip_prefix('@').unwrap();
+        let args_file = runs[2][0].to_str().unwrap().strip_prefix('@').unwrap();
         let engine = format!("blockdb={}", folder.path().join("libblockdb.rmeta").display());
         assert!(std::fs::read_to_string(args_file).unwrap().lines().any(|line| line == engine));
     }

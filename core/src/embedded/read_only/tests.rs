@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::api::operation;
 use crate::api::operation::answers::ProveFind;
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
@@ -222,7 +223,7 @@ fn no_proof_has_the_document_of_an_expired_record() {
             let filter = r#"{"$time": {"$gte": "1970-01-01T00:00:00Z"}}"#;
             let json = format!(r#"{{"collection": "events", "filter": {filter}, "period": true}}"#);
             let request: ProveFind = serde_json::from_str(&json).unwrap();
-            Ok(events.db().perform(&request)?.answer.0)
+            Ok(operation::perform(&*events.db().engine, &request, &Default::default())?.answer.0)
         },
         |events| {
             let records = events.scan_verified(None, None)?.collect::<Result<Vec<_>>>()?;

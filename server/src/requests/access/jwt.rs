@@ -86,7 +86,7 @@ fn parse_pem_keys(text: &str, parse_key: KeyParser) -> Vec<DecodingKey> {
     let block_starts: Vec<_> = text.match_indices(PEM_BEGIN).map(|(offset, _)| offset).collect();
     let block_ends = block_starts.iter().skip(1).copied().chain([text.len()]);
     let blocks = block_starts.iter().zip(block_ends);
-    let keys = blocks.map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
+    let keys = blocks.map(|(begin, end)| parse_key(&text.as_bytes()[*begin..end]));
     keys.collect::<Result<_, _>>().unwrap_or_default()
 }
 
