@@ -136,7 +136,8 @@ test('the address holds the question, and Back undoes each step', async () => {
   await counts(page, '5 records')
   await page.goBack()
   await counts(page, '245 records')
-  assert.equal(await page.getByLabel('Filter').inputValue(), '{"client.ip":"203.0.113.66"}')
+  const clicked = await page.locator('.chip', { hasText: ' is ' }).allTextContents()
+  assert.deepEqual(clicked, ['client.ip is 203.0.113.66'])
 })
 
 test('dragging narrows the range to the marked bars', async () => {

@@ -78,7 +78,7 @@ test('markup in keys, names and values stays text, and hidden characters are mar
   await button(page, 'Search').click()
   await page.locator('td', { hasText: 'aU+202Efdp.exe\\n' }).getByRole('button').click()
   await counts(page, '1 record')
-  assert.equal(await page.getByLabel('Filter').inputValue(), '{"file":"a\\u202efdp.exe\\n"}')
+  await page.locator('.chip', { hasText: 'aU+202Efdp.exe\\n' }).waitFor()
   await field(MARKUP).click()
   await assertText('.top-values')
   await button(page, 'Tree').click()
@@ -222,6 +222,62 @@ test('a month is chosen in the calendar or by its name, in any zone', async () =
   await button(page, 'Last month').click()
   await page.getByRole('cell', { name: 'recent', exact: true }).waitFor()
   await counts(page, '1 record')
+})
+
+test('another zone keeps each moment, and a time that was just typed is read in it', async () => {
+  const minutesAgo = count => ({ at: new Date(Date.now() - count * 60_000).toISOString() })
+  await create('moments', [
+    ['new', minutesAgo(5)],
+    ['old', minutesAgo(90)],
+  ])
+  const chooseZone = async zone => {
+    await page.getByLabel('Time zone').selectOption(zone)
+    await button(page, 'Apply').click()
+    await page.getByRole('columnheader', { name: `at (${zone})` }).waitFor()
+    await settled(page)
+  }
+  const asked = part => new URLSearchParams(page.url().split('?')[1]).get(part)
+  await ask(page, { collection: 'moments', time: 'at' })
+  await button(page, 'All time').click()
+  await button(page, '1 hour').click()
+  for (const zone of ['America/New_York', 'Asia/Tokyo']) {
+    await button(page, 'Time range').click()
+    await chooseZone(zone)
+    assert.deepEqual(await cells(page, 'Key'), ['new'])
+  }
+
+  // The clocks of Berlin show 02:30 twice on this day.
+  const as_of = '2099-10-25T01:30:00.123456Z'
+  await ask(page, { collection: 'moments', time: 'at', as_of })
+  await button(page, 'Point in time').click()
+  await page.getByLabel('From', { exact: true }).fill('2020-01-01 09:30')
+  await chooseZone('Europe/Berlin')
+  assert.deepEqual([asked('from'), asked('as_of')], ['2020-01-01T09:30:00+01:00', as_of])
+  await page.getByText('As it was at 2099-10-25 02:30:00.123456+01:00').waitFor()
+})
+
+test('a clicked value and a typed query both hold, in either order', async () => {
+  await create('both', [
+    ['a', { user: 'ada', n: 1 }],
+    ['b', { user: 'ada', n: 2 }],
+    ['c', { user: 'bob', n: 2 }],
+  ])
+  for (const query of ['n > 1', '{"n": 2}']) {
+    const click = () => button(page, 'ada').first().click()
+    const type = () => search(page, query)
+    for (const [first, second] of [
+      [click, type],
+      [type, click],
+    ]) {
+      await first()
+      await counts(page, '2 records')
+      await second()
+      await counts(page, '1 record')
+      assert.equal(await page.getByLabel('Filter').inputValue(), query)
+      await button(page, 'Clear all').click()
+      await counts(page, '3 records')
+    }
+  }
 })
 
 test('an export of a period says that the evidence has more revisions, and offers them', async () => {

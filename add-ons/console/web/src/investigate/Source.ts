@@ -12,7 +12,7 @@ import type {
   StoredRecord,
 } from '../api/types'
 import { flatten, labelOf } from './question/fields'
-import type { Selection } from './question/question'
+import { parseFilter, type Selection } from './question/question'
 
 export const PAGE_RECORDS = 50
 
@@ -88,7 +88,8 @@ export class Source {
     return { ...page, records: page.records.map((it, at) => ({ ...it, eventTime: times[at] })) }
   }
 
-  translate(query: string, signal: AbortSignal): Promise<Translation> {
+  async translate(query: string, signal: AbortSignal): Promise<Translation> {
+    if (query.startsWith('{')) return { filter: parseFilter(query), hints: [], warnings: [] }
     return this.client.json(this.path('filter'), { body: { query }, signal, exact: true })
   }
 

@@ -16,12 +16,6 @@ export function visible(text: string): string {
   return text.replace(HIDDEN, character => `‹${nameOf(character)}›`)
 }
 
-/** Compact JSON with escapes for hidden characters. It has the same meaning. */
-export function visibleJson(json: string): string {
-  const escaped = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
-  return json.replace(HIDDEN, character => character.split('').map(escaped).join(''))
-}
-
 /** The characters before a hit that remain if the beginning of a text is cut. */
 const CONTEXT = 20
 

@@ -4,11 +4,10 @@ import type { JSX } from 'preact'
 import { useLayoutEffect, useState } from 'preact/hooks'
 import { navigate } from '../../ui/address'
 import { Icon } from '../../ui/Icon'
-import { Failure } from '../../ui/parts'
 import { visible } from '../../ui/Text'
 import type { Inquiry } from '../useAnswer'
 import { Chips } from './Chips'
-import { type Ask, linkTo, parseFilter, typedOf, withTyped } from './question'
+import { type Ask, linkTo } from './question'
 import { TimeMenu } from './TimeMenu'
 
 export function CollectionChoice({ names, current }: { names: string[]; current: string }) {
@@ -38,24 +37,14 @@ export function QuestionBar(props: {
   const { inquiry, ask } = props
   const { question } = inquiry
   const [draft, setDraft] = useState('')
-  const [fault, setFault] = useState<Error>()
-  useLayoutEffect(() => {
-    setDraft(typedOf(question))
-    setFault(undefined)
-  }, [question.query, question.filter])
+  // After a click, the box must not show a text that was typed but not searched.
+  useLayoutEffect(() => setDraft(question.query), [question.query, question.filter])
 
   function submit(event: Event): void {
     event.preventDefault()
-    const { query, filter } = withTyped(question, draft)
-    try {
-      parseFilter(filter)
-    } catch (error) {
-      setFault(error as Error)
-      return
-    }
-    setFault(undefined)
-    if (query === question.query && filter === question.filter) props.reload()
-    else ask({ query, filter, record: '', tab: '' })
+    const query = draft.trim()
+    if (query === question.query) props.reload()
+    else ask({ query, record: '', tab: '' })
   }
 
   return (
@@ -66,7 +55,6 @@ export function QuestionBar(props: {
           <input
             class="input mono"
             aria-label="Filter"
-            aria-invalid={fault !== undefined}
             placeholder={'words  "a phrase"  field:value  amount > 100  a OR b  -word'}
             autocomplete="off"
             autocapitalize="off"
@@ -90,7 +78,6 @@ export function QuestionBar(props: {
           Live
         </button>
       </div>
-      {fault && <Failure error={fault} />}
       <Chips question={question} ask={ask} />
     </div>
   )

@@ -11,6 +11,8 @@ import { type Days, dayOf, monthOf } from './days'
 import { type Ask, parseMoment } from './question'
 import { momentIn, offsetOfClock, toClock } from './zone'
 
+type TimePart = 'from' | 'to' | 'as_of'
+
 const HOUR_MS = 3_600_000
 const RECENT = [
   ['1 hour', HOUR_MS],
@@ -23,11 +25,15 @@ const MONTHS = [
   ['Last month', -1],
 ] as const
 
-/** A moment of the address as users type it. No digit is lost. */
-export function shortMoment(moment: string, zone: string): string {
-  const [, clock = '', offset] = /^(.*)(Z|[+-]\d\d:\d\d)$/.exec(moment) ?? []
-  const isOfZone = offset === offsetOfClock(Date.parse(`${clock}Z`), zone)
-  return (isOfZone ? clock.replace(/(:\d\d):00$/, '$1') : moment).replace('T', ' ')
+/** A time of the address as users type it in `zone`. No digit is lost. */
+export function shortMoment(text: string, zone: string): string {
+  const [hasOffset, fraction = ''] = /(\.\d+)?(?:Z|[+-]\d\d:\d\d)$/.exec(text) ?? []
+  if (!hasOffset || Number.isNaN(Date.parse(text))) return text
+  const [, clock = '', offset] = /^(.{19})(.*)$/.exec(momentIn(Date.parse(text), zone)) ?? []
+  const exact = clock + fraction
+  // The hour that the clocks repeat needs its offset.
+  const isClear = offset === offsetOfClock(Date.parse(`${clock}Z`), zone)
+  return (isClear ? exact.replace(/:00$/, '') : exact + offset).replace('T', ' ')
 }
 
 /** The day with which a typed time begins, or the empty text. */
@@ -66,44 +72,44 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
   const { question, answer } = inquiry
   const [fault, setFault] = useState<Error>()
   const [zone, setZone] = useState(question.zone)
-  const [texts, setTexts] = useState({
-    from: shortMoment(question.from, zone),
-    to: shortMoment(question.to, zone),
-    as_of: shortMoment(question.as_of, zone),
-  })
+  // Only edited times are read in the chosen zone. The others keep their value, so a moment does not move.
+  const [edited, setEdited] = useState<Partial<Record<TimePart, string>>>({})
+  const textOf = (name: TimePart) => edited[name] ?? shortMoment(question[name], zone)
   const time_zone = zone === question.zone ? question.time_zone : zone
   const today = dayOf(toClock(Date.now(), zone))
   const zones = new Set([question.zone, 'UTC', ...Intl.supportedValuesOf('timeZone')])
-  const askFor = ({ from, before }: Days) =>
-    ask({ from: parseMoment(from, zone), to: parseMoment(before, zone), time_zone })
+  const askFor = ({ from, before }: Days) => ask({ from, to: before, time_zone })
 
   function submit(event: Event): void {
     event.preventDefault()
     const form = new FormData(event.currentTarget as HTMLFormElement)
-    const text = (name: string) => String(form.get(name) ?? '').trim()
-    const moment = (name: string) => text(name) && parseMoment(text(name), zone)
+    const typed = (name: TimePart) => (edited[name] ?? question[name]).trim()
+    const moment = (name: TimePart) => typed(name) && parseMoment(typed(name), zone)
+    // A whole day stays a day, so that it follows a later change of the zone.
+    const end = (name: TimePart) =>
+      typed(name) === dayIn(typed(name)) ? typed(name) : moment(name)
     try {
-      const [from, to, as_of] = [moment('from'), moment('to'), moment('as_of')]
-      if (Date.parse(from) > Date.parse(to)) {
+      if (Date.parse(moment('from')) > Date.parse(moment('to'))) {
         throw new Error('The range ends before it begins. Exchange the two times.')
       }
+      const as_of = moment('as_of')
+      const revisions = String(form.get('revisions') ?? '')
       const live = as_of ? '' : question.live
-      ask({ from, to, time_zone, as_of, revisions: text('revisions'), live })
+      ask({ from: end('from'), to: end('to'), time_zone, as_of, revisions, live })
     } catch (error) {
       setFault(error as Error)
     }
   }
 
-  const field = (name: 'from' | 'to' | 'as_of', label: string) => (
+  const field = (name: TimePart, label: string) => (
     <label class="labelled">
       {label}
       <input
         class="input mono"
-        name={name}
         autocomplete="off"
         placeholder="YYYY-MM-DD hh:mm:ss"
-        value={texts[name]}
-        onInput={event => setTexts({ ...texts, [name]: event.currentTarget.value })}
+        value={textOf(name)}
+        onInput={event => setEdited({ ...edited, [name]: event.currentTarget.value })}
       />
     </label>
   )
@@ -134,9 +140,9 @@ function TimeForm({ inquiry, ask }: { inquiry: Inquiry; ask: Ask }): JSX.Element
         ))}
       </fieldset>
       <Calendar
-        start={dayIn(texts.from) || today}
-        chosen={{ from: dayIn(texts.from), before: dayIn(texts.to) }}
-        choose={({ from, before }) => setTexts({ ...texts, from, to: before })}
+        start={dayIn(textOf('from')) || today}
+        chosen={{ from: dayIn(textOf('from')), before: dayIn(textOf('to')) }}
+        choose={({ from, before }) => setEdited({ ...edited, from, to: before })}
       />
       <div class="ends">
         {field('from', 'From')}

@@ -1,7 +1,6 @@
 // A filter as a list of conditions that must all match, so that clicks can add and remove them.
 
 import { hasFields, isObject, isSame, type Json, type JsonObject, own } from '../../api/json'
-import { visibleJson } from '../../ui/Text'
 import { parseFilter } from './question'
 
 /** One entry of a filter: a field or an operator such as `$or`, and its operand. */
@@ -31,7 +30,7 @@ export function filterText(conditions: Condition[]): string {
   const filter = areDistinct
     ? Object.fromEntries(conditions)
     : { $and: conditions.map(condition => Object.fromEntries([condition])) }
-  return visibleJson(JSON.stringify(filter))
+  return JSON.stringify(filter)
 }
 
 export function equals(field: string, value: Json): Condition {

@@ -2,19 +2,18 @@
 
 import { isObject, type JsonObject, parseExact } from '../../api/json'
 import { link } from '../../ui/address'
-import { visibleJson } from '../../ui/Text'
 import { offsetOfClock } from './zone'
 
 /** Each part is text, as in the address. The empty text means the default. */
 const PARTS = [
   'collection',
-  /** Words and conditions in the syntax that the server translates. */
+  /** The text of the search box: a query that the server translates, or a filter in JSON. */
   'query',
-  /** JSON, as typed or clicked. */
+  /** The clicked conditions, as JSON. They hold in addition to the query. */
   'filter',
   /** The field of the histogram and of the range. `$time` is the time of storing. */
   'time',
-  /** The range: `from` is included, and `to` is not. */
+  /** The range: `from` is included, and `to` is not. A day such as `2026-03-04` begins in `zone`. */
   'from',
   'to',
   /** The zone that the user has chosen. */
@@ -80,19 +79,6 @@ export function parseFilter(text: string): JsonObject {
     )
   }
   return filter
-}
-
-/** The text of the search box: the typed query, or else the filter. */
-export function typedOf({ query, filter }: Question): string {
-  // An input drops line breaks, and in JSON they can only separate tokens.
-  return query || visibleJson(filter.replace(/[\n\r\t]/g, ' '))
-}
-
-/** The parts of a question after its search box was changed. Clicked conditions next to a query remain. */
-export function withTyped(question: Question, typed: string): Pick<Question, 'query' | 'filter'> {
-  const text = typed.trim()
-  if (text.startsWith('{')) return { query: '', filter: text }
-  return { query: text, filter: question.query ? question.filter : '' }
 }
 
 /** Reads `2026-03-04`, `2026-03-04 09:30` or RFC 3339, in `zone` unless it has an offset. */
