@@ -18,17 +18,18 @@ export function recordList(report: Report): HTMLElement {
   if (records.length === 1) {
     return element('section.records', element('h2', 'Record'), ...cards(records, tag, mark))
   }
-  const details = element('details', element('summary', 'Each record in full'))
-  const fill = () => details.append(...cards(records, tag, mark))
-  // Only the cards show what a change of a followed table has changed.
-  if (records.length <= OPEN_RECORDS_MAX || records.some(it => it.change !== undefined)) {
+  const details = element('details', element('summary.on-screen', 'Each record in full'))
+  const open = () => {
+    if (!details.querySelector('article')) details.append(...cards(records, tag, mark))
     details.setAttribute('open', '')
-    fill()
-  } else {
-    details.addEventListener('toggle', fill, { once: true })
   }
+  // Only the cards show what a change of a followed table has changed.
+  if (records.length <= OPEN_RECORDS_MAX || records.some(it => it.change !== undefined)) open()
+  else details.addEventListener('toggle', open, { once: true })
+  // A printout has the cards instead of the table, because they fit a sheet with any number of fields.
+  window.onbeforeprint = open
   const heading = element('h2', 'Records ', element(`span.tag.${tag}`, mark))
-  return element('section.records', heading, ...recordTable(report, mark), details)
+  return element('section.records', heading, ...recordTable(report), details)
 }
 
 /** Each record is marked, so that a single printed sheet shows the verdict too. */
@@ -99,7 +100,7 @@ function content({ content }: CheckedRecord): HTMLElement {
   }
   if (typeof content === 'string') return element('pre', escapedJson(content))
   if (content.length === 0) return element('p.note', 'The record has no fields.')
-  return element('table', element('tbody', ...content.map(row)))
+  return element('table.content', element('tbody', ...content.map(row)))
 }
 
 function row([path, kind, text]: Row): HTMLElement {

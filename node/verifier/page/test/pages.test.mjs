@@ -89,7 +89,7 @@ test('markup and hidden characters stay visible text, and large integers exact',
     assert.equal(await page.locator('img').count(), 0)
   }))
 
-test('many records are a table with exact sums, and a CSV file without formulas', () => {
+test('many records are a table without sums, and a CSV file without formulas', () => {
   const amounts = ['0.10', '0.20', '-3.05', '9007199254740993', '1', '2']
   const line = (amount, id) => JSON.stringify({ id, amount, text: '=1+1, "a"', cents: id || 'n/a' })
   write('pay.jsonl', amounts.map(line).join('\n'))
@@ -102,10 +102,8 @@ test('many records are a table with exact sums, and a CSV file without formulas'
     assert.equal(await state(page), 'needs-key')
     assert.equal(await save.count(), 0)
     assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
-    assert.equal(await page.locator('.overview tbody tr').count(), 8)
-    const sums = await page.locator('.sums td').allTextContents()
-    assert.deepEqual(sums.slice(0, 2), ['9007199254740993.75', 'not all are numbers'])
-    await page.getByText('It leaves out 1 revision').waitFor()
+    assert.equal(await page.locator('.overview tbody tr').count(), 7)
+    assert.doesNotMatch(await page.locator('.records').innerText(), /\bsum/i)
     await assertAccessible(page)
 
     const [file] = await Promise.all([page.waitForEvent('download'), save.click()])
@@ -115,6 +113,35 @@ test('many records are a table with exact sums, and a CSV file without formulas'
     assert.equal(await page.locator('article').count(), 0)
     await page.getByText('Each record in full').click()
     await page.locator('article').nth(6).waitFor()
+  })
+})
+
+test('the table and a printout have all fields, and each value fits an A4 sheet unbroken', () => {
+  const names = 'account bank city country currency customer day iban method status total user'
+  const fields = names.split(' ').map(name => [name, `${name}-0123456789`])
+  const line = index => JSON.stringify({ ...Object.fromEntries(fields), id: `invoice-${index}` })
+  write('wide.jsonl', Array.from({ length: 8 }, (_, index) => line(index)).join('\n'))
+  blockdb('import', 'wide', 'wide.jsonl', '--key-field', 'id')
+  blockdb('evidence', 'wide', '--since', '2020-01', '-o', 'wide.html')
+  return withPage('wide.html', async page => {
+    assert.equal(await choose(page, 'key', 'auditor.key'), 'proven')
+    const heads = await page.locator('.overview th').allTextContents()
+    assert.equal(heads.slice(2).join(' '), names)
+
+    await page.pdf({ format: 'A4' })
+    // This is the width of A4 within the margins.
+    const width = 672
+    await page.setViewportSize({ width, height: 800 })
+    await page.emulateMedia({ media: 'print' })
+    for (const [, value] of fields) {
+      assert.equal(await page.getByText(value).filter({ visible: true }).count(), 8, value)
+    }
+    const unreadable = await page.locator('.records bdi:visible').evaluateAll((texts, width) => {
+      const fits = boxes => boxes.length === 1 && boxes[0].right <= width
+      return texts.filter(it => !fits(it.getClientRects())).map(it => it.textContent)
+    }, width)
+    await page.emulateMedia({ media: null })
+    assert.deepEqual(unreadable, [])
   })
 })
 
