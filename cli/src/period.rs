@@ -9,7 +9,7 @@ use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use blockdb_transfer::{PeriodBound, period};
 use clap::Args;
 
-use crate::args::option_parser;
+use crate::args::{option_parser, shell_quote};
 use crate::output::{OutputFormat, print_note};
 
 /// In a larger collection, counting the records without an event time could take much longer than the query.
@@ -113,12 +113,12 @@ fn count_undated(collection: &Collection, field: &str, filter: &Object) -> Optio
     collection.find(undated).and_then(|it| it.count()).ok()
 }
 
-/// The period of a command that follows the log. It limits the commit time by default, so that no late event is missed.
+/// The period of a command that follows the log. In a collection with an event time, only a feed may leave out `--time`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct LogPeriodArgs {
     #[command(flatten)]
     pub period: PeriodArgs,
-    /// Field with the time for --since and --until [default: the commit time]
+    /// Field with the time for --since and --until, or $time for the commit time
     #[arg(long, value_name = "FIELD")]
     pub time: Option<String>,
 }
@@ -129,25 +129,10 @@ impl LogPeriodArgs {
         self.time.as_deref().filter(|field| *field != COMMIT_TIME_FIELD)
     }
 
-    /// Prints that the period refers to the commit time, if queries of this collection would use the event time.
-    pub fn print_time_source(&self, collection: &Collection, format: OutputFormat) -> Result<()> {
-        if let (None, Some(field)) =
-            (&self.time, self.period.for_collection(collection, None)?.field())
-        {
-            let hint = format!("--time {field:?} uses the event time");
-            print_note(format, &format!("the period is that of the commit time; {hint}"));
-        }
-        Ok(())
-    }
-
-    /// Adds the period to a filter.
-    pub fn filter_for(&self, collection: &Collection, filter: Object) -> Result<Object> {
-        match self.time_field() {
-            Some(field) => {
-                self.period.for_collection(collection, Some(field))?.add_to_filter(filter)
-            }
-            None => self.period.add_to_filter(filter),
-        }
+    /// The period in `collection`.
+    pub fn resolve(&self, collection: &Collection) -> Result<period::Period> {
+        let option = |field: &str| format!("--time {}", shell_quote(field));
+        self.period.for_chosen_time(collection, self.time.as_deref(), &option)
     }
 }
 

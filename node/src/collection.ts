@@ -220,7 +220,8 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   }
 
   /**
-   * Inserts a document under a new key: the given key, or the one in the collection's `keyField`, or a new UUIDv7.
+   * Inserts a document under a new key: the given key, or the one in the collection's `keyField`.
+   * Without that setting, the default is a new UUIDv7.
    * Fails with `duplicate_key` if the key exists. A repeat with the same `requestId` returns the first record.
    */
   insert(

@@ -77,12 +77,16 @@ export interface ExportOptions extends Moment {
   filter?: Filter
   /** Write only the newest revision of each key, without ended records. */
   newest?: boolean
+  /** Write all revisions, also to a table or with a filter. */
+  allRevisions?: boolean
   /** Write only records after this position, such as `next` of an earlier export. */
   after?: Place | null
-  /** Write only records committed from this time on. It can also be `yesterday`, `2h` or `2026-03-03`. */
+  /** Write only records from this time on. It can also be `yesterday`, `2h` or `2026-03-03`. */
   since?: Date | string
   /** Write only records up to this time, the end of this day, or this sequence number. */
   until?: Place
+  /** The field of the period, or `$time` for the commit time. A collection with an event time needs it. */
+  time?: string
   /** The time zone in which days begin, such as `Europe/Zurich` (default: `UTC`). */
   timeZone?: string
   /** Write all records that are not damaged, and then fail with `corrupt` if some are. */

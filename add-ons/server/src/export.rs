@@ -17,6 +17,7 @@ use blockdb_server::http::routes::warning_header::HeaderWarnings;
 use blockdb_server::http::schema::{
     self, array_of, binary_schema, bool_schema, or_null, schema_ref_or_null, text_schema,
 };
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use blockdb_transfer::steps::Export;
 use blockdb_transfer::{ExportOptions, FileFormat, PeriodBound};
 use serde::Deserialize;
@@ -103,7 +104,7 @@ fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, Reque
     let options = if all_revisions {
         let until =
             position.map(|position| PeriodBound::parse(&position.to_string())).transpose()?;
-        ExportOptions { until, ..options }
+        ExportOptions { all_revisions, until, time: Some(COMMIT_TIME_FIELD.to_owned()), ..options }
     } else {
         ExportOptions { newest: position.is_none(), as_of: position, ..options }
     };

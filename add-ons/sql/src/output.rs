@@ -225,7 +225,10 @@ fn write_table(
 /// A cell of RFC 4180. An empty text is quoted, because an empty cell is null. A text that a spreadsheet would evaluate
 /// gets an apostrophe, as in `blockdb export`.
 fn csv_cell(text: &str, is_text: bool) -> String {
-    let is_formula = is_text && text.trim_start_matches('\'').starts_with(FORMULA_STARTS);
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let is_amount = text.strip_prefix('-').is_some_and(|it| it.splitn(2, '.').all(is_digits));
+    let is_formula =
+        is_text && !is_amount && text.trim_start_matches('\'').starts_with(FORMULA_STARTS);
     let text = format!("{}{text}", if is_formula { "'" } else { "" });
     if text.is_empty() || text.contains([',', '"', '\n', '\r']) {
         format!("\"{}\"", text.replace('"', "\"\""))

@@ -175,11 +175,12 @@ impl TransferCall {
                 .take(option_names::FILTER, "an object with conditions", filter)?
                 .unwrap_or_default(),
             newest: reader.take_bool(option_names::NEWEST_OPTION)?,
+            all_revisions: reader.take_bool(option_names::ALL_REVISIONS)?,
             as_of,
             after: reader.take_log_bound(option_names::AFTER)?,
             since: reader.take_time(option_names::SINCE)?,
             until: reader.take_time(option_names::UNTIL)?,
-            time: None,
+            time: reader.take_string(option_names::TIME)?,
             time_zone: reader.take_string(option_names::TIME_ZONE)?,
             skip_damaged: reader.take_bool(option_names::SKIP_DAMAGED)?,
             observer: Some(self.observer.clone()),

@@ -94,6 +94,7 @@ pub const TYPES_OPTION: OptionName = OptionName("types", ValueKind::Other);
 pub const UNPACK_OPTION: OptionName = OptionName("unpack", ValueKind::Text);
 
 pub const AFTER: OptionName = OptionName("after", ValueKind::Other);
+pub const ALL_REVISIONS: OptionName = OptionName("all_revisions", ValueKind::Switch);
 pub const AS_OF: OptionName = OptionName("as_of", ValueKind::Other);
 pub const AS_OF_SEQ: OptionName = OptionName("as_of_seq", ValueKind::Other);
 pub const DOCUMENTS: OptionName = OptionName("documents", ValueKind::Switch);
@@ -104,6 +105,7 @@ pub const FILTER: OptionName = OptionName("filter", ValueKind::Other);
 pub const NEWEST_OPTION: OptionName = OptionName("newest", ValueKind::Switch);
 pub const SINCE: OptionName = OptionName("since", ValueKind::Other);
 pub const SKIP_DAMAGED: OptionName = OptionName("skip_damaged", ValueKind::Switch);
+pub const TIME: OptionName = OptionName("time", ValueKind::Text);
 pub const TIME_ZONE: OptionName = OptionName("time_zone", ValueKind::Text);
 pub const UNTIL: OptionName = OptionName("until", ValueKind::Other);
 

@@ -43,7 +43,7 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::query::{Aggregate, Aggregation};
+use crate::query::{Aggregate, Aggregation, EventTime};
 use crate::shard::entry::Actor;
 use crate::shard::read::KeyRange;
 use crate::transaction::{TransactionOptions, TransactionState};
@@ -292,8 +292,13 @@ pub trait TransactionSession: Debug + Send + Sync {
     /// Counts the records that match.
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64>;
     /// Returns the groups of the records that match. Reads only the fields that are needed.
-    fn aggregate(&self, name: &str, request: &Aggregate) -> Result<Vec<Document>> {
-        let aggregation = Aggregation::parse(request)?;
+    fn aggregate(
+        &self,
+        name: &str,
+        request: &Aggregate,
+        event_time: Option<&Arc<EventTime>>,
+    ) -> Result<Vec<Document>> {
+        let aggregation = Aggregation::with_event_time(request, event_time)?;
         let mut fields = aggregation.fields();
         // Without any field, whole documents would be read.
         fields.push("$key".to_owned());

@@ -4,12 +4,16 @@
 mod named;
 mod write_order;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use self::named::TransactionName;
 use crate::api::db::Db;
-use crate::api::engine::{Records, TransactionSession};
+use crate::api::engine::{Engine, Records, TransactionSession};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
+use crate::api::operation::collections::DescribeCollection;
+use crate::api::operation::{self, OperationControl};
 use crate::api::position::LogBound;
 use crate::api::range::{IntoItem, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
@@ -59,6 +63,8 @@ pub use write_order::WriteOrder;
 pub struct Transaction {
     /// Executes the calls, in this process or on a server.
     session: Box<dyn TransactionSession>,
+    /// Has begun the session, and knows the settings of the collections.
+    engine: Arc<dyn Engine>,
     /// Decides whether an abort is followed by another attempt.
     retries: RetryState,
     /// The order in which the collections were written, for sorting the records in the result of
@@ -112,7 +118,7 @@ impl From<CommittedRecord> for WrittenInfo {
 impl Db {
     /// Begins a transaction. End it with [`Transaction::commit`] or [`Transaction::rollback`].
     pub fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
-        Ok(Transaction::from_session(self.engine.begin(options)?, options))
+        Transaction::begin_on(self.engine.clone(), options)
     }
 
     /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`. A call through
@@ -225,20 +231,19 @@ pub fn should_always_retry(code: Code, attempts: u32) -> bool {
 }
 
 impl Transaction {
-    /// Creates the first attempt from a session that was begun with `options`.
-    pub(crate) fn from_session(
-        session: Box<dyn TransactionSession>,
-        options: TransactionOptions,
-    ) -> Self {
+    /// Begins the first attempt.
+    pub(crate) fn begin_on(engine: Arc<dyn Engine>, options: TransactionOptions) -> Result<Self> {
+        let session = engine.begin(options)?;
         let retries = RetryState::begin(session.pace(), options.timeout_ms);
-        Transaction { session, retries, write_order: Mutex::default(), name: None }
+        Ok(Transaction { session, engine, retries, write_order: Mutex::default(), name: None })
     }
 
     /// Begins the next attempt, which keeps the age and the name of this one.
     fn begin_again(&self, retries: RetryState) -> Result<Transaction> {
         let session = self.session.again()?;
         self.check_name_unused()?;
-        Ok(Transaction { session, retries, write_order: Mutex::default(), name: self.name.clone() })
+        let (engine, name) = (self.engine.clone(), self.name.clone());
+        Ok(Transaction { session, engine, retries, write_order: Mutex::default(), name })
     }
 
     /// Runs `body` as the transaction's function, and commits.
@@ -363,6 +368,7 @@ impl Transaction {
     pub fn collection<'t>(&'t self, name: &str) -> TransactionCollection<'t> {
         TransactionCollection {
             session: &*self.session,
+            engine: &*self.engine,
             write_order: &self.write_order,
             name: name.to_owned(),
         }
@@ -424,6 +430,7 @@ impl Transaction {
 pub struct TransactionCollection<'t> {
     /// The session of the transaction, which executes the calls.
     session: &'t dyn TransactionSession,
+    engine: &'t dyn Engine,
     /// The write order of the transaction. Each successful write adds to it.
     write_order: &'t Mutex<WriteOrder>,
     /// The collection that each call names.
@@ -497,7 +504,9 @@ impl<'t> TransactionCollection<'t> {
             LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?,
             query.all_revisions,
         )?;
-        self.session.aggregate(&self.name, query)
+        let describe = DescribeCollection { collection: self.name.clone() };
+        let info = operation::perform(self.engine, &describe, &OperationControl::default())?;
+        self.session.aggregate(&self.name, query, info.settings.event_time()?.as_ref())
     }
 }
 

@@ -535,7 +535,13 @@ fn choose_key(
             )))
         }
         (Some(key), _) | (None, Some(key)) => Ok(key),
-        (None, None) => Ok(new_key(database)),
+        // With a generated key, a repeated document would be stored twice.
+        (None, None) => match field {
+            Some(field) => Err(Error::invalid(format!(
+                "the document lacks the key field {field:?}; add this field, or pass a key"
+            ))),
+            None => Ok(new_key(database)),
+        },
     }
 }
 

@@ -64,7 +64,7 @@ use listing::CollectionInfoIter;
 pub use query::aggregate;
 
 /// A database whose folder this process has opened.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct EmbeddedEngine {
     database: Arc<Database>,
     /// The user recorded in everything that is written through this handle.
@@ -157,8 +157,7 @@ impl Engine for EmbeddedEngine {
         options: TransactionOptions,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        let begin =
-            || self.begin(options).map(|session| Transaction::from_session(session, options));
+        let begin = || Transaction::begin_on(Arc::new(self.clone()), options);
         let Some(id) = request else { return run_suspendable(|| list.run(begin, None)) };
         let shard = &self.database.shard;
         let content = list.to_json();

@@ -97,7 +97,7 @@ class Collection(Generic[D]):
     ) -> Record[Any]:
         """Inserts a document under a new key.
 
-        Without `key`, the key is taken from the collection's `key_field`, or generated. If the key
+        Without `key`, the key is that in `key_field`, or generated if there is none. If the key
         exists, `DuplicateKey` is raised: records are never overwritten.
 
         >>> events.insert({"user": "u3"}).key == events.insert({"user": "u3"}).key

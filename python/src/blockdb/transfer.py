@@ -90,6 +90,8 @@ class ExportOptions(TypedDict, total=False):
     """Write only records that match this filter."""
     newest: bool
     """Write only the newest revision of each key, without ended records."""
+    all_revisions: bool
+    """Write all revisions, also to a table or with a filter."""
     as_of: datetime | str | None
     """Like `newest`, for the state at this time."""
     as_of_seq: int | None
@@ -97,9 +99,11 @@ class ExportOptions(TypedDict, total=False):
     after: int | datetime | str | None
     """Write only records after this position, such as `next` of an earlier export."""
     since: datetime | str | None
-    """Write only records committed from this time on. Also `yesterday`, `2h` or `2026-03-03`."""
+    """Write only records from this time on. Also `yesterday`, `2h` or `2026-03-03`."""
     until: int | datetime | str | None
     """Write only records up to this time, the end of this day, or this sequence number."""
+    time: str | None
+    """The field of the period, or `$time` for the commit time. An event time makes it required."""
     time_zone: str | tzinfo | None
     """The time zone in which days begin, such as `Europe/Zurich` (default: `UTC`)."""
     skip_damaged: bool

@@ -172,6 +172,32 @@ impl Period {
         })
     }
 
+    /// The period of the times in `field`, or of the commit times. In a collection with an event time, the caller must choose:
+    /// a monthly report needs the event time, and a nightly copy would miss late events with it. `option` is how the caller
+    /// writes this choice.
+    pub fn for_chosen_time(
+        &self,
+        collection: &Collection,
+        field: Option<&str>,
+        option: &dyn Fn(&str) -> String,
+    ) -> Result<Period> {
+        if field == Some(COMMIT_TIME_FIELD) {
+            return Ok(self.clone());
+        }
+        let period = self.for_collection(collection, field)?;
+        match period.field().filter(|_| field.is_none()) {
+            None if field.is_none() => Ok(self.clone()),
+            None => Ok(period),
+            Some(event_time) => Err(Error::invalid(format!(
+                "the records of {:?} have two times, so the period is ambiguous; add {} for the time of the event, as queries \
+                 use it, or {} for the time at which a record was stored",
+                collection.name(),
+                option(event_time),
+                option(COMMIT_TIME_FIELD)
+            ))),
+        }
+    }
+
     /// The period in which `7d` and `today` refer to `present`, and not to the clock.
     pub fn with_present(self, present: Timestamp) -> Period {
         Period { now_us: present.micros().into(), ..self }
@@ -190,6 +216,11 @@ impl Period {
     /// Whether neither `since` nor `until` is given.
     pub fn is_unbounded(&self) -> bool {
         self.since.is_none() && self.until.is_none()
+    }
+
+    /// Whether `until` is a position in the log, and not a time.
+    pub fn ends_at_position(&self) -> bool {
+        matches!(self.until, Some(PeriodBound(TimeSpec::Record(_))))
     }
 
     /// Adds the period to a filter, as conditions on its field or on `$time`.

@@ -172,17 +172,9 @@ fn all_routes_read_a_period_in_the_same_way() {
     for route in ["find", "count", "export", "evidence", "period"] {
         let path = format!("bookings/{route}");
         let reply = backend.post(&path, JSON, r#"{"since": "2020-03-01", "until": "2020-03-31"}"#);
-        assert!(
-            reply.status == 200 && reply.head.contains("commit_time"),
-            "{route}: {}",
-            reply.body
-        );
+        assert!(reply.status == 400 && reply.body.contains("ambiguous"), "{route}: {}", reply.body);
         let reply = backend.post(&path, JSON, r#"{"since": "2020-03-01", "time": "$time"}"#);
-        assert!(
-            reply.status == 200 && !reply.head.contains("commit_time"),
-            "{route}: {}",
-            reply.body
-        );
+        assert!(reply.status == 200, "{route}: {}", reply.body);
     }
 }
 

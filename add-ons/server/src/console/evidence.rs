@@ -21,6 +21,7 @@ use blockdb_server::http::routes::period::{RequestedPeriod, body_schema_with_per
 use blockdb_server::http::routes::queries::{FindRequestBody, parse_filter};
 use blockdb_server::http::routes::warning_header::HeaderWarnings;
 use blockdb_server::http::schema::{self, bool_schema, or_null, schema_ref_or_null, sort_schema};
+use blockdb_transfer::period::COMMIT_TIME_FIELD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
@@ -138,18 +139,20 @@ async fn period_filter_with_source_times(
     call: &HttpCall,
     period: RequestedPeriod,
     filter: Object,
-) -> Result<(Object, HeaderWarnings)> {
+) -> Result<Object> {
     let name = call.path_param("collection");
     call.run(move |app: &App| {
         let collection = app.db.collection(&name);
-        let (filter, warnings) = period.restrict(&collection, filter)?;
-        let range = Document::from_value(&filter)?;
-        if period.time.is_some() || period_time_range(&range).is_none() {
-            return Ok((filter, warnings));
+        if period.time.is_some() || !collection.describe()?.settings.is_followed() {
+            return period.restrict(&collection, filter);
         }
-        let source_range = to_source_time_filter(&collection, range.clone())?;
-        let warnings = if source_range == range { warnings } else { HeaderWarnings::default() };
-        Ok((source_range.to_object(), warnings))
+        let time = Some(COMMIT_TIME_FIELD.to_owned()).filter(|_| !period.is_unbounded());
+        let filter = RequestedPeriod { time, ..period }.restrict(&collection, filter)?;
+        let range = Document::from_value(&filter)?;
+        match period_time_range(&range) {
+            Some(_) => Ok(to_source_time_filter(&collection, range)?.to_object()),
+            None => Ok(filter),
+        }
     })
     .await
 }
@@ -168,7 +171,10 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
     let period_warnings;
     (selection.filter, period_warnings) =
         if selection.filter.is_empty() && !period.is_unbounded() && !period.is_by_field() {
-            period_filter_with_source_times(&call, period, Object::new()).await?
+            (
+                period_filter_with_source_times(&call, period, Object::new()).await?,
+                HeaderWarnings::default(),
+            )
         } else {
             period.add_to_download_filter(&call, selection.filter).await?
         };
@@ -216,7 +222,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
     let (filter, period, keys) = parsed.await?;
     call.app = call.app.begin_download("period", &name).await?;
     let is_by_field = period.is_by_field();
-    let (range, warnings) = period_filter_with_source_times(&call, period, filter).await?;
+    let range = period_filter_with_source_times(&call, period, filter).await?;
     let range = Document::from_value(&range)?;
     if !is_by_field && period_time_range(&range).is_none() {
         let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
@@ -237,7 +243,7 @@ async fn prove_period(mut call: HttpCall) -> HttpResult {
         CONTENT_DISPOSITION,
         &disposition,
     );
-    warnings.add_to_response(Ok(with_header(response, CACHE_CONTROL, "no-store")))
+    Ok(with_header(response, CACHE_CONTROL, "no-store"))
 }
 
 fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> ProofRecipient<'a> {

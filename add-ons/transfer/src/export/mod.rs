@@ -1,5 +1,5 @@
-//! Writes the records of a collection in sequence order, by default with all revisions. The default format has one JSON object
-//! per line, which an import reads. Other programs can get the documents alone, or a table in CSV or Parquet.
+//! Writes the records of a collection in sequence order. The default format has one JSON object for each revision,
+//! which an import reads. Other programs can get the current documents alone, or as a table in CSV or Parquet.
 //!
 //! ```text
 //!   selection (salvage) ──▶ layout: lines, table or parquet ──▶ compression ──▶ the file
@@ -255,7 +255,7 @@ impl<'a> Export<'a> {
         Ok(ExportReport {
             exported: written.count,
             next: Some(next_position)
-                .filter(|next| !next.is_empty() && !selection.has_one_record_per_key()),
+                .filter(|next| !next.is_empty() && !self.options.names_a_state()),
             notes: messages.notes(),
             seconds: messages.elapsed_seconds(),
         })

@@ -6,6 +6,7 @@ use blockdb::unstable::collections::Filter;
 use blockdb::{Code, Collection, CollectionInfo, Error, LogBound, Object, Record, Records, Result};
 
 use super::ExportOptions;
+use crate::option_names::TIME;
 use crate::period::{COMMIT_TIME_FIELD, Period, parse_filter_for};
 use crate::{Caller, Observer};
 
@@ -36,17 +37,19 @@ impl RecordSelection {
         if Caller::current() != Caller::Command {
             period = period.without_flags();
         }
-        if let Some(field) = options.time.as_deref().filter(|field| *field != COMMIT_TIME_FIELD) {
-            filter = std::mem::take(&mut period)
-                .for_collection(&collection, Some(field))?
-                .add_to_filter(filter)?;
+        // A range with a position is one of the log, so its times are commit times.
+        let has_position = options.after.is_some() || period.ends_at_position();
+        let time = options.time.as_deref().or(has_position.then_some(COMMIT_TIME_FIELD));
+        period = period.for_chosen_time(&collection, time, &|field| TIME.with_value(field))?;
+        if period.field().is_some() {
+            filter = std::mem::take(&mut period).add_to_filter(filter)?;
         }
         let (after, until) = period.log_range(options.after)?;
         let (until, snapshot_filter) = match options.as_of.unwrap_or_default() {
-            LogBound::Open if options.newest => {
+            _ if options.reads_log() => (until, None),
+            LogBound::Open if options.newest || period.ends_at_position() => {
                 (until, Some(period.add_since_to_filter(filter.clone())?))
             }
-            LogBound::Open => (until, None),
             moment => (moment, Some(period.add_to_filter(filter.clone())?)),
         };
         Ok(RecordSelection {

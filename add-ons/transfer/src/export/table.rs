@@ -122,7 +122,11 @@ mod tests {
             for (cell, name) in row.iter().zip(["a", "b", "c"]) {
                 let text = restore(cell).unwrap_or(cell);
                 assert_eq!(Some(text), record.document.text(name).unwrap(), "{cell:?}");
-                assert!(!cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']), "{cell:?}");
+                let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n']);
+                assert!(
+                    !is_formula || cell.starts_with('-') && cell.parse::<f64>().is_ok(),
+                    "{cell:?}"
+                );
             }
             rows += 1;
         }

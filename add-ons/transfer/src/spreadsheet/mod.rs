@@ -2,7 +2,7 @@
 //! evaluates a cell that begins with `=`, `+`, `-` or `@`,
 //! also if the text came from a stranger (CWE-1236, OWASP ASVS 1.2.10).
 //!
-//! `export` writes an apostrophe before such a text, and `import` removes it. A text that already begins with apostrophes
+//! `export` writes an apostrophe before such a text, unless it is a negative amount, and `import` removes it. A text that already begins with apostrophes
 //! before such a character gets one more. So every text is restored exactly.
 
 pub mod cell;
@@ -36,7 +36,7 @@ pub fn value_to_text(value: &Value) -> Cow<'_, str> {
 
 /// The cell for a text. Do not use it for numbers, because `-5` is not a formula.
 pub fn escape_formula(text: &str) -> Cow<'_, str> {
-    match needs_escaping(text) {
+    match needs_escaping(text) && !is_negative_amount(text) {
         true => Cow::Owned(format!("{FORMULA_GUARD}{text}")),
         false => Cow::Borrowed(text),
     }
@@ -46,6 +46,12 @@ pub fn escape_formula(text: &str) -> Cow<'_, str> {
 /// `'-5` is the text `-5` and not a number.
 pub fn restore(cell: &str) -> Option<&str> {
     cell.strip_prefix(FORMULA_GUARD).filter(|text| needs_escaping(text))
+}
+
+/// Whether a text is such as `-20.50`. A spreadsheet reads it as the number that it is.
+fn is_negative_amount(text: &str) -> bool {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    text.strip_prefix('-').is_some_and(|amount| amount.splitn(2, '.').all(is_digits))
 }
 
 /// Whether a cell would be read as a formula, or as the missing value of PostgreSQL and MySQL.
@@ -64,6 +70,8 @@ mod tests {
             ("=1+1", "'=1+1"),
             ("+49 30 1234", "'+49 30 1234"),
             ("-", "'-"),
+            ("-1+2", "'-1+2"),
+            ("'-5", "''-5"),
             ("@home", "'@home"),
             ("\t=1", "'\t=1"),
             ("＝1", "'＝1"),
@@ -78,7 +86,7 @@ mod tests {
 
     #[test]
     fn all_other_texts_are_unchanged() {
-        for text in ["", "'", "'tis", "a=1", "1-2", "''", "Zürich", " =1"] {
+        for text in ["", "'", "'tis", "a=1", "1-2", "''", "Zürich", " =1", "-20.50", "-7"] {
             assert_eq!(escape_formula(text), text);
             assert_eq!(restore(text), None, "{text}");
         }

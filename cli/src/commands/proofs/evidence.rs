@@ -8,7 +8,7 @@ use blockdb::proof::answer::followed;
 use blockdb::proof::period::period_time_range;
 use blockdb::unstable::collections::FieldPath;
 use blockdb::unstable::system::Host;
-use blockdb::{Code, Db, Document, Error, LogBound, Timestamp};
+use blockdb::{Code, Db, Document, Error, LogBound, Object, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for_recipient};
 use blockdb_transfer::files::{check_output_path, replace_file_with};
 use blockdb_transfer::period::COMMIT_TIME_FIELD;
@@ -40,7 +40,8 @@ browser, and checks itself with the reader's verifier key. Other names get a
 page if the records fit.
 
 With --time, the period is that of the times in a field. Its proof needs a
-provable index, and the command names the one to create.
+provable index, and the command names the one to create. A collection with an
+event time needs --time; '$time' is the commit time.
 
 With a filter, the page has the records that find shows. If the collection can
 prove the filter as for prove --filter, the file also proves that no other
@@ -86,30 +87,8 @@ impl EvidenceCommand {
         let uses_source_time = self.period.time.is_none()
             && !self.period.is_unbounded()
             && cli.open_for_reading()?.collection(&self.name).describe()?.settings.is_followed();
-        if !uses_source_time && !self.period.is_unbounded() {
-            self.period
-                .print_time_source(&cli.open_for_reading()?.collection(&self.name), cli.output)?;
-        }
         let selection = Selection {
-            filter: match self
-                .period
-                .time_field()
-                .or(uses_source_time.then_some(followed::COMMIT_TIME_FIELD))
-            {
-                Some(field) => {
-                    let collection = cli.open_for_reading()?.collection(&self.name);
-                    let period = self.period.for_collection(&collection, Some(field))?;
-                    if let (None, Some(zone)) = (&self.period.time_zone, period.time_zone()) {
-                        let text = format!(
-                            "days begin in {zone}, the zone of the collection; the reader must give this zone too, \
-                             as --time-zone {zone} or in the page"
-                        );
-                        print_note(cli.output, &text);
-                    }
-                    period.add_to_filter(filter)?
-                }
-                None => self.period.add_to_filter(filter)?,
-            },
+            filter: self.add_period(cli, filter, uses_source_time)?,
             sort: self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default(),
             limit: self.limit,
             as_of: self.as_of.as_of.clone(),
@@ -161,6 +140,31 @@ impl EvidenceCommand {
             );
         }
         path.map_or(Ok(()), |path| self.print_summary(evidence, path, cli, output))
+    }
+
+    /// Adds the period to `filter`. The reader must know its zone.
+    fn add_period(
+        &self,
+        cli: &Cli,
+        filter: Object,
+        uses_source_time: bool,
+    ) -> blockdb::Result<Object> {
+        if self.period.is_unbounded() {
+            return self.period.add_to_filter(filter);
+        }
+        let collection = cli.open_for_reading()?.collection(&self.name);
+        let period = match uses_source_time {
+            true => self.period.for_collection(&collection, Some(followed::COMMIT_TIME_FIELD))?,
+            false => self.period.resolve(&collection)?,
+        };
+        if let (None, Some(zone)) = (&self.period.time_zone, period.time_zone()) {
+            let text = format!(
+                "days begin in {zone}, the zone of the collection; the reader must give this zone too, \
+                 as --time-zone {zone} or in the page"
+            );
+            print_note(cli.output, &text);
+        }
+        period.add_to_filter(filter)
     }
 
     /// Prints what the history of a followed table does not cover of the selection.

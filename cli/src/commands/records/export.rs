@@ -25,12 +25,13 @@ Example:
   blockdb export events --after 2024-05-01T00:00:00Z | gzip > since-may.jsonl.gz
   blockdb export events --after 17@2024-05-01T09:30:00.000000Z
   blockdb export events events.csv --fields '$key,$actor,home.city'
-  blockdb export people now.csv --newest --filter '{\"team\": \"hr\"}'
+  blockdb export people now.csv --filter '{\"team\": \"hr\"}'
   blockdb export events events.parquet
   blockdb export --subject ada@example.org > ada.jsonl
 
-Records are written in sequence order with all revisions; --output makes no difference. --newest
-writes one record per key, like find, and --as-of does this for a point in time.
+Records are written in sequence order; --output makes no difference. A plain export to JSON lines,
+and one with --after, has all revisions. A table, --documents and a filter have the records that
+find shows. --all-revisions and --newest choose otherwise, and --as-of chooses a point in time.
 
 --after is exclusive, --until is inclusive. Each takes a sequence number, a time, or both values of
 a record, joined by @. To export only newer records next time, take both values from the last line:
@@ -81,8 +82,8 @@ pub struct ExportCommand {
     subject: Option<String>,
     #[command(flatten)]
     scope: SubjectScope,
-    /// With --subject: also write the revisions of the same keys that do not name the person
-    #[arg(long, requires = "subject", conflicts_with = "name")]
+    /// Write all revisions, also to a table or with a filter. With --subject: also those that do not name the person
+    #[arg(long, conflicts_with_all = ["newest", "as_of", "as_of_seq"])]
     all_revisions: bool,
 }
 
@@ -140,9 +141,6 @@ impl ExportCommand {
         let options = self.selection.add_to(options)?;
         let collection = db.collection(self.name.as_deref().unwrap_or_default());
         let mut export = steps::Export::new(&collection, &options)?;
-        if !self.skip_damaged {
-            self.selection.period.print_time_source(&collection, output.format())?;
-        }
         match path {
             Some(path) => {
                 print_report(&export.write_file(path)?, path, stopwatch.seconds(), output)?
@@ -162,6 +160,7 @@ impl ExportCommand {
                 None => self.file.as_ref().map(FileFormat::from_file_name).unwrap_or_default(),
             },
             fields: rejoin_field_paths(&self.fields),
+            all_revisions: self.all_revisions,
             documents: self.documents,
             extended_json: self.extended_json,
             skip_damaged: self.skip_damaged,

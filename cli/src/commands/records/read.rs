@@ -236,8 +236,8 @@ impl ScanCommand {
         let as_of = self.as_of.to_bound()?;
         print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
-        let period_condition = self.period.filter_for(&collection, Default::default())?;
-        self.period.print_time_source(&collection, output.format())?;
+        let period_condition =
+            self.period.resolve(&collection)?.add_to_filter(Default::default())?;
         let period_filter =
             blockdb_transfer::period::parse_filter_for(&collection, &period_condition)?;
         if let Some(limit) = self.limit.filter(|_| self.period.is_unbounded()) {

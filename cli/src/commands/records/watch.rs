@@ -60,7 +60,8 @@ impl WatchCommand {
         let db = cli.open_read_only_or_connect()?;
         let collection = db.collection(&self.name);
         if self.period.time_field().is_some() {
-            filter = Some(self.period.filter_for(&collection, filter.unwrap_or_default())?);
+            filter =
+                Some(self.period.resolve(&collection)?.add_to_filter(filter.unwrap_or_default())?);
         }
         let mut watch = match &filter {
             Some(filter) => collection.watch_matching(after, filter.clone())?,

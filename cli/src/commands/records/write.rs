@@ -31,8 +31,8 @@ Example:
   blockdb insert payments --request-id order-17 '{\"amount_cents\": 1200}'
   date +'{\"now\": \"%s\"}' | blockdb insert events -
 
-Without --key, the key is taken from the collection's key field, or generated (UUIDv7). If the key
-already exists, the command fails: records are never overwritten.")]
+Without --key, the key is taken from the collection's key field. A collection without one generates
+it (UUIDv7). If the key already exists, the command fails: records are never overwritten.")]
 pub struct InsertCommand {
     /// Name of the collection
     name: String,

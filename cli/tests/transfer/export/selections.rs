@@ -104,3 +104,61 @@ fn a_filter_gets_the_notes_about_types() {
         assert!(output.stderr.contains("write the operand as 3"), "{output:?}");
     }
 }
+
+#[test]
+fn a_table_documents_and_a_filter_have_the_records_of_find() {
+    let shell = Shell::new();
+    shell.run_ok(
+        "blockdb create pay --key-field id --revisions && blockdb configure pay ended_field=gone",
+    );
+    for (key, fields) in [
+        ("p-1", r#""state": "open""#),
+        ("p-2", r#""state": "open", "amount": "-20.50""#),
+        ("p-3", r#""state": "open""#),
+        ("p-1", r#""state": "paid""#),
+        ("p-3", r#""state": "open", "gone": true"#),
+    ] {
+        shell.run_ok(&format!(r#"blockdb put pay {key} '{{"id": "{key}", {fields}}}'"#));
+    }
+    let count =
+        |options: &str| shell.run_ok(&format!("blockdb export pay {options}")).lines().count();
+    let open = r#"--filter '{"state": "open"}'"#;
+    assert_eq!(
+        [count(""), count("--after 0 --documents"), count("--documents --all-revisions")],
+        [5; 3]
+    );
+    assert_eq!([count("--documents"), count("--extended-json")], [2; 2]);
+    assert_eq!([count(open), count(&format!("{open} --all-revisions"))], [1, 4]);
+    let table = shell.run_ok("blockdb export pay --format csv --fields id,amount");
+    assert_eq!(Vec::from_iter(table.lines().skip(1)), ["p-2,-20.50", "p-1,"]);
+
+    // A nightly job continues after its first table.
+    let next = shell.run_json("export pay first.csv", 0)[0]["next"].as_str().unwrap().to_owned();
+    shell.run_ok(r#"blockdb insert pay '{"id": "p-4"}'"#);
+    assert!(shell.run_ok(&format!("blockdb export pay --after {next}")).contains("p-4"));
+    assert!(
+        shell.run(r#"blockdb insert pay '{"ID": "p-5"}'"#).stderr.contains("lacks the key field")
+    );
+}
+
+#[test]
+fn a_period_must_name_its_time_if_the_records_have_two() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create bank && blockdb configure bank time_field=booked");
+    shell.run_ok(r#"blockdb insert bank '{"booked": "2020-03-10T10:00:00Z"}'"#);
+    let march = "--since 2020-03 --until 2020-03";
+    for command in ["export bank", "scan bank", "evidence bank -o march.period"] {
+        let output = shell.run(&format!("blockdb {command} {march}"));
+        let has_both_ways =
+            output.stderr.contains("--time booked") && output.stderr.contains("--time '$time'");
+        assert!(output.status == 2 && has_both_ways, "{output:?}");
+        shell.run_ok(&format!("blockdb {command} {march} --time '$time'"));
+    }
+    for command in ["export", "scan"] {
+        assert!(
+            shell
+                .run_ok(&format!("blockdb {command} bank {march} --time booked"))
+                .contains("2020-03-10")
+        );
+    }
+}

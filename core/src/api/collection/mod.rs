@@ -83,8 +83,8 @@ impl Collection {
     }
 
     /// Inserts a document under a new key: `insert(doc! {…})`, `insert(("key", doc! {…}))`, or `insert(&value)`
-    /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new
-    /// UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
+    /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`. Without that
+    /// setting, a new UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
         self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, None)
     }

@@ -93,7 +93,7 @@ impl Collection {
         let options = TransactionOptions::default();
         match id {
             Some(id) => self.db().begin_once(options, &id.of_update()),
-            None => Ok(Transaction::from_session(self.engine.begin(options)?, options)),
+            None => Transaction::begin_on(self.engine.clone(), options),
         }
     }
 

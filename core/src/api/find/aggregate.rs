@@ -58,6 +58,22 @@ mod tests {
     }
 
     #[test]
+    fn a_transaction_groups_by_the_event_time_in_its_zone() -> Result<()> {
+        let db = Db::open(":memory:")?;
+        let options =
+            CollectionOptions::new().set("time_field", "at").set("time_zone", "Europe/Zurich");
+        let bookings = db.create_collection("bookings", options)?;
+        bookings.insert(doc! { "at": "2020-01-31T23:30:00Z" })?;
+        bookings.insert(doc! { "at": "2020-03-05" })?;
+        let per_month = Aggregate::new().per(Period::Month);
+        for query in [per_month.clone(), per_month.time("at"), Aggregate::new().min("$time(at)")] {
+            let inside = db.transaction(|tx| tx.collection("bookings").aggregate(&query))?;
+            assert_eq!(inside, bookings.aggregate(&query)?, "{query:?}");
+        }
+        Ok(())
+    }
+
+    #[test]
     fn groups_have_the_records_that_find_returns() -> Result<()> {
         for revisions in [false, true] {
             let db = Db::open(":memory:")?;

@@ -18,7 +18,7 @@ use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::locks::Mutex;
-use crate::query::Aggregate;
+use crate::query::{Aggregate, EventTime};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionState;
 
@@ -172,10 +172,15 @@ impl TransactionSession for AuthorizedSession {
         self.session.count(name, query)
     }
 
-    fn aggregate(&self, name: &str, request: &Aggregate) -> Result<Vec<Document>> {
+    fn aggregate(
+        &self,
+        name: &str,
+        request: &Aggregate,
+        event_time: Option<&Arc<EventTime>>,
+    ) -> Result<Vec<Document>> {
         check_permission!(self, "aggregate", name);
         self.check_audit_read(name)?;
-        self.session.aggregate(name, request)
+        self.session.aggregate(name, request, event_time)
     }
 
     fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {

@@ -48,7 +48,7 @@ use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
 /// The collections of all groups, as one caller uses them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ClusterEngine {
     router: Arc<GroupRouter>,
     actor: Actor,
@@ -189,7 +189,7 @@ impl Engine for ClusterEngine {
                 result => return result,
             }
         }
-        let begin = || Ok(Transaction::from_session(self.begin(options)?, options));
+        let begin = || Transaction::begin_on(Arc::new(self.clone()), options);
         let Some(request) = request else { return list.run(begin, None) };
         let request = request.with_content_hash(&[b"run", list.to_json().as_bytes()]);
         let stored_result = || -> Result<Option<OperationResults>> {

@@ -1,8 +1,8 @@
 //! The fields `since`, `until`, `time` and `time_zone`, which mean the same in queries, exports, evidence and periods.
 
 use blockdb::unstable::system::Host;
-use blockdb::{Collection, Error, Object, QueryWarnings, Result, Timestamp, Warning};
-use blockdb_arguments::period::{COMMIT_TIME_FIELD, Period};
+use blockdb::{Collection, Error, Object, QueryWarnings, Result, Timestamp};
+use blockdb_arguments::period::Period;
 use serde_json::Value;
 
 use super::warning_header::HeaderWarnings;
@@ -21,7 +21,7 @@ pub struct RequestedPeriod {
     pub since: Option<String>,
     /// The inclusive end.
     pub until: Option<String>,
-    /// The field with the times. The default is the commit time, so that no late event is missed.
+    /// The field with the times. A collection with an event time needs it. In others, the default is the commit time.
     pub time: Option<String>,
     /// The zone in which days begin. The default is UTC.
     pub time_zone: Option<String>,
@@ -75,14 +75,10 @@ impl RequestedPeriod {
         }
     }
 
-    /// Adds the period to the filter of a request for a collection. Returns it with the warnings of the period.
-    pub async fn add_to_filter(
-        self,
-        call: &HttpCall,
-        filter: Object,
-    ) -> Result<(Object, HeaderWarnings)> {
+    /// Adds the period to the filter of a request for a collection.
+    pub async fn add_to_filter(self, call: &HttpCall, filter: Object) -> Result<Object> {
         if self.is_unbounded() && self.time.is_none() && self.time_zone.is_none() {
-            return Ok((filter, HeaderWarnings::default()));
+            return Ok(filter);
         }
         let name = call.path_param("collection");
         call.run(move |app| self.restrict(&app.db.collection(&name), filter)).await
@@ -96,25 +92,21 @@ impl RequestedPeriod {
         filter: Object,
     ) -> Result<(Object, HeaderWarnings)> {
         let is_by_field = self.is_by_field();
-        let (filter, warnings) = self.add_to_filter(call, filter).await?;
+        let filter = self.add_to_filter(call, filter).await?;
         if !is_by_field {
-            return Ok((filter, warnings));
+            return Ok((filter, HeaderWarnings::default()));
         }
         let name = call.path_param("collection");
         call.run(move |app| {
             let left_out = QueryWarnings::default();
             app.db.collection(&name).find(filter.clone())?.with_warnings(&left_out).count()?;
-            Ok((filter, warnings.and(HeaderWarnings(left_out.take()))))
+            Ok((filter, HeaderWarnings(left_out.take())))
         })
         .await
     }
 
     /// [`RequestedPeriod::add_to_filter`] on a thread that may block.
-    pub fn restrict(
-        &self,
-        collection: &Collection,
-        filter: Object,
-    ) -> Result<(Object, HeaderWarnings)> {
+    pub fn restrict(&self, collection: &Collection, filter: Object) -> Result<Object> {
         if self.is_unbounded() && self.time.is_some() {
             return Err(Error::invalid(
                 "`time` names the field of a period; add `since` or `until`",
@@ -126,24 +118,7 @@ impl RequestedPeriod {
             Some(present) => period.with_present(present),
             None => period,
         };
-        let (period, event_time_field) = match self.time.as_deref() {
-            Some(COMMIT_TIME_FIELD) => (period, None),
-            Some(field) => (period.for_collection(collection, Some(field))?, None),
-            None => {
-                let field = period.for_collection(collection, None)?.field().map(str::to_owned);
-                (period, field)
-            }
-        };
-        let warnings = event_time_field.map(commit_time_warning).into_iter().collect();
-        Ok((period.add_to_filter(filter)?, HeaderWarnings(warnings)))
+        let option = |field: &str| format!("\"time\": {}", Value::from(field));
+        period.for_chosen_time(collection, self.time.as_deref(), &option)?.add_to_filter(filter)
     }
-}
-
-/// For a period of commit times in a collection whose records have their own time in `field`.
-fn commit_time_warning(field: String) -> Warning {
-    let message = format!(
-        "the period is that of the commit time; \"time\": {field:?} uses the event time, and \"time\": \"{COMMIT_TIME_FIELD}\" ends this warning"
-    );
-    let code = "commit_time".to_owned();
-    Warning { code, field, count: 0, is_exact: false, message, since: None, until: None }
 }

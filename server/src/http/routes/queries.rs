@@ -157,7 +157,7 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
     let (filter, period_warnings) = if call.accepts(NDJSON) {
         period.clone().add_to_download_filter(&call, filter).await?
     } else {
-        period.clone().add_to_filter(&call, filter).await?
+        (period.clone().add_to_filter(&call, filter).await?, HeaderWarnings::default())
     };
     let name = call.path_param("collection");
     let build_query = move |app: &App| {
@@ -196,7 +196,7 @@ async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
         page.next_cursor = page.next_cursor.map(|cursor| period.client_cursor(cursor));
         Ok(add_skipped_field(records_page_json(&page), &warnings))
     };
-    period_warnings.add_to_response(Ok(with_media_type(JSON, call.run(read_page).await?)))
+    Ok(with_media_type(JSON, call.run(read_page).await?))
 }
 
 /// The body of `count`.
@@ -232,15 +232,14 @@ async fn count_records(mut call: HttpCall) -> HttpResult {
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
         let collection = app.db.collection(&name);
         let period = RequestedPeriod { since, until, time, time_zone, present: None };
-        let (filter, period_warnings) = period.restrict(&collection, parse_filter(filter)?)?;
+        let filter = period.restrict(&collection, parse_filter(filter)?)?;
         let find = collection.find(filter)?;
         let warnings = QueryWarnings::default();
         let count =
             find.as_of(as_of).all_revisions(all_revisions).with_warnings(&warnings).count()?;
-        Ok((add_skipped_field(json!({ "count": count }).to_string(), &warnings), period_warnings))
+        Ok(add_skipped_field(json!({ "count": count }).to_string(), &warnings))
     };
-    let (body, period_warnings) = call.run(count).await?;
-    period_warnings.add_to_response(Ok(json_text(body)))
+    Ok(json_text(call.run(count).await?))
 }
 
 /// Adds the field `left_out` to a JSON object, if the query has left something out.

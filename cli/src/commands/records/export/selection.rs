@@ -28,7 +28,7 @@ pub struct ExportSelectionArgs {
     )]
     after: Option<LogBound>,
     #[command(flatten)]
-    pub period: LogPeriodArgs,
+    period: LogPeriodArgs,
 }
 
 impl ExportSelectionArgs {
@@ -42,7 +42,7 @@ impl ExportSelectionArgs {
             since: self.period.since,
             until: self.period.until,
             time_zone: self.period.time_zone.clone(),
-            time: self.period.time_field().map(str::to_owned),
+            time: self.period.time.clone(),
             ..base
         })
     }
