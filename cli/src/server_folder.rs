@@ -75,8 +75,9 @@ impl Cli {
         let Some(folder) = self.server_folder.as_ref().filter(|_| self.names_server_folder) else {
             return Ok(None);
         };
-        if self.needs_only_writer_role()
-            && (self.has_token() || folder.writer_token_file().is_some())
+        let has_writer_token = self.has_token() || folder.writer_token_file().is_some();
+        if self.needs_only_writer_role() && has_writer_token
+            || self.names_reserved && self.has_token()
         {
             return self.connect_to_node();
         }

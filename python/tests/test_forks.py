@@ -236,6 +236,7 @@ def test_the_socket_has_the_rights_of_the_lock_and_guests_need_the_keys() -> Non
                 return db["default"].count()
 
         assert as_user(61001, 61000, insert) == "1"
+        path.chmod(0o775)
         with blockdb.open(path, shared=True):
             assert as_user(61001, 61000, insert) == "2"
             assert "Permission denied" in as_user(61003, 61003, insert)

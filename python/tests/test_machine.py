@@ -100,6 +100,7 @@ with blockdb.open(sys.argv[1], read_only=True) as db:
             os.chmod(folder, 0o755)
             with blockdb.open(Path(folder) / "db") as db:
                 db.create_collection("events").insert({"user": "ada"}, key="e-1")
+            os.chmod(Path(folder) / "db", 0o750)
             arguments = [sys.executable, "-c", program, f"{folder}/db"]
             done = subprocess.run(arguments, capture_output=True, text=True, timeout=TIMEOUT)
             assert done.stdout == "ada\n", done.stderr
@@ -135,3 +136,15 @@ def test_the_package_contains_the_command() -> None:
     for program in ([sys.executable, "-m", "blockdb"], [str(script)]):
         done = subprocess.run([*program, "serve", "--help"], capture_output=True, text=True)
         assert "--listen" in done.stdout, done.stderr
+
+
+def test_a_read_only_handle_keeps_its_folder_after_chdir(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for place in ("here", "there"):
+        with blockdb.open(folder / place / "data") as db:
+            db.create_collection("events").insert({}, key=place)
+    monkeypatch.chdir(folder / "here")
+    with blockdb.open("data", read_only=True) as db:
+        monkeypatch.chdir(folder / "there")
+        assert [record.key for record in db["events"].scan()] == ["here"]

@@ -134,7 +134,7 @@ fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
     shell.run_ok("blockdb --db shop create open --seal-interval-ms 0");
     shell.run_ok("blockdb --db shop insert open --key k '{}' && blockdb --db shop get open k");
     shell.run_ok(
-        "blockdb --db shop prove open k -o receipt && blockdb --db shop get _system protections",
+        "blockdb --db shop prove open k -o receipt && blockdb --db shop --token-file safe/auditor/auditor.token get _system protections",
     );
     server.retry_until_ok("blockdb --db two count orders | grep -x 3");
     shell.run_ok("blockdb --db shop backup --verify copy");
@@ -299,7 +299,7 @@ fn all_nodes_report_the_same_backup_and_a_new_destination_keeps_the_other_settin
 
     server.append_settings("two", &format!("[backup]\nplace = {:?}\n", shell.path("other")));
     let record = server
-        .retry_until_ok("blockdb --db shop --output json get _system protections | grep /other");
+        .retry_until_ok("blockdb --db shop --token-file safe/auditor/auditor.token --output json get _system protections | grep /other");
     let record: serde_json::Value = serde_json::from_str(&record).expect(&record);
     let settings = &record["document"]["protections"]["backups"]["settings"];
     assert!(settings["schedule"] == "15m" && settings["keep_monthly"] == 120, "{record}");

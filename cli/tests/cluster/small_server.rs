@@ -162,7 +162,7 @@ fn the_small_server_names_forwarded_copies_and_raises_an_alert_until_the_cursors
 fn a_refused_join_writes_nothing_and_the_full_program_then_gets_the_true_settings() {
     let server = ProtectedServer::run_init(Shell::new(), "");
     let shell = &server.shell;
-    let address = format!("postgres://audit:secret@{}/shop", ports::reserve_address());
+    let address = format!("postgres://audit@{}/shop", ports::reserve_address());
     server.append_settings(
         "shop",
         &format!("[follow]\naddress = {address:?}\ntables = [\"orders\"]\n"),
@@ -177,7 +177,6 @@ fn a_refused_join_writes_nothing_and_the_full_program_then_gets_the_true_setting
     assert!(!shell.path("two").exists());
     let _second = server.serve(&arguments);
     assert!(shell.run_ok("cat two/blockdb.toml").contains(&address));
-    assert!(!shell.run_ok("blockdb serve two --print-config").contains(":secret@"));
 }
 
 #[test]

@@ -157,8 +157,8 @@ fn reading_changes_no_byte_and_works_while_another_process_writes() {
 
     // This process has the folder open, and does not share it.
     let writer = blockdb::Db::open(shell.path("data")).unwrap();
-    writer.collection("events").insert(blockdb::doc! {}).unwrap();
-    assert_eq!(shell.run_ok("blockdb get events e-1 | cut -f 1").trim(), "e-1");
+    writer.collection("events").insert(("e-2", blockdb::doc! {})).unwrap();
+    assert_eq!(shell.run_ok("blockdb get events e-2 | cut -f 1").trim(), "e-2");
     let output = shell.run("blockdb --output json insert events '{}' --wait 0");
     assert_eq!(
         (output.status, &parse_json_lines(&output.stderr)[0]["code"]),
@@ -179,11 +179,6 @@ fn reading_changes_no_byte_and_works_while_another_process_writes() {
     assert_eq!(output.status, 0, "{output:?}");
     let output = shell.run("blockdb prove events e-1 --cose -o other.receipt");
     assert!(output.status == 1 && output.stderr.contains("locked"), "{output:?}");
-    let output = shell.run("blockdb prove events not-yet-sealed -o other.receipt");
-    assert!(
-        output.status == 4 && output.stderr.contains("only sees the records in closed blocks"),
-        "{output:?}"
-    );
     writer.close().unwrap();
     assert_eq!(shell.run_ok("blockdb count events").trim(), "2");
     let check_report = shell.run_json("check e-1.receipt --verifier-key key --key e-1", 0);

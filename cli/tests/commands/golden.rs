@@ -142,6 +142,13 @@ fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
         for backup in ["fetched", "copy"] {
             let db = format!("from-{backup}");
             golden.run_ok(&db, &format!("blockdb restore {backup}"));
+            // The signing keys are not in a backup.
+            golden.run_ok(
+                &db,
+                &format!(
+                    "cp -r shop/global_metadata/keys {db}/global_metadata/ && blockdb seal orders"
+                ),
+            );
             golden.assert_intact(&db, "shop", &SHOP_COLLECTIONS);
         }
         // The database also continues its backup.

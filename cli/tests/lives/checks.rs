@@ -60,6 +60,12 @@ pub fn check_records(life: &mut LifeSimulation) -> CheckResult {
             "the records {missing_numbers:?} have gone by a rule or an earlier request"
         ));
         life.count_event("gone by a rule");
+        // Reads hide expired records before the hourly job erases them. The model has no state for that.
+        let leader_db = life.running_db.leader_db();
+        let shard = &leader_db.database().shard;
+        for name in life.model.collections.keys() {
+            shard.erase_expired_now(shard.snapshot().by_name(name)?.collection.id)?;
+        }
         for model_collection in life.model.collections.values() {
             let expirable = model_collection
                 .live_records()

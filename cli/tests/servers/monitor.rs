@@ -189,7 +189,7 @@ fn the_copy_of_a_monitor_is_a_backup_with_the_same_logs() {
         assert_eq!(shell.run_ok(&format!("blockdb --db again {export}")), on_server(&export));
     }
     let verify = "verify --verifier-key auditor.key --against people.checkpoint";
-    shell.run_ok(&format!("blockdb --db again {verify}"));
+    shell.verify_unsigned(&format!("blockdb --db again {verify}"));
 }
 
 /// Stores a marked text in each of these collections, without compression.

@@ -55,14 +55,10 @@ fn another_database_adopts_its_settings_and_raises_the_alert_until_they_are_give
         format!("[auth]\nrequired = true\n[backup]\nplace = {:?}\n", shell.path("backup"));
     assert!(serve(&shell, port, &full_settings).terminate().success());
 
-    let server = serve(&shell, port, "");
+    let server = serve(&shell, port, "[server]\ngive_up = [\"tokens\"]\n");
     shell.run_ok(&format!("blockdb --db {} create orders", server.url));
     let text = alert_detail(&shell, port, "protection");
-    assert!(
-        text.contains("tokens: clients need no token")
-            && text.contains("backups: backup.place is missing"),
-        "{text}"
-    );
+    assert!(text.contains("backups: backup.place is missing"), "{text}");
 
     configure(&shell, "[server]\ngive_up = [\"tokens\", \"backup\"]\n");
     wait::until("the mistake is reported", || {

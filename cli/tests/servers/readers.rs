@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::internals::host::simulated::SeededRng;
-use blockdb::{CollectionOptions, Db, EraseOptions, doc};
+use blockdb::{CollectionOptions, Db, EraseOptions, Options, TransactionOptions, doc};
 
 use crate::operator::open_with_clock_ahead;
 use crate::shell::Shell;
@@ -68,4 +68,56 @@ fn commands_have_all_acknowledged_writes_and_nothing_erased_or_expired() {
         }
         is_done.store(true, Ordering::Relaxed);
     });
+}
+
+#[test]
+fn a_scan_and_a_transaction_continue_in_the_files_that_an_erasure_has_rewritten() {
+    let shell = Shell::new();
+    let lines = (0..3000).map(|n| format!("{{\"id\": \"k{n:04}\", \"text\": \"{n:0200}\"}}\n"));
+    shell.write("in.jsonl", lines.collect::<String>());
+    shell.run_ok("blockdb import events in.jsonl --key-field id");
+    let db = Options::new().read_only(true).open(shell.path("data")).unwrap();
+    let mut scan = db.collection("events").scan(..).iter().unwrap();
+    scan.next().unwrap().unwrap();
+    let transaction =
+        db.begin(TransactionOptions { read_only: true, ..Default::default() }).unwrap();
+    for key in ["k1500", "k2500"] {
+        shell.run_ok(&format!("blockdb erase events {key} --reason asked --yes"));
+        // Without its open file, the reader gets the new one.
+        db.database().shard.env.file_pool.close_unused();
+        assert!(transaction.collection("events").get("k2999").unwrap().is_some());
+    }
+    assert_eq!(scan.map(Result::unwrap).count(), 2997);
+}
+
+#[test]
+fn a_reader_outlasts_writers_that_start_and_end() {
+    let shell = Shell::new();
+    shell.run_ok("blockdb create events");
+    let events =
+        Options::new().read_only(true).open(shell.path("data")).unwrap().collection("events");
+    std::thread::scope(|scope| {
+        let writers = scope.spawn(|| {
+            shell.run_ok("for n in $(seq 30); do blockdb insert events '{}' || exit; done")
+        });
+        let mut last_count = 0;
+        while !writers.is_finished() {
+            let count = events.count().unwrap();
+            assert!(count >= std::mem::replace(&mut last_count, count));
+        }
+    });
+    assert_eq!(events.count().unwrap(), 30);
+}
+
+#[test]
+fn a_command_sets_its_hold_before_it_erases_expired_records() {
+    let shell = Shell::new();
+    let db = open_with_clock_ahead(&shell.path("data"), -3);
+    let events =
+        db.create_collection("events", CollectionOptions::new().set("retain_max_days", 1)).unwrap();
+    events.insert_many(["expired", "held"].map(|key| (key, doc! {}))).unwrap();
+    db.close().unwrap();
+    shell.run_ok("blockdb hold set events case --key held");
+    assert_eq!(printed_keys(&shell, "scan events"), BTreeSet::from(["held".to_owned()]));
+    assert!(shell.run_ok("blockdb verify").contains("expired"));
 }

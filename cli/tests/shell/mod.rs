@@ -117,6 +117,16 @@ impl Shell {
         output.stdout
     }
 
+    /// Runs a line with `verify` on a database that was restored without its signing keys. Nothing but the signatures may be
+    /// missing. Returns its standard output.
+    pub fn verify_unsigned(&self, line: &str) -> String {
+        let output = self.run(line);
+        let unproven = output.stdout.lines().filter_map(|row| row.split_once("\tnot proven"));
+        let unproven = Vec::from_iter(unproven.map(|(requirement, _)| requirement));
+        assert!(output.status == 1 && unproven == ["verdict", "signature"], "{line}: {output:?}");
+        output.stdout
+    }
+
     /// Runs `blockdb --output json …`, which must exit with `expected_status`. Returns the JSON objects of its standard output.
     pub fn run_json(&self, arguments: &str, expected_status: i32) -> Vec<Value> {
         let output = self.run(&format!("blockdb --output json {arguments}"));

@@ -12,11 +12,14 @@
 //!
 //! The WAL of a cluster does not show which entries are committed. So the folder of a running node cannot be read.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 
-use crate::database::recovery::retrying_open::{RECHECKS_MAX, has_writer_activity};
+use crate::database::recovery::retrying_open::has_writer_activity;
 use crate::database::recovery::{SHARD_NUMBER, replay_frame};
 use crate::database::{Database, Options};
+use crate::disk::FileAccess;
 use crate::error::{Code, Error, Result};
 use crate::host::locks::Mutex;
 use crate::host::non_blocking;
@@ -26,6 +29,9 @@ use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::CollectionView;
 use crate::wal::{WalChange, WalFrame, WalTail};
 
+/// How often one call opens the folder before it gives up. A writer that starts, ends or replaces files can disturb each opening.
+const OPENINGS_MAX: usize = 8;
+
 /// What a read-only handle needs to follow its folder.
 #[derive(Debug)]
 pub(crate) struct FolderReader {
@@ -33,6 +39,8 @@ pub(crate) struct FolderReader {
     progress: Mutex<ReadProgress>,
     /// The last opening that has replaced this one. The mutex is locked before any `progress`.
     successor: Mutex<Option<Arc<Database>>>,
+    /// Each iterator and transaction has a copy. While one exists, files stay open, because the writer may have deleted them.
+    pub open_reads: Arc<()>,
 }
 
 /// How much of the WAL one opening has applied.
@@ -48,7 +56,12 @@ enum ReadProgress {
 impl FolderReader {
     pub(super) fn new(options: &Options, tail: Option<WalTail>) -> Self {
         let progress = Mutex::new(tail.map_or(ReadProgress::NotBegun, ReadProgress::Reading));
-        FolderReader { options: options.clone(), progress, successor: Mutex::default() }
+        FolderReader {
+            options: options.clone(),
+            progress,
+            successor: Mutex::default(),
+            open_reads: Arc::default(),
+        }
     }
 
     /// Frees the memory and the files of the last opening.
@@ -147,38 +160,36 @@ impl Database {
         let Some(reader) = &self.folder_reader else { return Ok(self.clone()) };
         self.check_open()?;
         let mut successor = reader.successor.lock();
+        if successor.is_some() && Arc::strong_count(&reader.open_reads) == 1 {
+            self.shard.env.file_pool.close_unused();
+        }
         let last = successor.as_ref().unwrap_or(self);
         // An error can come from a file that the writer has replaced. Real damage is still there in the next opening.
         if last.catch_up().unwrap_or(false) && !is_unfit(last) {
             return Ok(last.clone());
         }
         non_blocking::check_may_block()?;
-        let (vfs, dir) = (&*self.shard.env.host.vfs, &self.shard.env.dir);
-        for _ in 0..=RECHECKS_MAX {
-            let database = self.open_again()?;
-            if database.is_running_node() {
-                return Err(running_node_error(&database));
-            }
-            match database.catch_up() {
-                Ok(true) => {
-                    self.shard.env.file_pool.close_unused();
-                    return Ok(successor.insert(database).clone());
-                }
-                Ok(false) => {}
-                Err(error) => {
-                    let newest = RestartPoint::load(vfs, dir, SHARD_NUMBER)?;
-                    if newest.is_some_and(|(_, it)| it == database.shard.restart_point()) {
-                        return Err(error);
-                    }
-                }
+        let mut last_error = None;
+        for _ in 0..OPENINGS_MAX {
+            let opening = self.open_again().and_then(|database| match database.is_running_node() {
+                true => Err(running_node_error(&database)),
+                false => Ok(database.catch_up()?.then_some(database)),
+            });
+            match opening {
+                Ok(Some(database)) => return Ok(successor.insert(database).clone()),
+                Ok(None) => last_error = None,
+                Err(error) if may_come_from_writer(&error) => last_error = Some(error),
+                Err(error) => return Err(error),
             }
         }
-        let detail = format!(
-            "another process writes to {} faster than this one can read its files; try again, or let that process open \
-             the folder with the option `shared`",
-            dir.display()
-        );
-        Err(Error::new(Code::Locked, detail))
+        Err(last_error.unwrap_or_else(|| {
+            let detail = format!(
+                "another process writes to {} faster than this one can read its files; try again, or let that process open \
+                 the folder with the option `shared`",
+                self.shard.env.dir.display()
+            );
+            Error::new(Code::Locked, detail)
+        }))
     }
 
     fn catch_up(&self) -> Result<bool> {
@@ -219,7 +230,7 @@ impl Database {
         let database = self.current_unless(&|last| needs_proofs && last.lacks_signed_blocks())?;
         match read(&database) {
             // The writer may have replaced a file since the folder was opened.
-            Err(error) if matches!(error.code(), Code::Corrupt | Code::StorageFailed) => {
+            Err(error) if may_come_from_writer(&error) => {
                 read(&self.current_unless(&|last| Arc::ptr_eq(last, &database))?)
             }
             result => result,
@@ -233,6 +244,35 @@ impl Database {
             signed_size > view.collection.ledger.position().end_seq
         };
         self.has_concurrent_writer() && self.shard.snapshot().collections.values().any(lacks_blocks)
+    }
+
+    /// Keeps the files of a read-only handle open, until the result is dropped.
+    pub(crate) fn pin_files(&self) -> Option<Arc<()>> {
+        self.folder_reader.as_ref().map(|reader| reader.open_reads.clone())
+    }
+
+    /// The error of a long read. A read-only handle cannot keep the writer from deleting a table that it has yet to open.
+    pub(crate) fn explain_missing_file(&self, error: Error) -> Error {
+        let env = &self.shard.env;
+        let is_missing = |(path, _): (&Path, _)| {
+            env.host
+                .vfs
+                .open(path, FileAccess::Read)
+                .is_err_and(|it| it.kind() == ErrorKind::NotFound)
+        };
+        let is_replaced = env.read_only
+            && may_come_from_writer(&error)
+            && error.file_and_offset().is_some_and(is_missing)
+            && has_writer_activity(&*env.host.vfs, &env.dir, Some(&self.shard.restart_point()))
+                .unwrap_or(false);
+        if !is_replaced {
+            return error;
+        }
+        let detail = format!(
+            "another process has replaced files since this read began; repeat it: {}",
+            error.detail_with_place()
+        );
+        Error::new(Code::Unavailable, detail)
     }
 
     /// Hides the documents in `view` that another process has erased or dropped since. A writable handle does this by itself.
@@ -255,10 +295,15 @@ impl Database {
     }
 }
 
+/// Whether a reader can get `error` from intact files that a writer shortens, replaces or deletes.
+fn may_come_from_writer(error: &Error) -> bool {
+    matches!(error.code(), Code::Corrupt | Code::StorageFailed)
+}
+
 fn running_node_error(database: &Database) -> Error {
     let detail = format!(
-        "a node of a cluster runs in {}, and its files lack the newest records; connect to its URL instead",
+        "a node of a cluster runs in {}, and its files lack the newest records; read them through the node, with a token",
         database.shard.env.dir.display()
     );
-    Error::new(Code::Locked, detail)
+    Error::new(Code::NotLeader, detail)
 }

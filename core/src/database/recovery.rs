@@ -12,6 +12,7 @@ use crate::collection::{CollectionDescriptor, CollectionId, CollectionSettings, 
 use crate::database::background::WorkerPool;
 use crate::database::folder_lock::{is_locked, no_database_error, sync_parent};
 use crate::database::groups::{check_group_identity, system_collection_name, worker_pool_for};
+use crate::database::local_clients::ProcessKind;
 pub use crate::database::recovery_report::RecoveryReport;
 use crate::database::recovery_report::clock_jump_warning;
 use crate::database::{Options, archive, encrypt, restored};
@@ -37,6 +38,9 @@ use crate::shard::state::CollectionView;
 use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalTail, WalWriter};
 
 pub(crate) use crate::database::folder_lock::{acquire_folder_lock, wait_for_lock};
+
+/// A command that is shorter than this erases expired records when it ends. So `hold set` never races with the expiry.
+const COMMAND_EXPIRY_DELAY_US: u64 = 60_000_000;
 
 /// The embedded database has one shard.
 pub(crate) const SHARD_NUMBER: u32 = 0;
@@ -158,6 +162,9 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
         group_identity.map_or(database_id, |group_identity| group_identity.database_id);
     env.has_external_writer = has_concurrent_writer;
     env.is_node_folder = is_cluster_folder;
+    if options.process_kind == ProcessKind::Command {
+        env.first_expiry_us = options.host.clock.monotonic_us() + COMMAND_EXPIRY_DELAY_US;
+    }
     env.was_closed_cleanly = was_closed_cleanly;
     env.has_unsynced_ledgers = wal_ends_at_restart_point
         && !restart_point.clean_shutdown

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwapOption;
 
 use crate::database::in_memory::is_in_memory;
+use crate::database::local_clients::ProcessKind;
 use crate::database::{Database, Options};
 use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result};
@@ -58,6 +59,15 @@ impl FolderRegistry {
 
 /// Opens the database in `path`, or returns another handle if this process has it open for writing.
 pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
+    // A read-only handle opens its folder again and again, and a program can change its working directory meanwhile.
+    if options.read_only
+        && options.process_kind == ProcessKind::LibraryUser
+        && path.is_relative()
+        && !is_in_memory(path)
+        && let Some(folder) = options.host.vfs.canonical_path(path)
+    {
+        return options.open_database(&folder);
+    }
     // Each opening of `:memory:` makes a new database.
     let is_shareable = !options.read_only
         && !options.is_cluster_member

@@ -23,10 +23,18 @@ pub(super) fn iterate_current<T: 'static>(
     if !handle.shard.env.read_only {
         return begin(handle);
     }
+    let pin = handle.pin_files();
     let (items, state) = handle.read_current(needs_proofs, &|database| {
         Ok((begin(database)?, database.shard.snapshot()))
     })?;
     let handle = handle.clone();
+    let items = items.map({
+        let handle = handle.clone();
+        move |item| {
+            let _pin = &pin;
+            item.map_err(|error| handle.explain_missing_file(error))
+        }
+    });
     // The collection that was checked last, and when.
     let mut last_check = None;
     let mut is_erased = move |record: &Record| -> Result<bool> {

@@ -33,6 +33,7 @@ pub struct EmbeddedSession {
     pub session: Arc<TransactionSession>,
     options: TransactionOptions,
     actor: Actor,
+    _file_pin: Option<Arc<()>>,
 }
 
 /// Begins a transaction. Its records name `actor`. `lock_owner` comes from the previous attempt, if there was one.
@@ -53,6 +54,7 @@ pub fn begin(
         session,
         options,
         actor: actor.clone(),
+        _file_pin: database.pin_files(),
     }))
 }
 
@@ -74,7 +76,7 @@ impl EmbeddedSession {
             actor.clone(),
             None,
         )?;
-        Ok(EmbeddedSession { database: database.clone(), session, options, actor })
+        Ok(EmbeddedSession { database: database.clone(), session, options, actor, _file_pin: None })
     }
 
     fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
@@ -117,7 +119,7 @@ impl EmbeddedSession {
             if !suspension::is_resumed() {
                 view.collection.operation_counters.count_untimed(operation);
             }
-            read(&view)
+            read(&view).map_err(|error| self.database.explain_missing_file(error))
         })
     }
 }
@@ -153,7 +155,11 @@ impl engine::TransactionSession for EmbeddedSession {
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
         let view = self.view(name)?;
         let mode = if for_update { LockMode::Exclusive } else { LockMode::Shared };
-        let get = || self.session.get(&view, key, mode);
+        let get = || {
+            self.session
+                .get(&view, key, mode)
+                .map_err(|error| self.database.explain_missing_file(error))
+        };
         match run_suspendable(|| self.collection(name).with_stats(&view, CountedOp::Get, get))? {
             Some(leaf) => Record::from_transaction_leaf(name, leaf),
             None => Ok(None),

@@ -27,7 +27,7 @@ use super::write::append::Appender;
 use crate::disk::compression::Compression;
 use crate::disk::if_exists::if_exists;
 use crate::disk::pool::FilePool;
-use crate::disk::{DirEntry, FileAccess, VfsFile};
+use crate::disk::{DirEntry, FileAccess, FolderIdentity, VfsFile};
 use crate::error::{Code, Error, IoResultExt, Result};
 use crate::host::non_blocking;
 use crate::host::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -87,6 +87,8 @@ pub(super) struct LedgerFiles {
     /// Locked by a purge, and by an erasure for each segment, because both write the same new file. Lock it before
     /// the appender.
     pub rewrite_lock: Mutex<()>,
+    /// The file whose error has last made a read-only ledger load its segments again.
+    last_reloaded_file: Mutex<Option<FolderIdentity>>,
     /// The state of the archived segments in memory.
     archived_segment_state: StubState,
 }
@@ -124,6 +126,7 @@ impl LedgerFiles {
             appender,
             replace_lock: Mutex::default(),
             rewrite_lock: Mutex::default(),
+            last_reloaded_file: Mutex::default(),
             archived_segment_state: StubState::default(),
         }
     }
@@ -400,8 +403,31 @@ impl LedgerFiles {
         if error.code() == Code::Unavailable && self.archived_segments().refresh_stale_segments() {
             return true;
         }
+        if self.options.is_read_only && error.code() == Code::Corrupt {
+            self.reload_if_replaced(error);
+        }
         drop(self.replace_lock.lock());
         self.current_view().file_replacement_count != replacement_count
+    }
+
+    /// Forgets the offsets in all segments, because an erasure in another process may have replaced the file of `error`. This
+    /// is done once for each version of a file, so real damage fails in the next attempt.
+    fn reload_if_replaced(&self, error: &Error) {
+        let Some((path, _)) = error.file_and_offset() else { return };
+        let Ok(identity) = self.pool.vfs().folder_identity(path) else { return };
+        let mut last_reloaded_file = self.last_reloaded_file.lock();
+        if last_reloaded_file.as_ref() == Some(&identity) {
+            return;
+        }
+        *last_reloaded_file = Some(identity);
+        let mut appender = self.lock_appender();
+        let view = self.current_view();
+        (1..=view.end.segment_number).for_each(|it| self.pool.evict(&self.segment_path(it)));
+        let replacement_count = view.file_replacement_count + 1;
+        self.publish(
+            LedgerView::from_position(view.end, &self.cache, replacement_count),
+            &mut appender,
+        );
     }
 
     /// The bytes at `offset` of a file, from the cache or from `read`.

@@ -96,12 +96,19 @@ pub struct LedgerOptions {
     pub frame_bytes: usize,
     /// Compression of frames.
     pub compression: Compression,
+    /// Whether this process only reads, so that another one can replace the segments.
+    pub is_read_only: bool,
 }
 
 impl Default for LedgerOptions {
     fn default() -> Self {
         let compression = Compression::Lz4;
-        LedgerOptions { segment_bytes: LEDGER_SEGMENT_BYTES, frame_bytes: 4 << 10, compression }
+        LedgerOptions {
+            segment_bytes: LEDGER_SEGMENT_BYTES,
+            frame_bytes: 4 << 10,
+            compression,
+            is_read_only: false,
+        }
     }
 }
 

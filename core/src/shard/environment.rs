@@ -162,6 +162,8 @@ pub struct ShardEnv {
     pub has_external_writer: bool,
     /// Whether the folder belongs to a node of a cluster, and so has a Raft log instead of a WAL.
     pub is_node_folder: bool,
+    /// No round of expiry begins in the background before this time, in monotonic microseconds.
+    pub first_expiry_us: u64,
     /// Whether the files are as a complete close has left them: durable, and in agreement with each other. Otherwise a
     /// crash may have left older versions of some files.
     pub was_closed_cleanly: bool,
@@ -278,6 +280,7 @@ impl ShardEnv {
             read_only,
             has_external_writer: false,
             is_node_folder: false,
+            first_expiry_us: 0,
             was_closed_cleanly: false,
             has_unsynced_ledgers: false,
             repair_scope: None,

@@ -211,6 +211,7 @@ impl OpenCollection {
     ) -> Self {
         let dir = env.collection_dir(id);
         let options = LedgerOptions {
+            is_read_only: env.read_only,
             segment_bytes: env.tuning.ledger_segment_bytes,
             frame_bytes: env.tuning.frame_bytes,
             compression: settings.compression,

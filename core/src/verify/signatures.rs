@@ -470,8 +470,11 @@ impl SignatureCheck {
         // Without a writer, nothing signs the end of the log, and readers also get the records that are in no block.
         let has_no_writer =
             !verification.is_open_for_writing() && !verification.shard.env.has_external_writer;
-        let is_late =
-            signed_size == 0 || !are_signatures_in_log_only && (has_no_writer || has_old_leaf);
+        // Only a process that has the key knows that the first signature will follow.
+        let can_sign =
+            verification.is_open_for_writing() && verification.shard.signer.signer().is_some();
+        let is_late = signed_size == 0 && !can_sign
+            || !are_signatures_in_log_only && (has_no_writer || has_old_leaf);
         let unsigned_count = if has_no_writer {
             unsigned_count.max(view.end_seq.saturating_sub(signed_size))
         } else {

@@ -184,6 +184,9 @@ pub fn general_advice(error: &Error, global: &GlobalOptions) -> Option<String> {
                 .to_owned()
         }
         Code::StorageFull => "free some disk space; acknowledged writes are safe".to_owned(),
+        Code::StorageFailed if is_permission_denied(error) => {
+            "a new database is only for the user who has created it; run the command as that user, or ask for access to the folder".to_owned()
+        }
         Code::StorageFailed => {
             "check the disk and its permissions, then run the command again".to_owned()
         }
@@ -197,6 +200,12 @@ pub fn general_advice(error: &Error, global: &GlobalOptions) -> Option<String> {
         _ => return None,
     };
     Some(text)
+}
+
+fn is_permission_denied(error: &Error) -> bool {
+    let source =
+        std::error::Error::source(error).and_then(|it| it.downcast_ref::<std::io::Error>());
+    source.is_some_and(|it| it.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
 #[cfg(test)]

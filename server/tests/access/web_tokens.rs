@@ -73,7 +73,13 @@ fn web_tokens_of_the_configured_provider_are_accepted_and_no_others() {
     };
     let with_fraction = claims_with("exp", json!(4_000_000_000.5));
     server.connect_with_token(&provider.sign("EdDSA", &with_fraction)).unwrap();
+    let mut of_cognito = claims_with("client_id", json!("blockdb"));
+    of_cognito.as_object_mut().unwrap().remove("aud");
+    server.connect_with_token(&provider.sign("EdDSA", &of_cognito)).unwrap();
+    of_cognito["client_id"] = json!("shop");
     for (case, token) in [
+        ("another client", provider.sign("EdDSA", &of_cognito)),
+        ("no audience", provider.sign("EdDSA", &claims_with("aud", Value::Null))),
         ("a stranger's signature", Provider::new().sign("EdDSA", &claims)),
         ("another algorithm", provider.sign("HS256", &claims)),
         ("no algorithm", provider.sign("none", &claims)),

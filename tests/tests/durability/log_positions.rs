@@ -155,7 +155,7 @@ fn create_and_reopen(dir: &Path, options: blockdb::CollectionOptions) -> Db {
 }
 
 #[test]
-fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
+fn a_read_only_process_continues_at_positions_that_are_not_sealed_yet() {
     let dir = tempfile::tempdir().expect("a folder");
     let options = blockdb::CollectionOptions::new().seal_interval_ms(0);
     let db = create_and_reopen(dir.path(), options);
@@ -164,20 +164,15 @@ fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
     let reader_events = reader.collection("events");
     let newest = insert(&events, &["a", "b"]).remove(1);
     for position in [LogBound::from(Some(LogPosition::Seq(newest.seq))), LogBound::from(&newest)] {
-        assert_eq!(keys(reader_events.changes(position, None).expect("it lags behind")), [""; 0]);
+        assert_eq!(keys(reader_events.changes(position, None).expect("a known position")), [""; 0]);
     }
-    // A feed of all collections has to find the collection of this record first.
     let position = LogBound::from(&newest).to_string();
-    let error = reader.changes("", Some(&position)).err().expect("the record is not visible yet");
-    assert_eq!(error.code(), Code::Unavailable, "{error}");
-    let mut feed = reader_events.watch(&newest).expect("it lags behind");
+    assert_eq!(reader.changes("", Some(&position)).expect("a known position").count(), 0);
+    let mut feed = reader_events.watch(&newest).expect("a known position");
     insert(&events, &["c"]);
     events.seal().expect("sealed");
     let event = feed.next_within(Duration::from_secs(20)).expect("a feed").expect("it comes");
     assert_eq!(event.record.key, "c");
-    assert_eq!(reader.changes("", Some(&position)).expect("it is visible now").count(), 0);
-    db.close().expect("it closes");
-    // The writer has closed, so the end of the log is known.
     assert_refused(reader_events.changes(Some(LogPosition::Seq(99)), None));
     assert_refused(reader.changes("", Some("99@2026-01-31T12:00:00Z")));
 }

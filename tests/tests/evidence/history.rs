@@ -337,7 +337,7 @@ fn a_history_forged_within_a_minute_is_reported_as_unsigned_and_contradicts_evid
         }
     });
     set_signature_traces(&genuine, &mut forger, SignatureTrace::Removed, SignatureTrace::Removed);
-    assert_eq!(genuine.passing_checks(&forger.disk), [CHECK_VERIFY, CHECK_VERIFY_PINNED]);
+    assert_eq!(genuine.passing_checks(&forger.disk), [CHECK_VERIFY]);
     let db = options(&forger.disk, &genuine.clock).read_only(true).open(DB_DIR).expect("opens");
     let not_checked = run_verify(&db, &VerifyOptions::default()).not_checked;
     assert!(not_checked.iter().any(|note| note.contains("are not signed yet")), "{not_checked:?}");

@@ -112,7 +112,7 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
     let admin_db = cluster.connect_options.connect(&cluster.urls()).unwrap();
     let error = admin_db.collection("acme.b").insert(doc! {}).unwrap_err();
     assert_eq!(error.code(), Code::StorageFull, "the limit binds tokens without the tenant too");
-    run_as_admin("tenant set acme");
+    run_as_admin("tenant set acme --records none");
     for name in ["acme.a", "acme.b", "other"] {
         let collection = admin_db.collection(name);
         collection.set_schema(&doc! { "properties": { "id": { "x-subject": true } } }).unwrap();

@@ -10,9 +10,20 @@ use crate::shell::{Shell, golden};
 
 /// Runs a command line on the database `db`, with the master key if there is one.
 fn run_ok(shell: &Shell, db: &str, line: &str) -> String {
+    shell.run_ok(&on_database(shell, db, line))
+}
+
+/// Verifies `db` with the auditor's key. Only the original has signing keys.
+fn verify(shell: &Shell, db: &str, options: &str) {
+    let line =
+        on_database(shell, db, &format!("blockdb verify --verifier-key auditor.key {options}"));
+    drop(if db == "data" { shell.run_ok(&line) } else { shell.verify_unsigned(&line) });
+}
+
+fn on_database(shell: &Shell, db: &str, line: &str) -> String {
     let has_key = shell.path("master.key").exists();
     let key = if has_key { "BLOCKDB_MASTER_KEY=master.key" } else { "" };
-    shell.run_ok(&format!("export BLOCKDB_DB={db} {key}; {line}"))
+    format!("export BLOCKDB_DB={db} {key}; {line}")
 }
 
 /// The export of a collection has the hash in the file `hash_file`.
@@ -48,7 +59,7 @@ fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_re
         run_ok(&shell, "from-later", "blockdb restore later");
         for db in ["data", "from-folder", "from-bucket", "from-later"] {
             assert_export_hash(&shell, db, "events", "export.sha256");
-            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect e4.receipt");
+            verify(&shell, db, "--expect e4.receipt");
             run_ok(&shell, db, "blockdb get events e3 2>&1 | grep erased");
             run_ok(&shell, db, "blockdb hold list events | grep case-7");
             let count = run_ok(&shell, db, r#"blockdb count events '{"text": "5-secret-5."}'"#);
@@ -108,8 +119,8 @@ fn columns_words_maps_answers_and_evidence_stay_valid() {
             let count = |arguments: &str| run_ok(&shell, db, &format!("blockdb count {arguments}"));
             assert_eq!(count(r#"visits '{"page": 3}'"#), "600\n");
             assert_eq!(count(r#"payments '{"note": {"$words": "Brücke1"}}'"#), "4\n");
-            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key");
-            run_ok(&shell, db, "blockdb verify --verifier-key auditor.key --expect filter.answer");
+            verify(&shell, db, "");
+            verify(&shell, db, "--expect filter.answer");
         }
 
         shell.run_ok("blockdb seal payments");

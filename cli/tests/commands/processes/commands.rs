@@ -224,8 +224,7 @@ fn a_stopped_owner_is_asked_again_for_as_long_as_the_caller_waits() {
     let detail = refusal.detail();
     assert!(detail.contains("has not responded for 500 ms") && !detail.contains('`'), "{detail}");
     let read = work_dir.command("--wait 0 count events").output().unwrap();
-    let message = String::from_utf8_lossy(&read.stderr);
-    assert!(read.status.success() && message.contains("closed blocks"), "{message}");
+    assert!(read.status.success() && read.stdout == b"0\n", "{read:?}");
 
     kill_process(pid, Signal::CONT).unwrap();
     insert.finish();

@@ -36,19 +36,20 @@ impl SingleNode {
     }
 
     /// Starts a server with `config`, and ends it again. Returns its health.
-    pub fn serve_and_fetch_health(
+    pub fn serve_and_fetch(
         machine: &mut Machine,
         config: Config,
+        path: &str,
         stop_mode: StopMode,
     ) -> CheckResult<String> {
         let server = serve(&machine.options().open(DB_FOLDER)?, config)?;
-        let health = fetch_health(&server);
+        let response = fetch(&server, path);
         let was_killed = machine.crash_unless_closing(stop_mode);
         let close_result = RUNTIME.block_on(server.stop());
         if !was_killed {
             close_result?;
         }
-        health
+        response
     }
 
     fn close(&mut self) -> blockdb::Result<()> {
@@ -113,7 +114,7 @@ impl RunningDatabase for SingleNode {
 
     fn check_alarms(&mut self) -> CheckResult {
         let Some((server, _)) = &self.server_and_client else { return Ok(()) };
-        let response = fetch_health(server)?;
+        let response = fetch(server, "/health/ready")?;
         ensure!(
             response.contains("\"alerts\""),
             "the server does not report its alerts: {response}"
@@ -129,10 +130,9 @@ fn serve(engine: &Db, mut config: Config) -> blockdb::Result<Server> {
     RUNTIME.block_on(Server::start(engine.clone(), config))
 }
 
-fn fetch_health(server: &Server) -> CheckResult<String> {
+fn fetch(server: &Server, path: &str) -> CheckResult<String> {
     let mut stream = TcpStream::connect(server.address())?;
-    stream
-        .write_all(b"GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
+    write!(stream, "GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     Ok(response)

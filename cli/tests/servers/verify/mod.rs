@@ -172,11 +172,7 @@ fn a_foreign_key_fails_for_its_reader_alone() {
             "{output:?}"
         );
     }
-    assert_output(
-        verify(&shell, "unsigned", "--verifier-key key"),
-        0,
-        "no signature of the verifier keys",
-    );
+    assert_output(verify(&shell, "unsigned", "--verifier-key key"), 1, "no signature covers");
     server.terminate();
 
     // Earlier clients and HTTP send their keys to the engine.

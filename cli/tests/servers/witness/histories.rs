@@ -218,7 +218,7 @@ fn a_restore_that_has_lost_nothing_raises_no_alarm() {
     audited.shell.run_ok("blockdb --db again restore copy && blockdb --db again get orders o-3");
     let stdout = audited
         .shell
-        .run_ok("blockdb --db again verify --verifier-key auditor.key --against audit");
+        .verify_unsigned("blockdb --db again verify --verifier-key auditor.key --against audit");
     assert!(stdout.contains("published checkpoints: 2"), "{stdout}");
 }
 

@@ -146,7 +146,10 @@ impl LedgerFixture {
 
     fn on_disk(disk: SimDisk, segment_bytes: u64, frame_bytes: usize) -> LedgerFixture {
         let compression = Compression::Lz4;
-        LedgerFixture { disk, options: LedgerOptions { segment_bytes, frame_bytes, compression } }
+        LedgerFixture {
+            disk,
+            options: LedgerOptions { segment_bytes, frame_bytes, compression, is_read_only: false },
+        }
     }
 
     fn open(&self, position: LedgerPosition) -> Ledger {

@@ -103,7 +103,7 @@ impl Purger {
             return Ok(None);
         }
         let now_us = shard.env.host.clock.monotonic_us();
-        let next_us = self.next_round_us.load(Ordering::Acquire);
+        let next_us = self.next_round_us.load(Ordering::Acquire).max(shard.env.first_expiry_us);
         if now_us < next_us {
             return Ok(self.has_work(shard).then_some(next_us));
         }

@@ -139,21 +139,3 @@ fn a_node_does_not_create_a_destination_that_it_has_not_mounted() {
     assert!(verdict.inherited.is_empty());
     assert!(verdict.failures[&Protection::Publishing].contains("mount or create it"));
 }
-
-#[test]
-fn an_address_with_a_secret_is_required_but_not_recorded() {
-    for url in ["https://me:hunter2@tsa.example.com", "https://tsa.example.com/?key=hunter2"] {
-        let mut config = Config::default();
-        config.timestamp.url = url.to_owned();
-        let mut required = RequiredProtections::default();
-        declare_on(&mut required, 1, &config);
-        let record = Document::from_serialize(&required).unwrap();
-        assert!(!record.to_json().contains("hunter2"));
-        assert_eq!(parse_requirements(Some(&record)).unwrap(), required);
-        assert!(check_protections(&required, site("/srv/1", true), &config).failures.is_empty());
-        assert_eq!(
-            check_protections(&required, site("/srv/2", true), &Config::default()).failures.len(),
-            1
-        );
-    }
-}

@@ -132,6 +132,7 @@ pub struct JwtAuthenticator {
     /// All keys are accepted, so that the provider can change its key.
     keys: Vec<DecodingKey>,
     validation: Validation,
+    audience: String,
     roles_claim: String,
     /// Empty if tokens belong to no tenant.
     tenant_claim: String,
@@ -178,11 +179,12 @@ impl JwtAuthenticator {
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
         validation.set_issuer(&[jwt_issuer]);
-        validation.set_audience(&[jwt_audience]);
-        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+        validation.validate_aud = false;
+        validation.set_required_spec_claims(&["exp", "iss", "sub"]);
         Ok(Some(JwtAuthenticator {
             keys,
             validation,
+            audience: jwt_audience.clone(),
             roles_claim: settings.jwt_roles_claim.clone(),
             tenant_claim: settings.jwt_tenant_claim.clone(),
         }))
@@ -210,6 +212,21 @@ impl JwtAuthenticator {
                 ))
             })?
             .claims;
+        // Access tokens of Amazon Cognito name their application only as `client_id`.
+        let has_audience = match claims.get("aud") {
+            Some(audience) => {
+                audience == &self.audience
+                    || audience
+                        .as_array()
+                        .is_some_and(|it| it.iter().any(|it| it == &self.audience))
+            }
+            None => claims["client_id"] == self.audience,
+        };
+        if !has_audience {
+            return Err(unauthenticated_error(
+                "the JSON Web Token is not for the audience auth.jwt_audience",
+            ));
+        }
         let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
         let name =
             name.ok_or_else(|| unauthenticated_error("the JSON Web Token has no subject"))?;
@@ -301,7 +318,6 @@ fn describe_error(kind: &ErrorKind) -> String {
         ErrorKind::ExpiredSignature => "it has expired".to_owned(),
         ErrorKind::ImmatureSignature => "it is not valid yet".to_owned(),
         ErrorKind::InvalidIssuer => "it is from another issuer".to_owned(),
-        ErrorKind::InvalidAudience => "it is for another audience".to_owned(),
         ErrorKind::InvalidAlgorithm => "its algorithm is not the configured one".to_owned(),
         ErrorKind::MissingRequiredClaim(claim) => format!("the claim {claim:?} is missing"),
         _ => "it is malformed".to_owned(),
