@@ -494,7 +494,8 @@ fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
     shell.run_ok(&format!("{client} insert notes --key logged '{{\"text\":\"marked text\"}}'"));
     shell.run_ok(&format!("{client} seal notes"));
     wait::until("the second node has both records", || {
-        shell.run(&format!("{b} scan notes")).stdout.matches("marked text").count() >= 2
+        let report = shell.run(&format!("{b} --output json verify notes")).stdout;
+        report.contains("\"records\":2")
     });
     // Killed nodes leave their logs as they are.
     second.kill();

@@ -92,19 +92,20 @@ fn describe_operation(route: &Route, error_responses: &mut Map<String, Value>) -
     let path_parameters = path_params(&route.path).map(|name| {
         json!({ "name": name, "in": "path", "required": true, "schema": make_portable(schema::path_param_schema(name)) })
     });
-    let other_parameters = route.params.iter().map(|param| {
-        let location = match param.location {
-            ParamLocation::Query => "query",
-            ParamLocation::Header => "header",
-        };
-        json!({
-            "name": param.name,
-            "in": location,
-            "required": param.required,
-            "description": param.description,
-            "schema": make_portable(param.schema.clone()),
-        })
-    });
+    let other_parameters =
+        route.params.iter().filter(|it| it.name != super::route::LOCAL_PARAM).map(|param| {
+            let location = match param.location {
+                ParamLocation::Query => "query",
+                ParamLocation::Header => "header",
+            };
+            json!({
+                "name": param.name,
+                "in": location,
+                "required": param.required,
+                "description": param.description,
+                "schema": make_portable(param.schema.clone()),
+            })
+        });
     let mut operation = json!({
         "operationId": route.name,
         "summary": route.summary,

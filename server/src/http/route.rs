@@ -84,6 +84,9 @@ pub enum ParamLocation {
     Header,
 }
 
+/// The console sends this parameter. The OpenAPI document leaves it out, because it would change the signatures of generated clients.
+pub(super) const LOCAL_PARAM: &str = "local";
+
 /// A parameter that is not part of the path.
 #[derive(Clone)]
 pub struct RouteParam {
@@ -202,7 +205,7 @@ impl Route {
     pub fn with_local_param(self) -> Route {
         let description = "A node of a cluster answers for its own files, and not for the leader's. The response header \
                            `BlockDB-Node` names the node that has answered.";
-        self.with_query_param("local", json!({ "type": "boolean" }), description)
+        self.with_query_param(LOCAL_PARAM, json!({ "type": "boolean" }), description)
     }
 
     /// Adds an optional header.

@@ -19,7 +19,8 @@ pub fn run() -> anyhow::Result<()> {
     let test_args = ["--test", "s3", "--test", "servers", "--", "--ignored"];
     // Other CI parts run these ignored tests. That of the suite `liar` (a lying server) writes a committed file, and
     // that of `forwarding` builds a Collector.
-    let skip_args = ["forwarding::", "witness::", "follow::", "follow_config::", "liar::"];
+    let skip_args =
+        ["forwarding::", "witness::", "follow::", "follow_config::", "liar::", "other_user::"];
     let skip_args = skip_args.map(|module| format!("--skip={module}"));
     TaskStep::cargo_workspace("storage", ["test"], test_args)
         .args(skip_args)

@@ -44,7 +44,7 @@ pub fn execute_database_operation(
                 Some(id) => db.begin_once(options, &id)?,
                 None => db.begin(options)?,
             };
-            NativeResponse::Resource(NativeObject::Transaction(tx))
+            NativeResponse::Resource(NativeObject::Transaction(tx.into()))
         }
         "changes" => {
             let prefix = request.read_text()?;

@@ -31,7 +31,7 @@ pub enum NativeObject {
     /// An open database.
     Database(Db),
     /// An open transaction.
-    Transaction(Transaction),
+    Transaction(Box<Transaction>),
     /// Records that are read in pages.
     Records(ResultCursor<Record>),
     /// Changes that are read in pages.

@@ -33,11 +33,13 @@ pub fn execute(
         "next_attempt" => {
             let code = request.read_optional(RequestDecoder::read_text)?.and_then(Code::parse);
             match tx.next_attempt(code)? {
-                Some(next) => NativeResponse::Resource(NativeObject::Transaction(next)),
+                Some(next) => NativeResponse::Resource(NativeObject::Transaction(next.into())),
                 None => ().into(),
             }
         }
-        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.begin_next_attempt()?)),
+        "again" => {
+            NativeResponse::Resource(NativeObject::Transaction(tx.begin_next_attempt()?.into()))
+        }
         _ => return Err(unknown_operation_error(operation)),
     })
 }
