@@ -11,8 +11,6 @@ databases with `durability="none"`, ten times in turns. The table shows the fast
 call, because other programs on the machine can only make a round slower.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

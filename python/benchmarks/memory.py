@@ -8,8 +8,6 @@ the caches are full it must stay. With operations named, only these are done: th
 keeps memory.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

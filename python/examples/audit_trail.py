@@ -14,8 +14,6 @@ on he needs neither this program nor its files to know that a change was recorde
 was rewritten.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from http import HTTPStatus

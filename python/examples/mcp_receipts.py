@@ -7,11 +7,9 @@ runs. The outcome repeats its fields and adds the result. The receipt of the out
 of the result, or in `data` of a protocol error. To use this in another server, copy `Recorder`.
 """
 
-from __future__ import annotations
-
 import base64
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import anyio
@@ -75,7 +73,7 @@ class Recorder:
 
     async def record(self, document: dict[str, Any]) -> str:
         """Stores a record, also if the client cancels its request. Returns the key."""
-        document = {**document, "time": datetime.now(timezone.utc)}
+        document = {**document, "time": datetime.now(UTC)}
         with anyio.CancelScope(shield=True):
             record = await anyio.to_thread.run_sync(lambda: self.calls.insert(document))
         return record.key

@@ -7,14 +7,12 @@ copies the events to BlockDB. Each event is stored exactly once, also if a proce
     python outbox.py relay shop.sqlite trail
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import sys
 import uuid
 from contextlib import closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import blockdb
 
@@ -28,7 +26,7 @@ def pay(shop: sqlite3.Connection, user: str, cents: int) -> None:
     """Stores a payment and its event, or neither."""
     with shop:
         payment = shop.execute("INSERT INTO payments (cents) VALUES (?)", (cents,)).lastrowid
-        time = datetime.now(timezone.utc).isoformat()
+        time = datetime.now(UTC).isoformat()
         event = {"action": "pay", "payment": payment, "cents": cents, "user": user, "time": time}
         # The id of the row cannot be the key, because databases use ids again.
         row = (str(uuid.uuid4()), json.dumps(event))

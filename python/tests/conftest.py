@@ -1,7 +1,5 @@
 """Databases and server processes for tests. Both are closed after the test."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

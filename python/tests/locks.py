@@ -5,8 +5,6 @@ which is also how long a call waits for a lock. So if the holder of the lock beg
 and can still commit after it, the call has not waited for its whole time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -6,8 +6,6 @@ To keep other tests away, the process holds the UDP port with the same number un
 `tests/support/src/ports.rs` follows the same rule.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Sequence

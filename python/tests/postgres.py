@@ -1,7 +1,5 @@
 """A private PostgreSQL, and the authors that its stream of changes names."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

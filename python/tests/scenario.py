@@ -1,14 +1,12 @@
 """The format of the scenarios in `tests/conformance`, and its notation for values."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -78,7 +76,7 @@ def native(value: Any) -> Any:
         if list(value) == ["$binary"]:
             return base64.b64decode(value["$binary"])
         if list(value) == ["$timestamp"]:
-            return datetime.fromisoformat(value["$timestamp"].replace("Z", "+00:00"))
+            return datetime.fromisoformat(value["$timestamp"])
         return {name: native(each) for name, each in value.items()}
     return value
 
@@ -121,7 +119,7 @@ def document(value: Any) -> Any:
 
 
 def _text(time: datetime) -> str:
-    return time.astimezone(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return time.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
 def part(value: Any, name: str) -> Any:

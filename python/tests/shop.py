@@ -3,8 +3,6 @@
 It opens its database when it is imported, which some servers do before they fork.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The example that records the tool calls of an MCP server, with the client of the package mcp."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

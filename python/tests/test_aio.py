@@ -1,7 +1,5 @@
 """Tests cases that only occur with awaited calls: cancellation, closed loops, concurrency."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

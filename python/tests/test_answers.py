@@ -1,10 +1,8 @@
 """The types and arguments of answers. `tests/conformance/answers.scenario` has their behaviour."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -57,7 +55,7 @@ def test_results_have_the_types_of_the_package(
     payments.erase("p-2", reason="request 1")
     checked = blockdb.check_answer(payments.prove_find({"$key": {"$prefix": "p-"}}))
     assert checked.records == [payments["p-1"]]
-    assert checked.records[0].timestamp <= checked.time <= datetime.now(timezone.utc)
+    assert checked.records[0].timestamp <= checked.time <= datetime.now(UTC)
     [erased] = checked.erased_revisions
     assert (erased.key, erased.seq, erased.reason) == ("p-2", erased_seq, "request 1")
     modelled = db.collection("payments", Payment).find_verified({"customer": 17})
@@ -138,7 +136,7 @@ def test_a_check_can_require_a_collection_and_a_time(
         blockdb.check(receipt, verifier_key=key, collection="refunds")
     with pytest.raises(blockdb.IntegrityViolation, match="expected the collection"):
         blockdb.check_answer(answer, verifier_key=key, collection="refunds")
-    early = datetime(2000, 1, 1, tzinfo=timezone.utc)
+    early = datetime(2000, 1, 1, tzinfo=UTC)
     assert blockdb.check_answer(answer, verifier_key=key, complete_until=early).count == 2
     with pytest.raises(blockdb.Unverified, match="complete up to 2200"):
         blockdb.check_answer(answer, verifier_key=key, complete_until="2200-01-01T00:00:00Z")

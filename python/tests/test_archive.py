@@ -1,7 +1,5 @@
 """A database whose first segment is in an archive in a folder."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Wrong arguments raise `InvalidArgument` with the name, the expected type and the value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,10 +1,8 @@
 """Tables and streams of Apache Arrow."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +25,7 @@ DOCUMENTS: dict[str, dict[str, Any]] = {
         "name": "東京\0",
         "paid": True,
         "photo": b"\0\xff",
-        "at": datetime(1969, 12, 31, 23, 59, 59, 999_999, tzinfo=timezone.utc),
+        "at": datetime(1969, 12, 31, 23, 59, 59, 999_999, tzinfo=UTC),
         "tags": ["a", "b"],
         "address": {"city": "Bonn", "lines": [{"n": 1}]},
         "mixed": [1, "x"],

@@ -1,7 +1,5 @@
 """Restores the backup that a server has stored in a bucket of moto, an S3-compatible server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

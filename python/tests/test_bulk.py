@@ -1,9 +1,6 @@
 """Bulk inserts from slow and asynchronous sources, and the causes of rejected items."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -77,9 +74,8 @@ def test_an_asynchronous_generator_is_a_source() -> None:
             assert (await events.insert_many(numbers(2500, False))).inserted == 2500
             with pytest.raises(LookupError, match="the source has failed") as raised:
                 await events.insert_many(numbers(1001, True))
-            if sys.version_info >= (3, 11):
-                stored = await events.count() - 2500
-                assert raised.value.__notes__ == [f"{stored} items were inserted before"]
+            stored = await events.count() - 2500
+            assert raised.value.__notes__ == [f"{stored} items were inserted before"]
 
     asyncio.run(main())
 

@@ -1,7 +1,5 @@
 """Cancelled writes. `BLOCKDB_FULL=1` makes 100,000 contended ones."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

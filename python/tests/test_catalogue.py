@@ -1,7 +1,5 @@
 """The package has a class for every error and a method for every operation of the engine."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 from pathlib import Path
@@ -63,7 +61,7 @@ def test_every_argument_of_every_operation_is_read(
                 result = method(**{**arguments, parameter.name: object()})
                 if isinstance(result, blockdb.Records):
                     result.first()
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 continue
             except blockdb.Error as error:
                 result = error

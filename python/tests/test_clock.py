@@ -4,8 +4,6 @@ A restore up to an earlier block repairs it. The last record of `tests/ahead/db`
 `faketime +36500d blockdb insert events --key ahead '{}'`.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each is played with blocking and with awaited calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
@@ -167,7 +165,7 @@ def test_a_scenario_holds(
     wrong = []
     for command in scenario.commands:
         answered, expected = play.answer(command), command.expected
-        if len(answered) != len(expected) or not all(map(same, answered, expected)):
+        if len(answered) != len(expected) or not all(map(same, answered, expected, strict=True)):
             lines = [f"line {command.line}: {command.text}", "expected:", *expected]
             wrong.append("\n".join([*lines, "answered:", *answered]))
     play.wait(play.db.close())

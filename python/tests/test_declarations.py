@@ -1,7 +1,5 @@
 """The names of a model in the declaration of a collection, and in its indexes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pydantic

@@ -1,9 +1,7 @@
 """What revisions have changed, in a folder and on a server."""
 
-from __future__ import annotations
-
 import asyncio
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from conftest import Server
@@ -15,7 +13,7 @@ from blockdb import aio
 def test_a_diff_has_the_values_and_the_revision_of_each_field(
     db: blockdb.Database, server: Server
 ) -> None:
-    at = datetime(2026, 1, 1, tzinfo=timezone.utc)
+    at = datetime(2026, 1, 1, tzinfo=UTC)
     for each in (db, blockdb.connect(server.url)):
         people = each.create_collection("people", revisions=True)
         first = people.put("ada", {"role": "guest", "note": None})

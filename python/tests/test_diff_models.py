@@ -1,7 +1,5 @@
 """Differences of a collection with a model."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import dataclass

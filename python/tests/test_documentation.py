@@ -1,7 +1,5 @@
 """Runs every example in the docstrings of the package."""
 
-from __future__ import annotations
-
 import doctest
 import inspect
 from pathlib import Path

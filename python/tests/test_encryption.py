@@ -1,7 +1,5 @@
 """Databases with a master key."""
 
-from __future__ import annotations
-
 import base64
 import os
 from pathlib import Path

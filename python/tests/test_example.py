@@ -1,7 +1,5 @@
 """Tests the example application of the guide."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import threading

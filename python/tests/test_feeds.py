@@ -1,7 +1,5 @@
 """Feeds of a read-only database that lags behind the writer, and cursors after a restore."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Handles that were opened before a fork, as with `gunicorn --preload` and Celery."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

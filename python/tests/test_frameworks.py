@@ -4,8 +4,6 @@
 it installs below the build folder. It needs `redis-server`, and `uwsgi` with Python.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import http.client

@@ -1,7 +1,5 @@
 """The Python code of the released manual still works. tests/manual/README.md has the rules."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

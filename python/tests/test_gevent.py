@@ -1,7 +1,5 @@
 """With gevent, a call that waits lets the other greenlets run."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

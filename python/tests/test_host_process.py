@@ -4,8 +4,6 @@ Each test runs a program in a new process, because the first import and the exit
 `test_forks.py` tests handles that a child process inherits.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Imports the workbooks of openpyxl and the Parquet files of pyarrow."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path

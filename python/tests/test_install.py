@@ -1,17 +1,13 @@
 """pip reads the `pyproject.toml` in the root if it installs the package from a git address."""
 
-from __future__ import annotations
-
+import tomllib
 from typing import Any
 
-import pytest
 from conftest import CHECKOUT
 
 
 def settings(path: str) -> dict[str, Any]:
-    tomllib = pytest.importorskip("tomllib", reason="Python 3.10 cannot read TOML")
-    read: dict[str, Any] = tomllib.loads((CHECKOUT / path).read_text(encoding="utf-8"))
-    return read
+    return tomllib.loads((CHECKOUT / path).read_text(encoding="utf-8"))
 
 
 def test_a_package_from_a_git_address_is_the_published_one() -> None:

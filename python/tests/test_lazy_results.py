@@ -1,7 +1,5 @@
 """Lazy results of a transaction's function keep their values, and their writes are committed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import csv
@@ -38,7 +36,7 @@ def ignore_transaction(result: object, _: blockdb.Transaction) -> object:
     return result
 
 
-async def asynchronous(step: Step) -> AsyncGenerator[object, None]:
+async def asynchronous(step: Step) -> AsyncGenerator[object]:
     yield step(0)
 
 
@@ -261,7 +259,7 @@ def test_work_that_cannot_be_read_ahead_is_refused(
 
 
 def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
-    async def numbers(tx: aio.Transaction) -> AsyncGenerator[int, None]:
+    async def numbers(tx: aio.Transaction) -> AsyncGenerator[int]:
         for n in itertools.count():
             yield n
 

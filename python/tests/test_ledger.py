@@ -1,7 +1,5 @@
 """Runs the FastAPI application of `examples/fastapi`, on a folder and on a server."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

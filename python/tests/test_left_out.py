@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Annotated
 
@@ -33,7 +33,7 @@ def test_each_kind_of_query_warns_with_the_number_of_records(db: blockdb.Databas
 def test_each_read_of_a_time_before_a_history_warns(db: blockdb.Database) -> None:
     orders = db.create_collection("orders", revisions=True, ended_field="_change.ended")
     orders.put("1", {"n": 1})
-    earlier = datetime(2020, 1, 1, tzinfo=timezone.utc)
+    earlier = datetime(2020, 1, 1, tzinfo=UTC)
     reads: list[Callable[[], object]] = [
         lambda: orders.get("1", as_of=earlier),
         lambda: list(orders.scan(as_of=earlier)),
@@ -63,7 +63,7 @@ def test_times_without_an_offset_are_read_in_the_zone_of_the_collection(
 ) -> None:
     events = db.create_collection("events", time_field="at", time_zone="Europe/Zurich")
     events.insert_many({"at": f"2026-03-11T{hour}:30:00"} for hour in ("09", "10"))
-    assert events.count({"at": {"$gte": datetime(2026, 3, 11, 9, tzinfo=timezone.utc)}}) == 1
+    assert events.count({"at": {"$gte": datetime(2026, 3, 11, 9, tzinfo=UTC)}}) == 1
 
 
 @dataclass
@@ -94,7 +94,7 @@ def test_a_date_for_timestamps_warns_also_in_a_verified_count() -> None:
         events = db.create_collection("events", provable=True)
         events.create_index("by_time", "at")
         events.make_provable("by_time")
-        events.insert({"at": datetime(2026, 3, 14, 9, tzinfo=timezone.utc)})
+        events.insert({"at": datetime(2026, 3, 14, 9, tzinfo=UTC)})
         with pytest.warns(blockdb.QueryWarning, match="cannot compare 1 record"):
             events.count(march)
         with pytest.warns(blockdb.ProofWarning, match="values of the type timestamp"):

@@ -1,7 +1,5 @@
 """The checks believe none of the files that a lying server with the signing key has handed out."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json
@@ -32,7 +30,7 @@ def outcome(case: dict[str, str]) -> str:
             auditor=case["auditor"],
             audits=case["audits"],
         )
-    except (blockdb.IntegrityViolation, blockdb.Unverified):
+    except blockdb.IntegrityViolation, blockdb.Unverified:
         return "refusal"
     return "disclosure" if answer.erased else "success"
 

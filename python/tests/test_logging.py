@@ -1,7 +1,5 @@
 """`blockdb.logging` with servers that fail, and in processes that fork, end or are killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,16 +1,13 @@
 """No value makes a line of `blockdb.logging` disappear."""
 
-from __future__ import annotations
-
 import builtins
 import doctest
 import enum
 import json
 import logging
-import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import PurePosixPath
 from typing import Any
@@ -63,7 +60,7 @@ class BrokenMapping(dict[str, int]):
 BROKEN = Broken()
 CYCLE: list[Any] = [1]
 CYCLE.append(CYCLE)
-NOON = datetime(2026, 1, 31, 12, 0, 0, 5, timezone.utc)
+NOON = datetime(2026, 1, 31, 12, 0, 0, 5, UTC)
 TOO_EARLY = datetime.min.replace(tzinfo=timezone(timedelta(hours=1)))
 VALUES: list[tuple[Any, Any]] = [
     (UUID(int=1), "00000000-0000-0000-0000-000000000001"),
@@ -110,7 +107,7 @@ def test_a_line_has_its_origin_and_a_time_that_can_be_grouped(log: Log) -> None:
     assert first["source"]["file"] == __file__
     assert second["message"] == {"step": 2} and __file__ in second["stack"]
     assert 'raise ValueError("bad")' in second["exception"]["traceback"]
-    assert abs(first["time"] - datetime.now(timezone.utc)) < timedelta(minutes=5)
+    assert abs(first["time"] - datetime.now(UTC)) < timedelta(minutes=5)
     assert sum(day["count"] for day in log.db["logs"].aggregate(per="day", time="time")) == 2
     assert {UUID(record.key).version for record in log.db["logs"].scan()} == {7}
 
@@ -123,7 +120,6 @@ def test_a_message_that_cannot_be_formatted_keeps_its_arguments(log: Log) -> Non
     assert "Broken object" in second["message"]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="groups of exceptions need Python 3.11")
 def test_a_group_that_was_never_raised_keeps_its_exceptions(log: Log) -> None:
     group = vars(builtins)["ExceptionGroup"]("both failed", [KeyError("card"), OSError("bank")])
     log.error("not paid", extra={"error": group})

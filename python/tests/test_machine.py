@@ -1,7 +1,5 @@
 """Tests the use of system resources: bytes written, threads, file permissions, compaction."""
 
-from __future__ import annotations
-
 import os
 import random
 import stat

@@ -1,10 +1,11 @@
 """Documents as dataclasses and TypedDicts."""
 
+# Many programs have this line, which turns the annotations of their models into strings.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import date, time, timezone
+from datetime import UTC, date, time
 from enum import Enum, IntEnum
 from typing import TypedDict
 from uuid import UUID
@@ -81,6 +82,22 @@ def test_a_dataclass_comes_back_with_the_types_of_all_its_fields(db: blockdb.Dat
     assert found == invoice and found.level is Level.HIGH
 
 
+type Lines = list[Line]
+type Change = Line | Discount
+type Position = int
+
+
+@dataclass
+class Basket:
+    lines: Lines
+    changes: dict[Position, Change | None]
+
+
+def test_a_field_can_have_the_alias_of_a_type_statement(db: blockdb.Database) -> None:
+    basket = Basket([Line("pen", 120)], {1: Discount(5), 2: Line("ink", 300), 3: None})
+    assert db.collection("default", Basket).insert(basket).document == basket
+
+
 def test_classes_with_the_same_fields_are_not_guessed(db: blockdb.Database) -> None:
     with pytest.raises(blockdb.InvalidArgument, match="Discount or Fee"):
         db.collection("default", Offer).insert(Offer(Fee(5)))
@@ -110,7 +127,7 @@ class Shift:
 
 
 def test_a_dataclass_gets_back_the_values_that_are_stored_as_text(db: blockdb.Database) -> None:
-    start, id = time(8, tzinfo=timezone.utc), UUID(int=1)
+    start, id = time(8, tzinfo=UTC), UUID(int=1)
     shift = Shift(id, start, {Colour.RED}, {date(2026, 1, 1): {8: Colour.RED}}, {Colour.RED: id})
     record = db.collection("default", Shift).insert(shift)
     assert record.document == shift

@@ -1,7 +1,5 @@
 """Servers with TLS and tokens, and clusters that lose their leader or have several groups."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Notebooks show records and results as tables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import blockdb

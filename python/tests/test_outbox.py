@@ -1,7 +1,5 @@
 """The example of an outbox stores each committed event once."""
 
-from __future__ import annotations
-
 import runpy
 import signal
 import sqlite3

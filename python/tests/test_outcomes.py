@@ -1,7 +1,5 @@
 """A program knows whether its write is stored, and can repeat a write that it has named."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

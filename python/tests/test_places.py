@@ -1,7 +1,5 @@
 """Log positions: each form resumes after its record, and is refused in another log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Several processes on one folder, as the workers of a web server use it."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """A server with default settings behind nginx, from which all connections have one address."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

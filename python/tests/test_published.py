@@ -1,7 +1,5 @@
 """Compares databases with the checkpoints in a folder."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -1,12 +1,10 @@
 """Documents as pydantic models."""
 
-from __future__ import annotations
-
 import pickle
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from typing import Any, NewType
@@ -81,7 +79,7 @@ def test_documents_come_back_as_pydantic_models(db: blockdb.Database) -> None:
 
 
 def test_values_of_pydantic_are_stored_and_read_by_the_model(db: blockdb.Database) -> None:
-    visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=timezone.utc))
+    visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=UTC))
     record = db.collection("default", Visit).insert(visit)
     assert record.document == visit
     assert dict(record) == {"id": str(visit.id), "at": visit.at}
@@ -164,7 +162,7 @@ def test_a_model_may_correct_a_document_once_but_not_on_each_read(db: blockdb.Da
 
 def test_an_object_with_a_time_meets_the_schema_of_its_model(db: blockdb.Database) -> None:
     visits = db.create_collection("visits", Visit, schema=Visit.model_json_schema())
-    visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=timezone.utc))
+    visit = Visit(id=uuid.UUID(int=1), at=datetime(2026, 1, 1, tzinfo=UTC))
     assert visits.insert(visit).document == visit
 
 
@@ -256,11 +254,11 @@ def test_the_error_of_a_read_names_the_record(db: blockdb.Database) -> None:
     db["default"].insert({}, key="p-1")
     with pytest.raises(pydantic.ValidationError) as raised:
         _ = db.collection("default", Payment)["p-1"].document
-    assert vars(raised.value)["__notes__"] == ["in the record 'p-1' of 'default'"]
+    assert raised.value.__notes__ == ["in the record 'p-1' of 'default'"]
 
 
 def test_pydantic_writes_records_as_fastapi_needs_it(db: blockdb.Database) -> None:
-    record = db["default"].insert({"at": datetime(2026, 1, 1, tzinfo=timezone.utc)})
+    record = db["default"].insert({"at": datetime(2026, 1, 1, tzinfo=UTC)})
     for kind in (Any, list[blockdb.Record], list[blockdb.Record[Visit]]):
         adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
         written = adapter.dump_json(adapter.validate_python([record]))

@@ -1,7 +1,5 @@
 """Runs the example programs of the documentation: its Python blocks that begin with an import."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

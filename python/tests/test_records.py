@@ -1,7 +1,5 @@
 """What a record with a model shows to its readers, and what a write of it stores."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

@@ -1,7 +1,5 @@
 """`db.recovery` reports the state that an open found. Problems also raise a warning."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Work that the package repeats or resumes by itself: aborted transactions and slow loops."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Calls through a server from programs with an event loop, and updates of records."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from concurrent.futures import ThreadPoolExecutor

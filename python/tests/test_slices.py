@@ -1,9 +1,6 @@
 """`skip`, slices and the length of a query, also as Django uses them."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
 from collections.abc import Iterable
 from typing import Any
 from unittest.mock import Mock
@@ -81,7 +78,6 @@ def test_the_length_is_never_out_of_date(numbers: blockdb.Collection) -> None:
     assert (len(query), len(list(query)), len(scan), len(list(scan))) == (26, 26, 26, 26)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="list asks for the length first")
 def test_list_runs_a_query_once(numbers: blockdb.Collection) -> None:
     calls = watch_calls(numbers)
     assert values(list(numbers.find(sort="n"))) == list(range(25))

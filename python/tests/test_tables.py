@@ -1,11 +1,9 @@
 """Parquet and Excel files."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -15,7 +13,6 @@ import pytest
 import blockdb
 from blockdb import aio, parquet
 
-UTC = timezone.utc
 COUNT = 500
 
 

@@ -1,8 +1,6 @@
 """Checks stored receipts whose time stamp OpenSSL has made."""
 
-from __future__ import annotations
-
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -25,7 +23,7 @@ def check(receipt: str, certificate: str | None) -> results.Checked:
 def test_only_a_check_with_the_authority_returns_the_confirmed_time() -> None:
     checked = check("stamped.receipt", "authority.crt")
     assert checked.record.key == "e-1"
-    assert checked.existed_before == datetime(2026, 12, 27, 0, 13, 18, tzinfo=timezone.utc)
+    assert checked.existed_before == datetime(2026, 12, 27, 0, 13, 18, tzinfo=UTC)
     assert check("stamped.receipt", None).existed_before is None
 
 

@@ -1,7 +1,5 @@
 """Transactions in Python: `with` blocks, functions that are retried, expiry, lock timeouts."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -395,7 +393,7 @@ def test_a_transaction_continues_after_a_failed_insert_many(
     with db.transaction() as tx:
         with pytest.raises(blockdb.DuplicateKey) as raised:
             tx[accounts].insert_many(items)
-        assert vars(raised.value)["__notes__"][-1].endswith("before this error: 1")
+        assert raised.value.__notes__[-1].endswith("before this error: 1")
         tx[accounts].insert_many(items)
     assert accounts.count() == 3
 
@@ -404,7 +402,7 @@ def test_an_awaited_transaction_continues_after_a_failed_insert_many() -> None:
     async def fill(tx: aio.Transaction) -> None:
         with pytest.raises(blockdb.DuplicateKey) as raised:
             await tx["accounts"].insert_many([("ada", {"n": 1}), ("ada", {"n": 2})])
-        assert vars(raised.value)["__notes__"][-1].endswith("before this error: 1")
+        assert raised.value.__notes__[-1].endswith("before this error: 1")
 
     async def run() -> None:
         async with aio.open(":memory:") as db:

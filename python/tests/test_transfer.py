@@ -1,7 +1,5 @@
 """Imports and exports files, with folders and servers. The command's tests cover the formats."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -10,7 +8,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -26,7 +24,7 @@ from waiting import (
 import blockdb
 from blockdb import aio, results
 
-BORN = datetime(1815, 12, 10, tzinfo=timezone.utc)
+BORN = datetime(1815, 12, 10, tzinfo=UTC)
 needs_pipes = pytest.mark.skipif(sys.platform == "win32", reason="needs a named pipe and signals")
 
 
@@ -128,7 +126,7 @@ def test_a_time_zone_can_be_an_object_with_a_name(
     db: blockdb.Database, events: blockdb.Collection, folder: Path
 ) -> None:
     path = folder / "out"
-    for zone in [ZoneInfo("Europe/Zurich"), timezone.utc]:
+    for zone in [ZoneInfo("Europe/Zurich"), UTC]:
         assert db.export_file("events", path, since="yesterday", time_zone=zone).exported == 2
         assert events.aggregate(per="year", time_zone=zone)
     with pytest.raises(blockdb.InvalidArgument, match="time_zone has no name"):
@@ -280,8 +278,7 @@ def test_other_threads_run_during_an_import_and_ctrl_c_ends_it(
         has_ended.set()
         signal.signal(signal.SIGINT, before)
     thread.join()
-    if sys.version_info >= (3, 11):
-        assert interrupt.value.__notes__ == ["the import was interrupted; 100 records were stored"]
+    assert interrupt.value.__notes__ == ["the import was interrupted; 100 records were stored"]
     assert db["c"].count() == 100
 
 

@@ -1,14 +1,12 @@
 """`update` keeps the stored values that its function does not change, and loses no change."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import dataclasses
 import enum
 import random
 from collections.abc import Callable, Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, Any
 from uuid import UUID
@@ -20,7 +18,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainSerializ
 import blockdb
 from blockdb import aio
 
-AT = datetime(2026, 1, 1, 0, 0, 0, 123456, timezone.utc)
+AT = datetime(2026, 1, 1, 0, 0, 0, 123456, UTC)
 ID = UUID(int=10)
 
 State = Annotated[str, AfterValidator(lambda it: "open" if it.lower() == "open" else "other")]
@@ -28,7 +26,7 @@ Rounded = Annotated[float, PlainSerializer(lambda it: round(it, 1))]
 Card = Annotated[str, AfterValidator(lambda it: f"****{it[-4:]}")]
 
 
-class Step(str, enum.Enum):
+class Step(str, enum.Enum):  # noqa: UP042 (unlike in a StrEnum, str() is not the value)
     OPEN = "open"
     UNKNOWN = "unknown"
 

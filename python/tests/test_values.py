@@ -1,7 +1,5 @@
 """Document values are stored unchanged. Unsupported values are refused with advice."""
 
-from __future__ import annotations
-
 import copy
 import json
 import pickle
@@ -9,7 +7,7 @@ import uuid
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from enum import Enum, IntEnum
 from types import MappingProxyType
@@ -23,10 +21,8 @@ from waiting import (
 import blockdb
 from blockdb.tables import arrow_table
 
-UTC = timezone.utc
 
-
-class Color(str, Enum):
+class Color(str, Enum):  # noqa: UP042 (unlike in a StrEnum, str() is not the value)
     RED = "red"
 
 

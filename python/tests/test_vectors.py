@@ -1,7 +1,5 @@
 """`blockdb.check` gives the expected verdict for every receipt in `tests/vectors`."""
 
-from __future__ import annotations
-
 import base64
 import json
 

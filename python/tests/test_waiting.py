@@ -3,8 +3,6 @@
 Closed handles get a clear error.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Django and SQLAlchemy name the author of each change in the stream of a real PostgreSQL."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

@@ -7,10 +7,8 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Any, TypedDict
+from typing import Any, TypedDict, assert_type
 from uuid import UUID
-
-from typing_extensions import assert_type
 
 import blockdb
 from blockdb import aio, results

@@ -5,15 +5,10 @@ time when it is not. So a test names the condition that it needs, and continues 
 condition holds. `tests/support/src/wait.rs` does the same for Rust.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 # How many seconds a test waits for something that must happen. The limit only ends a test that
 # hangs, so no test may pass or fail because of its exact value.
@@ -27,7 +22,7 @@ PAUSE_MIN = 0.001
 PAUSE_MAX = 0.05
 
 
-def wait_until(what: str, condition: Callable[[], T | None]) -> T:
+def wait_until[T](what: str, condition: Callable[[], T | None]) -> T:
     """Waits until `condition` returns a true value, and returns it. Fails after `TIMEOUT`.
 
     `what` describes the condition, such as "the writer waits for the lock".

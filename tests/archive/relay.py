@@ -40,7 +40,7 @@ class Handler(BaseHTTPRequestHandler):
         """Closes the connection if one of the two sides was killed."""
         try:
             super().handle()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.close_connection = True
 
     def pass_on(self) -> None:

@@ -19,7 +19,7 @@ def request(port: int, method: str, path: str, body: bytes = b"") -> tuple[int, 
         connection.request(method, path, body, {"Content-Type": "application/octet-stream"})
         answer = connection.getresponse()
         return answer.status, answer.read()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, b""
     finally:
         connection.close()

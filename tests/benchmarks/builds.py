@@ -7,8 +7,6 @@ typical for a log of events, and are sent over HTTP. So a build that counts the 
 leaves out always counts them. The servers take turns, and the fastest answer of each one counts.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import json

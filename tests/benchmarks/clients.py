@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # dependencies = ["psycopg[binary]==3.3.11"]
 # ///
 """Measures calls from Python and Node: embedded against SQLite, and a server against PostgreSQL.
@@ -30,8 +30,6 @@ choose a part of the rows, as in `--pairs python-server --works get find --clien
 In a round, the systems make the same calls, one after the other. A ratio above 1 means that BlockDB
 is faster. The run counts only if each system returns the documents of the file.
 """
-
-from __future__ import annotations
 
 import argparse
 import gzip

@@ -6,8 +6,6 @@ many times as fast as Python. All chance comes from hashes of the record's numbe
 and the same release of DuckDB give the same records.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

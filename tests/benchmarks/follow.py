@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # ///
 """Measures `blockdb follow`, and PostgreSQL's own subscriber on the same changes.
 
@@ -21,8 +21,6 @@ A time ends when the slot confirms the last change, which both do only after it 
 for the disk at each commit, which is its default. The run counts only if `compare` finds no
 difference, and the subscriber has all rows.
 """
-
-from __future__ import annotations
 
 import argparse
 import json
@@ -240,7 +238,7 @@ def delay_s(line: str) -> float:
     record = json.loads(line)
     times = (record["timestamp"], record["document"]["_change"]["time"]["$timestamp"])
     stored, committed = (
-        datetime.fromisoformat(text.replace("Z", "+00:00")) for text in times
+        datetime.fromisoformat(text) for text in times
     )
     return (stored - committed).total_seconds()
 

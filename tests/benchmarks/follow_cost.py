@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # ///
 """Measures what `blockdb follow` costs the application. It has the needs of `follow.py`.
 
@@ -14,8 +14,6 @@ the copy again. Waits are sampled every 10 ms.
 
 `trigger` runs `pgbench` alone, with `follow`, and with a trigger that stores each changed row.
 """
-
-from __future__ import annotations
 
 import argparse
 import itertools

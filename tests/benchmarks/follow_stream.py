@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # ///
 """Compares the speed of the stream of `follow` between builds.
 
@@ -9,8 +9,6 @@ Each build has its own slot and folder. In each round, they read the same backlo
 other, in alternating order: one of `pgbench`, and one of large transactions. The table has the
 medians. It needs the same as `follow.py`.
 """
-
-from __future__ import annotations
 
 import argparse
 import signal

@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # ///
 """Measures how many events a server forwards per second, and how much this slows its writes.
 
@@ -12,8 +12,6 @@ forwarding. "backlog" is the rate at which a server forwards the stored events o
 no client writes. "processor" is the time that the server needs for an event, only on Linux.
 The figures are the medians of the rounds.
 """
-
-from __future__ import annotations
 
 import argparse
 import http.client

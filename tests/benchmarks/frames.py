@@ -1,12 +1,12 @@
 # /// script
-# requires-python = ">=3.10"
-# dependencies = ["duckdb==2.0.1", "pandas==3.1.2", "polars==2.2.0", "pyarrow==26.0.1"]
+# requires-python = ">=3.15"
+# dependencies = ["duckdb==2.0.1", "pandas==3.1.2", "polars==2.2.0", "pyarrow==27.0.0"]
 # ///
 """Measures reading a collection into pandas, Polars and DuckDB.
 
     cargo xtask package python
     python -m pip install --no-index --find-links target/dist/python blockdb
-    python -m pip install duckdb==2.0.1 pandas==3.1.2 polars==2.2.0 pyarrow==26.0.1
+    python -m pip install duckdb==2.0.1 pandas==3.1.2 polars==2.2.0 pyarrow==27.0.0
     python tests/benchmarks/frames.py
 
 The records are the same in all rows of the result:
@@ -18,8 +18,6 @@ The records are the same in all rows of the result:
 Each measurement runs in a process of its own, which opens the database first. The time does not
 include the start of Python, imports and opening. The memory is the greatest use of the process.
 """
-
-from __future__ import annotations
 
 import argparse
 import os

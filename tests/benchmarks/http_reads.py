@@ -10,8 +10,6 @@ All requests read one Debian package of median size, and the bare server sends t
 servers take turns. The run counts only if the record has its document, and no request fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import json

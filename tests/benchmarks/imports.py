@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # dependencies = ["duckdb==2.0.1"]
 # ///
 """Measures imports of JSON lines, a JSON array and CSV in BlockDB and in DuckDB.
@@ -32,8 +32,6 @@ index. DuckDB reads one column.
 `--against` needs no DuckDB. Two builds take turns with the same files, among them statements
 without keys. Then each imports a statement of ten times the size once, to show its memory.
 """
-
-from __future__ import annotations
 
 import argparse
 import csv

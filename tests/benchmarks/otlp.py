@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # dependencies = ["opentelemetry-proto==1.46.2"]
 # ///
 """Measures how many logs and spans of OpenTelemetry a server stores per second.
@@ -13,8 +13,6 @@ A request has 1,000 records, and is answered when they are durable. A record has
 and its resource has five. Ten records share a random trace id, which is indexed. The last column
 is the time of the whole command `blockdb trace` afterwards.
 """
-
-from __future__ import annotations
 
 import argparse
 import gzip

@@ -9,8 +9,6 @@ largest resident size of the command, without that of a server. Run it with two 
 `--records` to see that it does not grow. A million records need about 1 GB of temporary files.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -23,7 +21,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 KEY = ["--verifier-key", "verifier.key"]
@@ -88,7 +86,7 @@ def served(blockdb: str, folder: Path) -> Iterator[str]:
 
 def measure(blockdb: str, folder: Path, database: str, rounds: int) -> None:
     """Prints the rows for one way to reach the database."""
-    period = ["--since", "2020-01-01", "--until", datetime.now(timezone.utc).isoformat()]
+    period = ["--since", "2020-01-01", "--until", datetime.now(UTC).isoformat()]
     commands = {
         "verify": ["--db", database, "verify", "payments"],
         "evidence": ["--db", database, "evidence", "payments", *period, "-o", "month.period"],

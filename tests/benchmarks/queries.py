@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # dependencies = ["duckdb==2.0.1"]
 # ///
 """Compares the elapsed time of queries in BlockDB and in DuckDB.
@@ -24,8 +24,6 @@ machine.
 The systems take turns, and every result is compared. The times are medians. A ratio is a multiple
 of DuckDB's time, so below 1 means that BlockDB is faster.
 """
-
-from __future__ import annotations
 
 import argparse
 import http.client

@@ -10,8 +10,6 @@ The queries about long texts and revisions are our own.
 Sorts have further fields that decide ties, so that the results can be compared.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

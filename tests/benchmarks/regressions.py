@@ -9,8 +9,6 @@ affects both alike. The result has the medians of each cell that both print, and
 To see how much of a difference is noise, give the same command twice.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

@@ -1,5 +1,5 @@
 # /// script
-# requires-python = ">=3.10"
+# requires-python = ">=3.15"
 # ///
 """Measures durable writes of a plain server, and of one that others watch.
 
@@ -21,8 +21,6 @@ Witnesses, authority and monitor belong on other machines, but here they share p
 with the server. The monitor hashes all records again, so it has a low priority. A turn counts only
 if all five have worked during its writes, and if their results are valid.
 """
-
-from __future__ import annotations
 
 import argparse
 import json

@@ -22,7 +22,7 @@ def test_the_unedited_client_compiles_and_runs(url: str, collection: str, tmp_pa
         return done.stdout
 
     node(packages / "openapi-typescript/bin/cli.js", "openapi.json", "--output", "schema.ts")
-    options = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022"]
+    options = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "esnext"]
     node(packages / "typescript/bin/tsc", *options, "job.ts")
     call = f"runJob({json.dumps(url)}, {json.dumps(collection)})"
     program = f"import {{ runJob }} from './job.js'; console.log(JSON.stringify(await {call}))"

@@ -71,7 +71,7 @@ enum Task {
         /// Test the Swift package instead. Needs Linux, root, debootstrap, and 3 GB for a separate Debian
         #[arg(long, group = "instead")]
         swift: bool,
-        /// Test the Python package in free-threaded Python instead. Needs python3.14t or python3.15t in PATH
+        /// Test the Python package in free-threaded Python instead. Needs python3.15t in PATH
         #[arg(long, group = "instead")]
         free_threaded: bool,
         /// Run the cases of a copy of the JSON Schema Test Suite instead. Needs Python

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use crate::step::TaskStep;
 use crate::workspace::path_arg;
@@ -49,58 +49,35 @@ impl PinnedPackages {
     }
 }
 
-/// A Python interpreter: its program, and the version that pyenv must select for it.
+/// The oldest Python that the package and the scripts support is 3 with this minor version.
+const PYTHON_MINOR_MIN: u32 = 15;
+
+/// A Python interpreter that can create virtual environments.
 struct Python {
     program: &'static str,
-    pyenv_version: Option<String>,
-    version: String,
+    minor: u32,
 }
 
 impl Python {
-    /// Returns Python 3.12 or 3.13, for which all packages in `requirements.txt` are available. If there is none,
-    /// returns the machine's `python3`, which must be 3.11 or later.
+    /// Returns the machine's `python3`, or an error if it is too old.
     fn find() -> anyhow::Result<Self> {
-        if let Some(python) = Python::first_of(&["python3.12", "python3.13"]) {
-            return Ok(python);
-        }
-        match Python::probe("python3", None) {
-            Some(python) if python.minor() >= 11 => Ok(python),
-            Some(python) => bail!("Python 3.11 or later is needed, found {}", python.version),
-            None => bail!("Python 3.11 or later is needed, and there is no python3"),
-        }
-    }
-
-    /// Returns the first of these programs that is available, including pyenv versions.
-    fn first_of(programs: &[&'static str]) -> Option<Self> {
-        programs.iter().find_map(|program| {
-            let versions =
-                std::iter::once(None).chain(pyenv_versions(program).into_iter().map(Some));
-            versions.into_iter().find_map(|pyenv_version| Python::probe(program, pyenv_version))
+        let python = Python::probe("python3").filter(|python| python.minor >= PYTHON_MINOR_MIN);
+        python.with_context(|| {
+            format!("python3 must be Python 3.{PYTHON_MINOR_MIN} or later, with the module venv")
         })
     }
 
-    fn probe(program: &'static str, pyenv_version: Option<String>) -> Option<Self> {
-        let script = "import sys, ensurepip, venv; print('%d.%d' % sys.version_info[:2])";
-        let mut command = Command::new(program);
-        command
-            .args(["-c", script])
-            .envs(pyenv_version.as_ref().map(|version| (PYENV_VERSION_VAR, version)));
-        let output = command.output().ok().filter(|output| output.status.success())?;
-        let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        Some(Python { program, pyenv_version, version })
-    }
-
-    fn minor(&self) -> u32 {
-        self.version.strip_prefix("3.").and_then(|minor| minor.parse().ok()).unwrap_or(0)
+    /// Returns `None` if `program` does not run, or lacks the module `venv`.
+    fn probe(program: &'static str) -> Option<Self> {
+        let script = "import sys, ensurepip, venv; print(sys.version_info.minor)";
+        let output = Command::new(program).args(["-c", script]).output().ok()?;
+        let minor = String::from_utf8_lossy(&output.stdout).trim().parse().ok()?;
+        Some(Python { program, minor })
     }
 
     /// A step that runs this interpreter.
     fn command_step<const N: usize>(&self, name: &str, args: [&str; N]) -> TaskStep {
-        let step = TaskStep::new(name, args).override_program(self.program);
-        match &self.pyenv_version {
-            Some(version) => step.env(PYENV_VERSION_VAR, version),
-            None => step,
-        }
+        TaskStep::new(name, args).override_program(self.program)
     }
 
     /// Creates a virtual environment with the packages pinned in the file `pins`, and returns its interpreter.
@@ -113,7 +90,7 @@ impl Python {
         let packages = PinnedPackages::new(folder, pins)?;
         let environment = packages.folder.join("venv");
         let venv_python = venv_interpreter(&environment);
-        packages.install(&self.version, |_| {
+        packages.install(&format!("3.{}", self.minor), |_| {
             let create =
                 self.command_step("python venv", ["-m", "venv"]).arg(path_arg(&environment));
             let (create, install) = match installer {
@@ -147,17 +124,6 @@ fn uv_install(python: &Path) -> anyhow::Result<TaskStep> {
     let install = TaskStep::new("python packages", ["pip", "install", "--quiet", "--python"]);
     let cache = workspace::target_dir().join("tools").join("uv-cache");
     Ok(install.override_program(uv).arg(path_arg(python)).arg("--cache-dir").arg(path_arg(&cache)))
-}
-
-/// The environment variable that selects a pyenv version.
-const PYENV_VERSION_VAR: &str = "PYENV_VERSION";
-
-/// The pyenv versions that provide `program`. Empty without pyenv.
-fn pyenv_versions(program: &str) -> Vec<String> {
-    let output = Command::new("pyenv").args(["whence", program]).output();
-    let output = output.ok().filter(|output| output.status.success());
-    let versions = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    versions.unwrap_or_default().lines().map(|line| line.trim().to_owned()).collect()
 }
 
 /// Installs the npm packages pinned by the `package-lock.json` in `source`. Returns their folder, which is below the build
@@ -198,6 +164,12 @@ pub fn python_venv(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
     Python::find()?.create_venv(folder, pins, Installer::Uv)
 }
 
+/// Like [`python_venv`], with the interpreter `program`, for packages that have no build for `python3`.
+pub fn venv_of(program: &'static str, folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
+    let python = Python::probe(program).with_context(|| format!("{program} is not in PATH"))?;
+    python.create_venv(folder, pins, Installer::Uv)
+}
+
 /// Like [`python_venv`], for a few tools. It installs them with pip.
 pub fn tools_venv(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
     Python::find()?.create_venv(folder, pins, Installer::Pip)
@@ -205,6 +177,6 @@ pub fn tools_venv(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
 
 /// Like [`python_venv`], but for free-threaded Python. Returns `None` if it is not installed.
 pub fn free_threaded_venv(folder: &str, pins: &Path) -> anyhow::Result<Option<PathBuf>> {
-    let python = Python::first_of(&["python3.15t", "python3.14t"]);
+    let python = Python::probe("python3.15t");
     python.map(|python| python.create_venv(folder, pins, Installer::Pip)).transpose()
 }

@@ -1,17 +1,14 @@
 """Runs the command `blockdb`, for example `python -m blockdb serve`. Wheels contain the program."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
 from pathlib import Path
+lazy from importlib import metadata  # The import is slow, and only `sql` needs it.
 
 
 def _add_sql_to_path() -> None:
     """Lets the command find the program of the extra `sql`, also in an inactive environment."""
-    from importlib import metadata  # The import is slow, and other commands do not need it.
-
     try:
         files = metadata.files("blockdb-sql") or []
     except metadata.PackageNotFoundError:

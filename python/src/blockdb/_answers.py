@@ -1,17 +1,12 @@
 """Reads the JSON answers of `perform` that are not one report. Awaited answers stay awaited."""
 
-from __future__ import annotations
-
 import json
-from typing import TypeVar
 
 from blockdb import results
 from blockdb._calls import then
 
-_T = TypeVar("_T")
 
-
-def read_field(kind: type[_T], name: str, answer: str) -> _T:
+def read_field[T](kind: type[T], name: str, answer: str) -> T:
     """Converts the field `name` of an answer to an object of the class `kind`."""
     return then(answer, lambda text: results.read(kind, json.dumps(json.loads(text)[name])))
 

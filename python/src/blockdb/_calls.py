@@ -14,16 +14,10 @@ import time
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Protocol, cast
 
 if TYPE_CHECKING:
     from blockdb import _native
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-_U = TypeVar("_U")
-_Twin = TypeVar("_Twin")
-_Twin_co = TypeVar("_Twin_co", covariant=True)
 
 
 CLOSE_PATIENCE_S = 1
@@ -106,7 +100,7 @@ async def finish_started() -> None:
             return
 
 
-async def whole(call: Awaitable[_T]) -> _T:
+async def whole[T](call: Awaitable[T]) -> T:
     """Awaits a call that changes a folder.
 
     A cancelled task waits for its end too, because its next call would find the folder locked.
@@ -126,38 +120,38 @@ def remaining_ms(timeout_ms: int | None, started_s: float) -> int | None:
     return None if timeout_ms is None else max(timeout_ms - elapsed_ms, 0)
 
 
-def then(given: _T, read: Callable[[_T], _U]) -> _U:
+def then[T, U](given: T, read: Callable[[T], U]) -> U:
     """Applies `read` to the result of a native call. If the call is awaited, so is the result."""
     if isinstance(given, Awaitable):
-        return cast(_U, _read_later(given, read))
+        return cast(U, _read_later(given, read))
     return read(given)
 
 
-async def _read_later(given: Awaitable[_T], read: Callable[[_T], _U]) -> _U:
+async def _read_later[T, U](given: Awaitable[T], read: Callable[[T], U]) -> U:
     return read(await given)
 
 
-def in_steps(given: _T, begin: Callable[[_T], Generator[Any, Any, _U]]) -> _U:
+def in_steps[T, U](given: T, begin: Callable[[T], Generator[Any, Any, U]]) -> U:
     """Like `then`, for a generator that yields further native calls and gets their results."""
     if isinstance(given, Awaitable):
-        return cast(_U, _step_later(given, begin))
+        return cast(U, _step_later(given, begin))
     steps = begin(given)
     result = None
     try:
         while True:
             result = steps.send(result)
     except StopIteration as end:
-        return cast(_U, end.value)
+        return cast(U, end.value)
 
 
-async def _step_later(given: Awaitable[_T], begin: Callable[[_T], Generator[Any, Any, _U]]) -> _U:
+async def _step_later[T, U](given: Awaitable[T], begin: Callable[[T], Generator[Any, Any, U]]) -> U:
     steps = begin(await given)
     result = None
     try:
         while True:
             result = await steps.send(result)
     except StopIteration as end:
-        return cast(_U, end.value)
+        return cast(U, end.value)
 
 
 _inside: ContextVar[tuple[tuple[asyncio.Task[Any] | None, _native.Transaction], ...]] = ContextVar(
@@ -180,9 +174,9 @@ def leave(transaction: _native.Transaction) -> None:
     _inside.set(tuple(each for each in _inside.get() if each[1] is not transaction))
 
 
-def start(
-    method: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs
-) -> Coroutine[Any, Any, _T]:
+def start[**P, T](
+    method: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+) -> Coroutine[Any, Any, T]:
     """Calls a method that works on an awaited native object. Returns its result for `await`."""
     # All tasks share the thread, so it is marked only while the call starts.
     inside = _inside.get()
@@ -192,26 +186,26 @@ def start(
     for _, transaction in inside:
         transaction.enter()
     try:
-        return cast(Coroutine[Any, Any, _T], method(*args, **kwargs))
+        return cast(Coroutine[Any, Any, T], method(*args, **kwargs))
     finally:
         for _, transaction in inside:
             transaction.leave()
 
 
-class HasTwin(Protocol[_Twin_co]):
+class HasTwin[Twin](Protocol):
     """An asynchronous class with its blocking counterpart, which has awaited native objects."""
 
     @property
-    def _twin(self) -> _Twin_co: ...
+    def _twin(self) -> Twin: ...
 
 
-def awaited(
-    method: Callable[Concatenate[_Twin, _P], _T],
-) -> Callable[Concatenate[HasTwin[_Twin], _P], Coroutine[Any, Any, _T]]:
+def awaited[Twin, **P, T](
+    method: Callable[Concatenate[Twin, P], T],
+) -> Callable[Concatenate[HasTwin[Twin], P], Coroutine[Any, Any, T]]:
     """Makes a method of the counterpart awaitable. It keeps its arguments and docstring."""
 
     @functools.wraps(method)
-    async def call(self: HasTwin[_Twin], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def call(self: HasTwin[Twin], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await start(method, self._twin, *args, **kwargs)
 
     return call

@@ -4,8 +4,6 @@ All handles of a folder in one process need the same options. So a handler takes
 program, and opens its folder again when they change.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import weakref

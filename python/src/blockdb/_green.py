@@ -3,8 +3,6 @@
 The native part calls this.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from contextvars import ContextVar

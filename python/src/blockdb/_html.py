@@ -1,7 +1,5 @@
 """Shows records as a table in notebooks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from html import escape
 from typing import Any

@@ -1,7 +1,5 @@
 """Lets pydantic, and with it FastAPI, write a record as the fields of its document."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

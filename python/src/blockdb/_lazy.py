@@ -11,7 +11,7 @@ import operator
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from types import AsyncGeneratorType, GeneratorType
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from blockdb._references import can_reach
 from blockdb._unfinished import refuse_unfinished, values_in
@@ -20,7 +20,6 @@ from blockdb.errors import InvalidArgument
 if TYPE_CHECKING:
     from blockdb.transaction import Transaction
 
-_T = TypeVar("_T")
 
 ITEMS_MAX = 10_000
 """The items that are read from each iterator before the commit. An iterator can be endless."""
@@ -28,7 +27,7 @@ ITEMS_MAX = 10_000
 _DICTS = (dict, OrderedDict, defaultdict)
 
 
-def read_ahead(result: _T, tx: Transaction) -> _T:
+def read_ahead[T](result: T, tx: Transaction) -> T:
     """Returns the result with those iterators read that can use `tx`."""
     buffers = _buffers_for(result, tx)
     for buffer in buffers:
@@ -36,7 +35,7 @@ def read_ahead(result: _T, tx: Transaction) -> _T:
     return _with_replacements(result, buffers)
 
 
-async def read_ahead_async(result: _T, tx: Transaction) -> _T:
+async def read_ahead_async[T](result: T, tx: Transaction) -> T:
     """Like `read_ahead`, and also reads asynchronous iterators."""
     buffers = _buffers_for(result, tx)
     for buffer in buffers:
@@ -132,7 +131,7 @@ def _is_replaceable(kind: type) -> bool:
     return is_standard and issubclass(kind, (Iterator, AsyncIterator))
 
 
-def _with_replacements(result: _T, buffers: list[_Buffer]) -> _T:
+def _with_replacements[T](result: T, buffers: list[_Buffer]) -> T:
     if not buffers:
         return result
     replacements = {id(buffer.source): buffer.replacement() for buffer in buffers}
@@ -140,7 +139,7 @@ def _with_replacements(result: _T, buffers: list[_Buffer]) -> _T:
     for value in values_in(replaced):
         if id(value) in replacements:
             _refuse(value, "cannot be replaced in its container", "use a list, tuple or dict")
-    return cast(_T, replaced)
+    return cast(T, replaced)
 
 
 def _replace(value: Any, replacements: dict[int, object], seen: set[int]) -> object:
@@ -148,7 +147,7 @@ def _replace(value: Any, replacements: dict[int, object], seen: set[int]) -> obj
     kind = type(value)
     if kind is tuple or (issubclass(kind, tuple) and hasattr(kind, "_make")):
         items = [_replace(each, replacements, seen) for each in value]
-        is_same = all(map(operator.is_, items, value))
+        is_same = all(map(operator.is_, items, value, strict=True))
         return value if is_same else tuple.__new__(kind, items)
     if (kind is list or kind in _DICTS) and id(value) not in seen:
         seen.add(id(value))

@@ -20,9 +20,7 @@ from collections.abc import (
 )
 from datetime import datetime
 from types import GenericAlias, ModuleType
-from typing import Any, Final, Generic, Literal, final
-
-from typing_extensions import TypeVar
+from typing import Any, Final, Literal, final
 
 from blockdb._types import Key
 
@@ -67,11 +65,10 @@ __all__ = [
     "verify_backup",
 ]
 
-_Path = str | os.PathLike[str]
-_Document = Mapping[str, Any]
-_Model = Callable[[dict[str, Any]], Any] | None
-_Folder = tuple[str, str, int, str | None]
-_D_co = TypeVar("_D_co", covariant=True, default=dict[str, Any])
+type _Path = str | os.PathLike[str]
+type _Document = Mapping[str, Any]
+type _Model = Callable[[dict[str, Any]], Any] | None
+type _Folder = tuple[str, str, int, str | None]
 
 VERSION: Final[str]
 
@@ -207,7 +204,7 @@ class Outbox:
     def close(self, folder: _Folder | None) -> bool: ...
 
 @final
-class Record(Mapping[str, Any], Generic[_D_co]):
+class Record[D = dict[str, Any]](Mapping[str, Any]):
     """A document under its key, with its place in the collection's log.
 
     It is also a mapping of the document's fields: `record["user"]` and `dict(record)`. With a
@@ -238,7 +235,7 @@ class Record(Mapping[str, Any], Generic[_D_co]):
     def actor(self) -> str | None:
         """The authenticated principal."""
     @property
-    def document(self) -> _D_co:
+    def document(self) -> D:
         """The document, read when it is first looked at: a dict, or an object of the model."""
     @property
     def cursor(self) -> str | None:
@@ -253,7 +250,7 @@ class Record(Mapping[str, Any], Generic[_D_co]):
     def __iter__(self) -> Iterator[str]: ...
     def __len__(self) -> int: ...
     def __bool__(self) -> Literal[True]: ...
-    def __copy__(self) -> Record[_D_co]: ...
+    def __copy__(self) -> Record[D]: ...
     def __reduce__(self) -> tuple[Any, ...]: ...
     @classmethod
     def __class_getitem__(cls, item: Any) -> GenericAlias: ...

@@ -4,8 +4,6 @@ The search can miss a way, for example through a global variable. The iterator t
 and its call of the transaction fails, because the transaction has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

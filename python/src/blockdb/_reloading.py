@@ -5,8 +5,6 @@ part is loaded only once, and keeps using the first modules. With a second set o
 blockdb.NotFound` would catch nothing, and transactions would not be repeated after conflicts.
 """
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 

@@ -4,8 +4,6 @@ Such work could use the transaction after its commit, so only a part of the writ
 committed. The type and the state of the result decide, whatever its code would do.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import inspect

@@ -1,7 +1,5 @@
 """The document that the function of `update` gets, and the document that is written after it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy
@@ -9,12 +7,12 @@ import inspect
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextvars import ContextVar
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from blockdb import results
 from blockdb._calls import then
 from blockdb._native import Record, Transaction, as_stored
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb.errors import Error, InvalidArgument, SchemaViolation
 from blockdb.models import before_update
 from blockdb.models.building import Reader
@@ -23,8 +21,6 @@ from blockdb.models.naming import stored_names
 from blockdb.models.unchanged import Kept, UnchangedValues, with_kept
 from blockdb.models.unknown import UnknownFields
 from blockdb.models.writing import refuse_part
-
-_T = TypeVar("_T")
 
 _updating: ContextVar[RunningUpdates | None] = ContextVar("blockdb_updating", default=None)
 """Set in an awaited update, and in the tasks that its function starts."""
@@ -110,7 +106,7 @@ def _dotted(path: str) -> str:
     return re.sub(r"[./\[\]\\]+", ".", f"{path}.").lstrip(".")
 
 
-class Update(Generic[D]):
+class Update[D = dict[str, Any]]:
     """One run of the function of an update."""
 
     def __init__(
@@ -142,7 +138,7 @@ class Update(Generic[D]):
 
         return then(transaction.describe(self._name), decide)
 
-    def call(self, function: Callable[[D], _T]) -> _T:
+    def call[T](self, function: Callable[[D], T]) -> T:
         """Calls the function. pymongo takes a dict such as `{"$set": …}` in its place."""
         if not callable(function):
             raise InvalidArgument(

@@ -1,7 +1,5 @@
 """The warnings of declarations and feeds."""
 
-from __future__ import annotations
-
 import inspect
 import warnings
 

@@ -4,16 +4,12 @@ A message applies to the later changes of its transaction. It is sent before eac
 writes, because a rollback to a savepoint also discards messages.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 #: With up to six bytes for a character, both fields stay below the size that `follow` accepts.
 CHARACTERS_MAX = 300
@@ -97,7 +93,7 @@ class Announcer:
         #: The last message of the open transaction. It is empty if a rollback may have removed it.
         self._sent: bytes | None = None
 
-    def run(self, connection: Any, driver: Any, sql: object, execute: Callable[[], T]) -> T:
+    def run[T](self, connection: Any, driver: Any, sql: object, execute: Callable[[], T]) -> T:
         """Calls `execute`, which runs `sql`, after a message if it needs one.
 
         `connection` follows the DB-API. `driver` is the same, or the asynchronous one below it.
@@ -131,7 +127,7 @@ class Announcer:
             return execute()
         return self._in_transaction(connection, driver, message, execute)
 
-    def _in_transaction(
+    def _in_transaction[T](
         self, connection: Any, driver: Any, message: bytes, execute: Callable[[], T]
     ) -> T:
         """In autocommit mode, the message would otherwise be a transaction of its own."""

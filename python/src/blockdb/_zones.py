@@ -1,8 +1,6 @@
 """Time zones as options. The engine takes their names."""
 
-from __future__ import annotations
-
-from datetime import timezone, tzinfo
+from datetime import UTC, tzinfo
 from typing import Any
 
 from blockdb.errors import InvalidArgument
@@ -12,7 +10,7 @@ def zone_name(zone: Any) -> Any:
     """Returns the name of a `tzinfo`. The engine checks all other values."""
     if not isinstance(zone, tzinfo):
         return zone
-    name = "UTC" if zone == timezone.utc else getattr(zone, "key", None)
+    name = "UTC" if zone == UTC else getattr(zone, "key", None)
     if not isinstance(name, str):
         raise InvalidArgument(
             f"time_zone has no name, got {zone!r}; "

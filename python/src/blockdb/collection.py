@@ -1,19 +1,17 @@
 """Collections. Each document has a key, and a position in an append-only log."""
 
-from __future__ import annotations
-
 import os
 import time
 import warnings
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from datetime import date, datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import Any, Literal, Unpack, overload
 
 from blockdb import _native, results
 from blockdb._answers import discard, read_field
 from blockdb._calls import in_steps, remaining_ms, then
 from blockdb._native import Record, flag, mapping, operands, text, texts, unsigned
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb._update import Update
 from blockdb.errors import AlreadyCommitted, DuplicateKey, Erased, NotFound
 from blockdb.filters import Filter
@@ -31,11 +29,6 @@ from blockdb.results.changes import change_of
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Item, Transaction, transact
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_T = TypeVar("_T")
-
 
 def _keys(given: Any) -> list[str]:
     """Returns the argument `keys`, one or several keys, as a list of texts."""
@@ -43,7 +36,7 @@ def _keys(given: Any) -> list[str]:
     return [as_text(key) for key in keys] if isinstance(keys, list) else keys
 
 
-class Collection(Generic[D]):
+class Collection[D = dict[str, Any]]:
     """A handle on a collection. Creating it needs no I/O, and any thread can use it.
 
     >>> record = events.insert({"user": "u3", "amount_cents": 50}, key="e-3")
@@ -585,7 +578,7 @@ class Collection(Generic[D]):
         """
         return then(self._native.get_verified(key, timeout_ms), self._warned)
 
-    def _warned(self, result: _T) -> _T:
+    def _warned[T](self, result: T) -> T:
         """Gives the new warnings of verified reads, and returns `result`."""
         for warning in self._native.take_proof_warnings():
             warnings.warn(warning, ProofWarning, stacklevel=4)

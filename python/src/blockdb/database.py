@@ -1,18 +1,16 @@
 """Databases in this process or on a server. Both have the same API once they are open."""
 
-from __future__ import annotations
-
 import json
 import os
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from blockdb import _folders, _native, results
 from blockdb._answers import read_field
 from blockdb._calls import then
 from blockdb._native import Record, flag, mapping, text, texts
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb._warnings import DeclarationWarning, warn
 from blockdb.collection import Collection
 from blockdb.indexes import Indexes, declarations
@@ -22,11 +20,6 @@ from blockdb.records import Records, Watch, names
 from blockdb.settings import Settings, stored_settings
 from blockdb.transaction import Transaction, transact
 from blockdb.transfer import Transfers
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_T = TypeVar("_T")
 
 
 class BackupWarning(UserWarning):
@@ -65,7 +58,7 @@ class Database(Transfers):
     ) -> Collection: ...
 
     @overload
-    def create_collection(
+    def create_collection[D](
         self,
         name: str,
         model: type[D],
@@ -123,7 +116,7 @@ class Database(Transfers):
     def collection(self, name: str = ..., model: None = None) -> Collection: ...
 
     @overload
-    def collection(self, name: str, model: type[D]) -> Collection[D]: ...
+    def collection[D](self, name: str, model: type[D]) -> Collection[D]: ...
 
     def collection(self, name: str = "default", model: Any = None) -> Collection[Any]:
         """Returns a handle on a collection without I/O; `db["events"]` is the same.
@@ -256,25 +249,25 @@ class Database(Transfers):
     ) -> Transaction: ...
 
     @overload
-    def transaction(
+    def transaction[T](
         self,
-        function: Callable[[Transaction], _T],
+        function: Callable[[Transaction], T],
         *,
         read_only: bool = ...,
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
-    ) -> _T: ...
+    ) -> T: ...
 
-    def transaction(
+    def transaction[T](
         self,
-        function: Callable[[Transaction], _T] | None = None,
+        function: Callable[[Transaction], T] | None = None,
         *,
         read_only: bool = False,
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
-    ) -> Transaction | _T:
+    ) -> Transaction | T:
         """A transaction for the `with` statement, or one that runs a function.
 
         If a conflict, a deadlock or a restart of the server aborts the transaction, the function

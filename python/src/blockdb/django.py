@@ -4,15 +4,12 @@ Add `"blockdb.django.WhoMiddleware"` to `MIDDLEWARE`. Outside requests, use `act
 Connections to other databases than PostgreSQL are not changed.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
-from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.apps import apps
 from django.conf import settings
 from django.core.signals import request_started
@@ -49,9 +46,9 @@ class WhoMiddleware:
 
     def __init__(self, get_response: Callable[[HttpRequest], Any]) -> None:
         self._get_response = get_response
-        self._is_async = iscoroutinefunction(get_response)
+        self._is_async = inspect.iscoroutinefunction(get_response)
         if self._is_async:
-            markcoroutinefunction(self)
+            inspect.markcoroutinefunction(self)
         if apps.is_installed("django.contrib.auth"):
             for signal in (post_init, post_save):
                 signal.connect(_remember_loaded_name, sender=settings.AUTH_USER_MODEL)

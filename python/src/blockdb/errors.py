@@ -3,8 +3,6 @@
 The codes are the same in every interface of BlockDB. They are defined in the engine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, ClassVar, NamedTuple
 
@@ -270,9 +268,7 @@ class _WrongArgument(InvalidArgument):
         """Adds the argument's name to the detail. PyO3 passes the name only in a note."""
         name = note.removeprefix("while processing '").removesuffix("'")
         if self._is_named or name == note:
-            # Exceptions have notes since Python 3.11.
-            if (add := getattr(super(), "add_note", None)) is not None:
-                add(note)
+            super().add_note(note)
             return
         self._is_named = True
         self.detail = f"{name} {self.detail}"

@@ -4,12 +4,10 @@ Each cell keeps the type that it has in the file. Sheets are made for people, so
 cells and sheets that may not be read as their author meant them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import warnings
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from datetime import datetime, time, tzinfo
 from itertools import islice, zip_longest
@@ -138,7 +136,8 @@ def _cells(workbook: Any, place: int, first_row: int) -> Iterator[Any]:
     sheet = workbook.worksheets[place]
     # Some programs write a wrong size of the sheet.
     sheet.reset_dimensions()
-    return iter(sheet.iter_rows(min_row=first_row))
+    rows: Iterable[Any] = sheet.iter_rows(min_row=first_row)
+    return iter(rows)
 
 
 class _Formulas:
@@ -153,7 +152,7 @@ class _Formulas:
         self._row: Any = ()
 
     @staticmethod
-    def _read(path: str | os.PathLike[str], place: int) -> Generator[Any, None, None]:
+    def _read(path: str | os.PathLike[str], place: int) -> Generator[Any]:
         with closing(_open(path, has_results=False)) as workbook:
             yield from _cells(workbook, place, 1)
 

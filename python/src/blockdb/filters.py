@@ -1,15 +1,13 @@
 """The types of filters, for type checkers. They refuse a misspelt operator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, TypeAlias, TypedDict
+from typing import Any, TypedDict
 
 from blockdb._types import Key
 
-Scalar: TypeAlias = Key | bool | int | float | bytes | datetime | Decimal | None
+type Scalar = Key | bool | int | float | bytes | datetime | Decimal | None
 """A value that is neither an array nor an object."""
 
 Operators = TypedDict(
@@ -40,5 +38,5 @@ Operators = TypedDict(
 Negation = TypedDict("Negation", {"$not": "Filter"})
 """A filter that matches if another one does not. Use `$and` to add further conditions."""
 
-Filter: TypeAlias = Mapping[str, "Scalar | Operators | Sequence[Scalar | Filter]"] | Negation
+type Filter = Mapping[str, Scalar | Operators | Sequence[Scalar | Filter]] | Negation
 """The conditions of a query, by the paths of their fields. A `dict[str, Any]` is one too."""

@@ -1,7 +1,5 @@
 """The groups of `aggregate`, and the values of each group."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime, tzinfo
 from typing import Any, Literal, TypedDict
@@ -18,9 +16,10 @@ class Groups(TypedDict, total=False):
     per: Literal["minute", "hour", "day", "week", "month", "year"] | None
     """Also form a group for each period of time."""
     time: str | None
-    """The field with the time for `per` (default: `$time`, the commit time)."""
+    """The field with the time for `per` (default: the collection's event time, or else `$time`)."""
     time_zone: str | tzinfo | None
-    """The time zone in which periods begin, such as `Europe/Zurich` (default: `UTC`)."""
+    """The time zone in which periods begin, such as `Europe/Zurich` (default: the zone of the
+    collection's event time, or else `UTC`)."""
     sum: str | Sequence[str]
     min: str | Sequence[str]
     max: str | Sequence[str]

@@ -1,9 +1,7 @@
 """The indexes that a program declares, and their form for the engine."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias, TypedDict
+from typing import Any, Required, TypedDict
 
 from blockdb._native import flag, split_fields, text, texts
 from blockdb.errors import InvalidArgument
@@ -11,19 +9,16 @@ from blockdb.models.naming import index_field
 from blockdb.records import names
 
 
-class _IndexFields(TypedDict):
-    fields: str | Sequence[str]
-
-
-class Index(_IndexFields, total=False):
+class Index(TypedDict, total=False):
     """The fields of an index with its options, as `Collection.create_index` takes them."""
 
+    fields: Required[str | Sequence[str]]
     unique: bool
     sparse: bool
     background: bool
 
 
-Indexes: TypeAlias = Mapping[str, str | Sequence[str] | Index]
+type Indexes = Mapping[str, str | Sequence[str] | Index]
 """The fields of indexes, alone or with options, by the names of the indexes."""
 
 

@@ -1,7 +1,5 @@
 """The warning of reads."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from blockdb._warnings import warn_caller
@@ -27,7 +25,7 @@ class QueryWarning(UserWarning):
 
 
 def _time(text: str | None) -> datetime | None:
-    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+    return datetime.fromisoformat(text) if text else None
 
 
 def warn(

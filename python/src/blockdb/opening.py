@@ -1,7 +1,5 @@
 """Opens, connects to, restores and repairs databases."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Mapping

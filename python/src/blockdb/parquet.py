@@ -134,5 +134,5 @@ def read_parquet(path: str | os.PathLike[str], *, time_zone: tzinfo | None = Non
     # As nanoseconds, the INT96 times of Spark overflow after the year 2262.
     with pyarrow.parquet.ParquetFile(path, coerce_int96_timestamp_unit="us") as file:
         for batch in file.iter_batches(batch_size=CHUNK_ROWS):
-            columns = map(_values, batch.schema.names, batch.columns)
+            columns = map(_values, batch.schema.names, batch.columns, strict=True)
             yield from documents(batch.schema.names, zip(*columns, strict=True), time_zone)

@@ -1,7 +1,5 @@
 """Period files: every revision and erasure of a period, with the proof that none is missing."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from datetime import date

@@ -1,7 +1,5 @@
 """Checks receipts and answers offline, without a database. The sender need not be trusted."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from collections.abc import Mapping

@@ -16,12 +16,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, overload
 
 from blockdb import _html, _native, results, tables
 from blockdb._calls import remaining_ms, then
 from blockdb._native import Record
-from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
 from blockdb._warnings import FeedWarning, warn
 from blockdb.errors import Error, InvalidArgument, Timeout
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
     import pandas
     import pyarrow
 
-_Query = TypeVar("_Query", bound="Query[Any]")
 
 _FORMS = {"sort": 'write ["-a", "b"] for {"a": -1, "b": 1}', "fields": "name those to use"}
 _OTHER = ("0", "false", "-1", "desc", "descending")
@@ -78,7 +76,7 @@ class _Loop:
         """The records that `len` has read for it."""
 
 
-class Records(Generic[D]):
+class Records[D = dict[str, Any]]:
     """The records of a scan, a query or a log.
 
     >>> for record in events.scan(prefix="e-"):
@@ -236,7 +234,7 @@ class Window:
         return rest if self.limit is None else min(rest, self.limit)
 
 
-class Query(Records[D]):
+class Query[D = dict[str, Any]](Records[D]):
     """The records that match a filter. A slice of it is a query with `skip` and `limit`.
 
     A slice with an end reads its records at their first use and keeps them, so a page of Django's
@@ -263,7 +261,7 @@ class Query(Records[D]):
     def __getitem__(self, place: int) -> Record[D]: ...
 
     @overload
-    def __getitem__(self: _Query, place: slice) -> _Query: ...
+    def __getitem__(self, place: slice) -> Self: ...
 
     def __getitem__(self, place: int | slice) -> Any:
         if not isinstance(place, slice):
@@ -304,19 +302,19 @@ def _position(given: Any) -> int:
     return position
 
 
-class TransactionScan(Records[D], TransactionQuery):
+class TransactionScan[D = dict[str, Any]](Records[D], TransactionQuery):
     """The records of a scan within a transaction."""
 
     __slots__ = ()
 
 
-class TransactionFind(Query[D], TransactionQuery):
+class TransactionFind[D = dict[str, Any]](Query[D], TransactionQuery):
     """The records that match a filter within a transaction."""
 
     __slots__ = ()
 
 
-class Find(Query[D]):
+class Find[D = dict[str, Any]](Query[D]):
     """The records that match a filter.
 
     >>> large = events.find({"amount_cents": {"$gt": 1000}})
@@ -417,7 +415,7 @@ def feed_timeout(timeout_ms: int, cursor: str | None) -> Timeout:
     return error
 
 
-class Watch(Generic[D]):
+class Watch[D = dict[str, Any]]:
     """Records as they are committed, without end. Each record has a `cursor`.
 
     Closing the watch or the database also ends a waiting call in another thread. If the server is

@@ -5,17 +5,15 @@ without a time zone become text, so that no digit is lost and no time zone is gu
 missing field are the same in a table, so neither becomes a field.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date, datetime, time, tzinfo
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any
 
 from blockdb.errors import InvalidArgument
 
-Row: TypeAlias = tuple[str | None, dict[str, Any]]
+type Row = tuple[str | None, dict[str, Any]]
 """A key and a document, as `insert_many` takes them. `None` lets the collection choose the key."""
 
 _ATTRIBUTES = ("$seq", "$revision", "$time", "$actor", "$transaction")

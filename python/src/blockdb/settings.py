@@ -1,7 +1,5 @@
 """The settings of collections."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal, TypedDict
 

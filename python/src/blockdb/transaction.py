@@ -1,44 +1,36 @@
 """Transactions, which commit all their writes atomically."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Protocol, Unpack, overload
 
 from blockdb import _green, _native, results
 from blockdb._calls import then
 from blockdb._lazy import read_ahead
 from blockdb._native import Record
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb._update import RunningUpdates, Update
 from blockdb.errors import Erased, Error, InvalidArgument, NotFound
 from blockdb.filters import Filter
 from blockdb.groups import Groups, described
-from blockdb.models import add_note, reader
+from blockdb.models import reader
 from blockdb.models.naming import warn_of_aliases
 from blockdb.models.writing import refuse_part
 from blockdb.records import Query, Records, TransactionFind, TransactionScan, Window, names, order
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_T = TypeVar("_T")
-_Kind_co = TypeVar("_Kind_co", covariant=True)
-
-Item: TypeAlias = _T | Record[Any] | tuple[Key | None, _T | Record[Any]]
+type Item[T] = T | Record[Any] | tuple[Key | None, T | Record[Any]]
 """A document, or a pair of key and document."""
 
 WRITTEN = "items that insert_many had added to the transaction before this error: {}"
 
 
-class Handle(Protocol[_Kind_co]):
+class Handle[Kind](Protocol):
     """A collection of `blockdb` or `blockdb.aio`."""
 
     name: str
 
     @property
-    def _kind(self) -> type[_Kind_co] | None: ...
+    def _kind(self) -> type[Kind] | None: ...
 
     @property
     def _database(self) -> _native.Database: ...
@@ -116,10 +108,10 @@ class Transaction:
     def collection(self, name: str = ..., model: None = None) -> TransactionCollection: ...
 
     @overload
-    def collection(self, name: str, model: type[D]) -> TransactionCollection[D]: ...
+    def collection[D](self, name: str, model: type[D]) -> TransactionCollection[D]: ...
 
     @overload
-    def collection(self, name: Handle[D]) -> TransactionCollection[D]: ...
+    def collection[D](self, name: Handle[D]) -> TransactionCollection[D]: ...
 
     def collection(self, name: Any = "default", model: Any = None) -> TransactionCollection[Any]:
         """Returns a collection within the transaction; `tx["events"]` is the same.
@@ -141,7 +133,7 @@ class Transaction:
     def __getitem__(self, name: str) -> TransactionCollection: ...
 
     @overload
-    def __getitem__(self, name: Handle[D]) -> TransactionCollection[D]: ...
+    def __getitem__[D](self, name: Handle[D]) -> TransactionCollection[D]: ...
 
     def __getitem__(self, name: Any) -> TransactionCollection[Any]:
         return self.collection(name)
@@ -232,7 +224,7 @@ class Transaction:
         return f"<transaction {self.id}, {self.state}>"
 
 
-def transact(begin: Callable[[], Transaction], function: Callable[[Transaction], _T]) -> _T:
+def transact[T](begin: Callable[[], Transaction], function: Callable[[Transaction], T]) -> T:
     """Runs a function in a transaction, and again if the transaction was aborted."""
     tx = begin()
     while True:
@@ -247,7 +239,7 @@ def transact(begin: Callable[[], Transaction], function: Callable[[Transaction],
             tx = following
 
 
-class TransactionCollection(Generic[D]):
+class TransactionCollection[D = dict[str, Any]]:
     """A collection within a transaction, including the transaction's uncommitted writes.
 
     Uncommitted records have `seq` 0 and no meaningful `timestamp`.
@@ -310,7 +302,7 @@ class TransactionCollection(Generic[D]):
             for key, document in map(keyed, items):
                 keys.append(self.insert(document, key))
         except BaseException as error:
-            add_note(error, WRITTEN.format(len(keys)))
+            error.add_note(WRITTEN.format(len(keys)))
             raise
         return keys
 

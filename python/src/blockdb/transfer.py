@@ -1,21 +1,16 @@
 """Import and export of files. The engine checks the options, and rejects unknown ones."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, tzinfo
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, Unpack
 
 from blockdb import _native, results
 from blockdb._zones import zone_name
 from blockdb.errors import InvalidArgument
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_Path = str | os.PathLike[str]
+type _Path = str | os.PathLike[str]
 
 
 class ImportOptions(TypedDict, total=False):

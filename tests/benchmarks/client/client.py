@@ -5,8 +5,6 @@ further line has calls. The answer is their seconds if it names a number of clie
 results.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import sqlite3

@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 
+import aics_tlog
 import proofbundle.checkpoint
 import proofbundle.tlogproof
 import scitt_cose
@@ -25,11 +26,6 @@ import tlog_scales.signing
 import tlog_scales.tiles
 import tlog_scales.tlog
 import tlog_scales.writer
-
-try:
-    import aics_tlog
-except ImportError:  # Python 3.11
-    aics_tlog = None
 
 CORPUS = pathlib.Path(sys.argv[1])
 KEYS = json.loads((CORPUS / "keys.json").read_text("utf-8"))
@@ -147,13 +143,8 @@ TOOLS = {
         "consistency": scales_consistency,
     },
     "scitt-cose": {"inclusion": scitt_inclusion, "consistency": scitt_consistency, "cose": scitt_receipt},
+    "aics-tlog": {"checkpoint": aics_checkpoint, "inclusion": aics_inclusion, "consistency": aics_consistency},
 }
-if aics_tlog:
-    TOOLS["aics-tlog"] = {
-        "checkpoint": aics_checkpoint,
-        "inclusion": aics_inclusion,
-        "consistency": aics_consistency,
-    }
 
 BLIND = {
     ("scitt-cose", "cose", "size and index"): "the signature of RFC 9942 covers the root and neither of them",
@@ -233,7 +224,7 @@ class LocalFiles:
 
 
 def judge_folders():
-    builders = {"tlog-scales": scales_builds} | ({"aics-tlog": aics_builds} if aics_tlog else {})
+    builders = {"tlog-scales": scales_builds, "aics-tlog": aics_builds}
     for line in (CORPUS / "logs.jsonl").read_text("utf-8").splitlines():
         log = json.loads(line)
         folder = CORPUS / log["folder"]
@@ -247,8 +238,7 @@ def judge_folders():
                     check(set(built) == set(ours), f"{name}: the files of {folder.name}")
                     for path, file in ours.items():
                         check(file.read_bytes() == built[path].read_bytes(), f"{name}: {path} of {folder.name}")
-        if aics_tlog:
-            check(aics_audits(log, folder), f"aics-tlog: {folder.name}")
+        check(aics_audits(log, folder), f"aics-tlog: {folder.name}")
         for leaf in {0, log["size"] // 2, log["size"] - 1}:
             check(scales_believes(log, folder, leaf), f"tlog-scales: leaf {leaf} of {folder.name}")
         for flip in log["flips"]:
@@ -267,8 +257,7 @@ def flipped(log, folder, flip):
     check(scales_believes(log, folder, flip["leaf"]), f"tlog-scales: {what}, not flipped")
     file.write_bytes(changed)
     try:
-        if aics_tlog:
-            check(not accepts(lambda _: aics_audits(log, folder), None), f"aics-tlog: {what}")
+        check(not accepts(lambda _: aics_audits(log, folder), None), f"aics-tlog: {what}")
         check(not accepts(lambda _: scales_believes(log, folder, flip["leaf"]), None), f"tlog-scales: {what}")
     finally:
         file.write_bytes(genuine)
@@ -280,7 +269,7 @@ def run_the_documented_commands():
         return
     page = pathlib.Path(__file__).parents[3] / "docs" / "audit" / "other-programs.md"
     blocks = re.findall(r"^```sh\n(.*?)^```$", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
-    blocks = [block for block in blocks if "pip install" not in block and (aics_tlog or "aics-tlog" not in block)]
+    blocks = [block for block in blocks if "pip install" not in block]
     check(len(blocks) >= 5, f"{page.name} has commands")
     binaries = pathlib.Path(sys.executable).parent
     environment = os.environ | {"PATH": f"{binaries}{os.pathsep}{os.environ['PATH']}"}
@@ -307,6 +296,4 @@ logging.disable(logging.CRITICAL)
 judge_cases()
 judge_folders()
 run_the_documented_commands()
-if not aics_tlog:
-    print("not exercised: aics-tlog, which needs Python 3.12")
 print(f"{CHECKS} passed, 0 failed")

@@ -141,8 +141,7 @@ fn pytest_step(python: &Path) -> TaskStep {
 /// part of a full run.
 pub fn test_free_threaded() -> anyhow::Result<()> {
     let python = free_threaded_python()?;
-    let python =
-        python.context("python3.14t or python3.15t is required, but neither is in PATH")?;
+    let python = python.context("python3.15t is required, but it is not in PATH")?;
     artifacts::build_cli_and_libraries()?;
     install(&python, &only_file(&build_free_threaded_wheel(&python, "dev")?)?)?;
     tests_step(&python).run()
@@ -299,7 +298,7 @@ pub fn pack_linux_wheel(
     add_metadata(python, &staged, &workspace::root())?;
     // Maturin has described a wheel for this machine.
     let info = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info"));
-    write_wheel_tag(&info, &format!("cp310-abi3-{platform_tag}"))?;
+    write_wheel_tag(&info, &format!("cp315-abi3-{platform_tag}"))?;
     pack_wheel(python, &staged, out)
 }
 

@@ -185,7 +185,7 @@ mod tests {
         vec![
             archives::archive_file_name("blockdb", platform),
             archives::archive_file_name("blockdb-server", platform),
-            format!("blockdb-{VERSION}-cp310-abi3-{tag}.whl"),
+            format!("blockdb-{VERSION}-cp315-abi3-{tag}.whl"),
             node::package_file_name(platform),
             archives::archive_file_name("blockdb-sql", platform),
             format!("blockdb_sql-{VERSION}-py3-none-{tag}.whl"),

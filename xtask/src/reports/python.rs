@@ -9,8 +9,6 @@ const LINE_LENGTH_MAX: usize = 100;
 
 const PREAMBLE: &str = r#""""The reports that the OpenAPI document describes. Import them from `blockdb.results`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any

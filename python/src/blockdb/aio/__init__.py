@@ -10,8 +10,6 @@ Each call behaves like its blocking counterpart. A call that waits for a lock, f
 server needs no thread. A cancelled call writes everything or nothing.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from datetime import date, datetime

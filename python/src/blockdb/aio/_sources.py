@@ -1,26 +1,21 @@
 """Passes the items of an asynchronous iterable to the thread of a bulk insert."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from queue import SimpleQueue
-from typing import Generic, TypeVar
-
-_T = TypeVar("_T")
 
 _AHEAD_MAX = 1000
 """The number of items that may wait for the thread."""
 
 
 @contextmanager
-def blocking(items: Iterable[_T] | AsyncIterable[_T]) -> Generator[Iterable[_T]]:
+def blocking[T](items: Iterable[T] | AsyncIterable[T]) -> Generator[Iterable[T]]:
     """Returns the items for another thread. Asynchronous ones are read until the block ends."""
     if not isinstance(items, AsyncIterable):
         yield items
         return
-    passage: _Passage[_T] = _Passage()
+    passage: _Passage[T] = _Passage()
     reading = asyncio.ensure_future(passage.fill(items))
     # A task that is cancelled before it starts runs none of its code.
     reading.add_done_callback(passage.end)
@@ -30,15 +25,15 @@ def blocking(items: Iterable[_T] | AsyncIterable[_T]) -> Generator[Iterable[_T]]
         reading.cancel()
 
 
-class _Passage(Generic[_T]):
+class _Passage[T]:
     """A task fills it, and a thread iterates over it."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._queue: SimpleQueue[tuple[_T] | BaseException | None] = SimpleQueue()
+        self._queue: SimpleQueue[tuple[T] | BaseException | None] = SimpleQueue()
         self._is_empty = asyncio.Event()
 
-    async def fill(self, items: AsyncIterable[_T]) -> None:
+    async def fill(self, items: AsyncIterable[T]) -> None:
         async for item in items:
             self._queue.put((item,))
             if self._queue.qsize() >= _AHEAD_MAX:
@@ -49,7 +44,7 @@ class _Passage(Generic[_T]):
         """Ends the items, with the exception of their source if it has raised one."""
         self._queue.put(asyncio.CancelledError() if reading.cancelled() else reading.exception())
 
-    def __iter__(self) -> Iterator[_T]:
+    def __iter__(self) -> Iterator[T]:
         while True:
             if self._queue.empty():
                 self._loop.call_soon_threadsafe(self._is_empty.set)

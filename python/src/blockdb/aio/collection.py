@@ -1,17 +1,15 @@
 """Collections with awaitable methods."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, Literal, overload
+from typing import Any, Literal, overload
 
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, remaining_ms, start
 from blockdb._native import Record
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb._update import Update
 from blockdb.aio._sources import blocking
 from blockdb.aio.records import Find, Records, Watch
@@ -21,7 +19,7 @@ from blockdb.filters import Filter
 from blockdb.transaction import Item
 
 
-class Collection(Generic[D]):
+class Collection[D = dict[str, Any]]:
     """Like `blockdb.Collection`, with awaitable methods."""
 
     def __init__(self, twin: blockdb.Collection[D]) -> None:

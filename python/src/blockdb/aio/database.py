@@ -1,25 +1,18 @@
 """Databases with awaitable methods."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import Any, Unpack, overload
 
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, finish_started, start
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb.aio.collection import Collection
 from blockdb.aio.records import Records, Watch
 from blockdb.aio.transaction import Beginning, Transaction, transact
 from blockdb.indexes import Indexes
 from blockdb.settings import Settings
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-_T = TypeVar("_T")
 
 
 class Database:
@@ -61,7 +54,7 @@ class Database:
     ) -> Collection: ...
 
     @overload
-    async def create_collection(
+    async def create_collection[D](
         self,
         name: str,
         model: type[D],
@@ -100,7 +93,7 @@ class Database:
     def collection(self, name: str = ..., model: None = None) -> Collection: ...
 
     @overload
-    def collection(self, name: str, model: type[D]) -> Collection[D]: ...
+    def collection[D](self, name: str, model: type[D]) -> Collection[D]: ...
 
     def collection(self, name: str = "default", model: Any = None) -> Collection[Any]:
         """`blockdb.Database.collection`"""
@@ -139,25 +132,25 @@ class Database:
     ) -> Beginning: ...
 
     @overload
-    def transaction(
+    def transaction[T](
         self,
-        function: Callable[[Transaction], Awaitable[_T]],
+        function: Callable[[Transaction], Awaitable[T]],
         *,
         read_only: bool = ...,
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
-    ) -> Coroutine[Any, Any, _T]: ...
+    ) -> Coroutine[Any, Any, T]: ...
 
-    def transaction(
+    def transaction[T](
         self,
-        function: Callable[[Transaction], Awaitable[_T]] | None = None,
+        function: Callable[[Transaction], Awaitable[T]] | None = None,
         *,
         read_only: bool = False,
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
-    ) -> Beginning | Coroutine[Any, Any, _T]:
+    ) -> Beginning | Coroutine[Any, Any, T]:
         """A transaction for `async with`, or one that runs an async function with retries."""
 
         def begin() -> Awaitable[Transaction]:

@@ -7,13 +7,12 @@ import copy
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 import blockdb
 from blockdb import _native, results, tables
 from blockdb._calls import remaining_ms, start
 from blockdb._native import Record
-from blockdb._types import D
 from blockdb._unfinished import TransactionQuery
 from blockdb._warnings import FeedWarning, warn
 from blockdb.errors import Error, Unsupported
@@ -25,10 +24,8 @@ if TYPE_CHECKING:
     import pandas
     import pyarrow
 
-_Query = TypeVar("_Query", bound="Query[Any]")
 
-
-class Records(Generic[D]):
+class Records[D = dict[str, Any]]:
     """Like `blockdb.Records`, for `async for`."""
 
     def __init__(self, twin: blockdb.Records[D]) -> None:
@@ -95,7 +92,7 @@ class Records(Generic[D]):
         return repr(self._twin)
 
 
-class Query(Records[D]):
+class Query[D = dict[str, Any]](Records[D]):
     """The records that match a filter. A slice of it is a query with `skip` and `limit`."""
 
     _twin: blockdb.records.Query[D]
@@ -103,7 +100,7 @@ class Query(Records[D]):
     __iter__ = None
     """Not iterable: use `async for`."""
 
-    def __getitem__(self: _Query, place: slice) -> _Query:
+    def __getitem__(self, place: slice) -> Self:
         if not isinstance(place, slice):
             raise TypeError(f"a query takes a slice, got {place!r}; use await query[n:].first()")
         part = copy.copy(self)
@@ -111,15 +108,15 @@ class Query(Records[D]):
         return part
 
 
-class TransactionScan(Records[D], TransactionQuery):
+class TransactionScan[D = dict[str, Any]](Records[D], TransactionQuery):
     """The records of a scan within a transaction."""
 
 
-class TransactionFind(Query[D], TransactionQuery):
+class TransactionFind[D = dict[str, Any]](Query[D], TransactionQuery):
     """The records that match a filter within a transaction."""
 
 
-class Find(Query[D]):
+class Find[D = dict[str, Any]](Query[D]):
     """Like `blockdb.Find`, for `async for`."""
 
     _twin: blockdb.Find[D]
@@ -140,7 +137,7 @@ class Find(Query[D]):
         return await start(self._twin.explain)
 
 
-class Watch(Generic[D]):
+class Watch[D = dict[str, Any]]:
     """Like `blockdb.Watch`, for `async for`.
 
     `async for record in events.watch()` starts the watch itself. `watch = await events.watch()` has

@@ -1,31 +1,25 @@
 """Transactions with awaitable methods."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, cast, overload
 
 import blockdb
 from blockdb import results
 from blockdb._calls import awaited, enter, leave, start
 from blockdb._lazy import read_ahead_async
 from blockdb._native import Record
-from blockdb._types import D, Key
+from blockdb._types import Key
 from blockdb._update import Update
 from blockdb.aio.records import Query, Records, TransactionFind, TransactionScan
 from blockdb.errors import InvalidArgument
 from blockdb.filters import Filter
-from blockdb.models import add_note
 from blockdb.transaction import WRITTEN, Handle, Item, StatementEnd, keyed
 
-_T = TypeVar("_T")
-_Method = TypeVar("_Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-
-def _write(method: _Method) -> _Method:
+def _write[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     """Notes each call of a method, so that the commit can see whether it has been awaited."""
 
     @functools.wraps(method)
@@ -34,10 +28,10 @@ def _write(method: _Method) -> _Method:
         self._writes.append(write)
         return write
 
-    return cast(_Method, call)
+    return cast(Method, call)
 
 
-class TransactionCollection(Generic[D]):
+class TransactionCollection[D = dict[str, Any]]:
     """Like `blockdb.TransactionCollection`, with awaitable methods."""
 
     def __init__(
@@ -97,7 +91,7 @@ class TransactionCollection(Generic[D]):
             for key, document in map(keyed, items):
                 keys.append(await start(self._twin.insert, document, key))
         except BaseException as error:
-            add_note(error, WRITTEN.format(len(keys)))
+            error.add_note(WRITTEN.format(len(keys)))
             raise
         return keys
 
@@ -210,10 +204,10 @@ class Transaction:
     def collection(self, name: str = ..., model: None = None) -> TransactionCollection: ...
 
     @overload
-    def collection(self, name: str, model: type[D]) -> TransactionCollection[D]: ...
+    def collection[D](self, name: str, model: type[D]) -> TransactionCollection[D]: ...
 
     @overload
-    def collection(self, name: Handle[D]) -> TransactionCollection[D]: ...
+    def collection[D](self, name: Handle[D]) -> TransactionCollection[D]: ...
 
     def collection(self, name: Any = "default", model: Any = None) -> TransactionCollection[Any]:
         """`blockdb.Transaction.collection`"""
@@ -223,7 +217,7 @@ class Transaction:
     def __getitem__(self, name: str) -> TransactionCollection: ...
 
     @overload
-    def __getitem__(self, name: Handle[D]) -> TransactionCollection[D]: ...
+    def __getitem__[D](self, name: Handle[D]) -> TransactionCollection[D]: ...
 
     def __getitem__(self, name: Any) -> TransactionCollection[Any]:
         return self.collection(name)
@@ -307,10 +301,10 @@ class Beginning:
         await self._transaction.__aexit__(kind, is_first=True)
 
 
-async def transact(
+async def transact[T](
     begin: Callable[[], Awaitable[Transaction]],
-    function: Callable[[Transaction], Awaitable[_T]],
-) -> _T:
+    function: Callable[[Transaction], Awaitable[T]],
+) -> T:
     """Runs an async function in a transaction, and again if the transaction was aborted."""
     tx = await begin()
     while True:

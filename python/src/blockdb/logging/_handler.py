@@ -1,7 +1,5 @@
 """The handler, and what happens to its buffer when the process forks or ends."""
 
-from __future__ import annotations
-
 import atexit
 import logging
 import multiprocessing.util
@@ -77,9 +75,9 @@ class Handler(logging.Handler):
 
     def handle(self, record: logging.LogRecord) -> bool:
         """Emits a line without the lock of the base class, so that threads share a write."""
-        passed: bool | logging.LogRecord = self.filter(record)
+        passed = self.filter(record)
         if passed:
-            # Since Python 3.12, a filter can return another record.
+            # A filter can return another record.
             self.emit(passed if isinstance(passed, logging.LogRecord) else record)
         return bool(passed)
 

@@ -1,12 +1,10 @@
 """The fields of the documents: those of every line, and those of formatters and structlog."""
 
-from __future__ import annotations
-
 import json
 import logging
 import socket
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from blockdb.logging._values import describe, free_name
@@ -26,7 +24,7 @@ _OF_STRUCTLOG = frozenset(["_logger", "_name"])
 
 def _origin(record: logging.LogRecord) -> dict[Any, Any]:
     return {
-        "time": datetime.fromtimestamp(record.created, timezone.utc),
+        "time": datetime.fromtimestamp(record.created, UTC),
         "level": record.levelname,
         "logger": record.name,
         "host": HOST,
@@ -76,7 +74,7 @@ def formatted_fields_of(record: logging.LogRecord, text: str) -> dict[Any, Any]:
     """
     try:
         event = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         event = None
     return _with_event(_origin(record), event if isinstance(event, dict) else {"message": text})
 

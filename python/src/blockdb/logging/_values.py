@@ -1,14 +1,12 @@
 """Converts any Python values to values that a document can hold. Only excessive sizes lose data."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import math
 import traceback
 from collections import deque
 from collections.abc import Callable, Collection, Container, Mapping, Set
-from datetime import date, datetime, time, timezone
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from itertools import islice
@@ -31,7 +29,7 @@ RESERVED_NAMES = ("$binary", "$timestamp")
 TRUNCATED = "truncated"
 """The field that marks a shortened document."""
 
-Sized = tuple[Any, int]
+type Sized = tuple[Any, int]
 """A converted value with its size in bytes."""
 
 
@@ -45,7 +43,6 @@ def to_document(fields: Mapping[Any, Any]) -> dict[str, Any]:
     >>> to_document({"id": 10**20, "tags": {"b", "a"}, "$timestamp": float("nan"), 7: None})
     {'id': '100000000000000000000', 'tags': ['a', 'b'], '_$timestamp': 'NaN', '7': None}
     """
-    document: dict[str, Any]
     try:
         converter = _Converter(may_shorten=False)
         document, _ = converter.fields(fields, LINE_BYTES_MAX, taken={TRUNCATED})
@@ -91,7 +88,9 @@ class _Converter:
         self._may_shorten = may_shorten
         self._parents: list[int] = []
 
-    def fields(self, fields: Mapping[Any, Any], room: int, taken: Collection[str] = ()) -> Sized:
+    def fields(
+        self, fields: Mapping[Any, Any], room: int, taken: Collection[str] = ()
+    ) -> tuple[dict[str, Any], int]:
         count_max = room // (SHARE_BYTES_MIN if self._may_shorten else VALUE_BYTES)
         count = len(fields)
         items = list(islice(fields.items(), max(count_max, 1)))
@@ -186,7 +185,7 @@ class _Converter:
                     break
             else:
                 return "".join(pieces), size
-        except (RecursionError, TypeError, ValueError):
+        except RecursionError, TypeError, ValueError:
             # The text ends where JSON cannot continue, and the line is marked as shortened.
             pass
         if not self._may_shorten:
@@ -224,7 +223,7 @@ def _simplify(value: Any) -> Any:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(value)
     if isinstance(value, datetime) and value.utcoffset() is not None:
-        return datetime.combine((utc := value.astimezone(timezone.utc)).date(), utc.timetz())
+        return datetime.combine((utc := value.astimezone(UTC)).date(), utc.timetz())
     if isinstance(value, (date, time)):
         return value.isoformat()
     if isinstance(value, Decimal) and abs(value.adjusted()) <= DECIMAL_EXPONENT_MAX:
@@ -247,6 +246,6 @@ def _simplify(value: Any) -> Any:
 def _exception(error: BaseException) -> dict[str, str]:
     fields = {"type": type(error).__qualname__, "message": describe(error)}
     # An exception that was never raised can still contain others.
-    if error.__traceback__ or error.__cause__ or hasattr(type(error), "exceptions"):
+    if error.__traceback__ or error.__cause__ or isinstance(error, BaseExceptionGroup):
         fields["traceback"] = "".join(traceback.format_exception(error))
     return fields

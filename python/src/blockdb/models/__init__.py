@@ -18,17 +18,19 @@
 The native part calls the names of this module.
 """
 
-from blockdb.models.building import add_note, build, is_same_model, reader
+from blockdb.models.building import build, is_same_model, reader
 from blockdb.models.building import validate as _validate  # Pickled records have this name.
 from blockdb.models.conversion import fields
 from blockdb.models.unknown import places
 from blockdb.models.view import View
 from blockdb.models.writing import before_update, edited, refuse_lost, validated, whole
 
+add_note = BaseException.add_note
+"""The native part calls this."""
+
 __all__ = [
     "View",
     "_validate",
-    "add_note",
     "before_update",
     "build",
     "edited",

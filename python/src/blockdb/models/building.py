@@ -1,12 +1,11 @@
 """Converts a document to an object of a model."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 from collections import deque
 from collections.abc import (
     Callable,
+    Iterator,
     Mapping,
     MutableMapping,
     MutableSequence,
@@ -17,13 +16,12 @@ from collections.abc import (
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
-from types import UnionType
-from typing import Any, Literal, NewType, TypeAlias, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, NewType, TypeAliasType, Union, get_args, get_origin, get_type_hints
 
 from blockdb.errors import InvalidArgument
 from blockdb.models.conversion import TEXT_TYPES, as_text, field_name
 
-Reader: TypeAlias = "functools.partial[Any]"
+type Reader = functools.partial[Any]
 """A function that converts a dict to an object. Its first argument is the model."""
 
 ARRAYS: dict[Any, Callable[[list[Any]], Any]] = {
@@ -65,11 +63,6 @@ def is_same_model(read: Reader, other: Reader) -> bool:
     return read.args[0] is other.args[0]
 
 
-def add_note(error: BaseException, note: str) -> None:
-    """Python 3.10 does not have this method."""
-    vars(error).setdefault("__notes__", []).append(note)
-
-
 def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) -> Any:
     """Converts decoded JSON or a document to an object of the type `kind`.
 
@@ -79,8 +72,10 @@ def build(kind: Any, value: Any, leaf: Callable[[Any, Any], Any] | None = None) 
         return None
     if isinstance(kind, NewType):
         return build(kind.__supertype__, value, leaf)
+    if isinstance(kind, TypeAliasType):
+        return build(kind.__value__, value, leaf)
     origin, parts = get_origin(kind) or kind, get_args(kind)
-    if origin is Union or origin is UnionType:
+    if origin is Union:
         return build(member(parts, value), value, leaf)
     if isinstance(value, list) and origin in ARRAYS:
         is_fixed = origin is tuple and parts and parts[-1] is not ...
@@ -118,8 +113,7 @@ def _is_text_type(kind: Any) -> bool:
 def _parse(kind: Any, text: str) -> Any:
     """Reverses `as_text`."""
     if issubclass(kind, (date, time)):
-        # Python 3.10 does not read the `Z`.
-        return kind.fromisoformat(text.replace("Z", "+00:00"))
+        return kind.fromisoformat(text)
     return kind(text)
 
 
@@ -127,6 +121,8 @@ def _key(kind: Any, name: str) -> Any:
     """Reverses `field_name`."""
     if isinstance(kind, NewType):
         return _key(kind.__supertype__, name)
+    if isinstance(kind, TypeAliasType):
+        return _key(kind.__value__, name)
     if kind is bool:
         return name == "true"
     if kind in (int, float):
@@ -160,7 +156,7 @@ def dataclass_kinds(kind: type) -> tuple[dict[str, Any], list[str]]:
 
 def member(members: tuple[Any, ...], value: Any) -> Any:
     """Returns the member of a union to which a value belongs. `Any` leaves the value unchanged."""
-    present = [each for each in members if each is not type(None)]
+    present = [each for each in _without_aliases(members) if each is not type(None)]
     if len(present) == 1:
         return present[0]
     if isinstance(value, str) and Decimal in present and set(present) <= {Decimal, int, float}:
@@ -183,6 +179,16 @@ def member(members: tuple[Any, ...], value: Any) -> Any:
             )
         fitting = same
     return fitting[0] if len(fitting) == 1 else Any
+
+
+def _without_aliases(members: tuple[Any, ...]) -> Iterator[Any]:
+    """Returns the members of a union, with the aliases of `type` statements replaced."""
+    for each in members:
+        if isinstance(each, TypeAliasType):
+            meant = each.__value__
+            yield from _without_aliases(get_args(meant) if get_origin(meant) is Union else (meant,))
+        else:
+            yield each
 
 
 def _has_shape(kind: Any, value: list[Any] | dict[str, Any]) -> bool:

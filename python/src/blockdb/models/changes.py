@@ -4,8 +4,6 @@ Only a whole document reveals them, because they can depend on the member of a u
 serializer. So the model reads both revisions.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Callable, Generator
@@ -26,7 +24,7 @@ _PATH_TOKEN = re.compile(r"\\[.$\\, -]|.", re.DOTALL)
 
 def hide_in_change(
     change: dict[str, Any], read: Reader, get: Callable[[str, int], Any]
-) -> Generator[Any, Any, None]:
+) -> Generator[Any, Any]:
     """Removes the hidden fields from a change of the engine. Yields the calls of `get`."""
     fields = change["fields"]
     shown: dict[str, Any] = {}

@@ -4,8 +4,6 @@ Models, plain documents, keys and filters use the same rules, so a value always 
 `building.py` has the other direction.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections import deque

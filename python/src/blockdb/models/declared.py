@@ -3,10 +3,7 @@
 This is for a record that the model refuses, and for one whose fields a query has chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
-from types import UnionType
 from typing import Annotated, Any, Literal, NewType, Union, get_args, get_origin, get_type_hints
 
 from blockdb.models.building import ARRAYS
@@ -78,7 +75,7 @@ def _wrapped(kind: Any) -> list[Any]:
     origin = get_origin(kind)
     if isinstance(kind, NewType):
         return [kind.__supertype__]
-    if origin is Union or origin is UnionType:
+    if origin is Union:
         return list(get_args(kind))
     if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
         return [get_args(kind)[0]]

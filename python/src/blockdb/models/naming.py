@@ -1,12 +1,9 @@
 """The names under which a model stores its fields, and the types of these fields."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
-from types import UnionType
 from typing import Annotated, Any, NewType, Union, get_args, get_origin
 
 from blockdb.left_out import warn
@@ -23,7 +20,7 @@ def members(kind: Any) -> list[Any]:
         return members(kind.__supertype__)
     if origin is Annotated:
         return members(get_args(kind)[0])
-    if origin is Union or origin is UnionType:
+    if origin is Union:
         return [each for part in get_args(kind) for each in members(part)]
     if origin is None and hasattr(kind, "__value__"):
         # An alias from a `type` statement.

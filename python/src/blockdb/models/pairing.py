@@ -1,7 +1,5 @@
 """Finds the items of a list in its stored form. A model can sort, filter and convert them."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections import Counter, deque
@@ -148,7 +146,7 @@ def _agree(form: Any, stored: Any) -> bool:
         names = form.keys() & stored.keys()
         return bool(names or not form) and all(_agree(form[name], stored[name]) for name in names)
     if isinstance(form, list) and isinstance(stored, list):
-        return len(form) == len(stored) and all(map(_agree, form, stored))
+        return len(form) == len(stored) and all(map(_agree, form, stored, strict=True))
     return bool(form == stored)
 
 

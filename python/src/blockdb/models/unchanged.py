@@ -6,8 +6,6 @@ value is then kept, provided that the model reads from the result the document t
 has made.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import operator
@@ -15,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, TypeAlias, get_args
+from typing import Any, get_args
 
 from blockdb.errors import InvalidArgument
 from blockdb.models.building import Reader
@@ -24,9 +22,9 @@ from blockdb.models.pairing import pair_all, pair_written
 from blockdb.models.unknown import as_written, parts_of, places
 from blockdb.models.writing import validated
 
-_Path: TypeAlias = tuple[Any, ...]
+type _Path = tuple[Any, ...]
 
-Kept: TypeAlias = dict[_Path, Any]
+type Kept = dict[_Path, Any]
 """Places in the new document, each with the stored value that belongs there."""
 
 _SEARCH_READS_MAX = 64

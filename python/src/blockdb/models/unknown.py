@@ -1,13 +1,11 @@
 """Keeps the stored fields that a model does not know when its changed object is written."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from blockdb import _native
 from blockdb.models.building import Reader
@@ -15,12 +13,12 @@ from blockdb.models.conversion import field_name, fields
 from blockdb.models.naming import class_of, hidden_names, stored_names
 from blockdb.models.pairing import names_in_doubt, pair, refusal
 
-_Path: TypeAlias = tuple[Any, ...]
+type _Path = tuple[Any, ...]
 
-Places: TypeAlias = dict[_Path, Any]
+type Places = dict[_Path, Any]
 """The objects and arrays of a document, by their paths."""
 
-_Field: TypeAlias = tuple[dict[str, Any], str, Any]
+type _Field = tuple[dict[str, Any], str, Any]
 """An object of the new document, and the name and the value of a field that belongs into it."""
 
 _SCALARS = (str, int, float, bytes, type(None))

@@ -5,8 +5,6 @@ So `record[name]` must have the model's value too, or a response would contain n
 the model hides. On each level, a stored field that the model lacks is still found by its name.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from typing import Any

@@ -1,7 +1,5 @@
 """Decides what a write with a model stores, and refuses a write that would lose a value."""
 
-from __future__ import annotations
-
 import copy
 from collections import deque
 from collections.abc import Mapping

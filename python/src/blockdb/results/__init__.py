@@ -5,8 +5,6 @@ UTC. The module `generated` has the classes that the OpenAPI document describes.
 group them by topic, and add methods and the remaining classes.
 """
 
-from __future__ import annotations
-
 from blockdb.results.answers import CheckedAnswer, ErasedRevision, VerifiedCount
 from blockdb.results.changes import Change, FieldChange
 from blockdb.results.collections import (

@@ -1,7 +1,5 @@
 """The results of answers, which prove that nothing was left out."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal

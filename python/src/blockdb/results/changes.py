@@ -1,7 +1,5 @@
 """The differences that `Collection.diff` and `Collection.diff_revisions` return."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Descriptions of collections, their indexes and blocks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from blockdb.results.generated import (

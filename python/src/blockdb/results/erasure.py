@@ -1,7 +1,5 @@
 """The results of erasures, legal holds, and records that expire."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from blockdb.results.generated import (

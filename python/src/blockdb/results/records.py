@@ -1,13 +1,10 @@
 """The results of writes and queries."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Generic
+from typing import Any
 
 from blockdb._native import Record
-from blockdb._types import D
 from blockdb.results.generated import (
     BulkCause,
     BulkError,
@@ -40,7 +37,7 @@ class RunResult:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Page(Generic[D]):
+class Page[D = dict[str, Any]]:
     """A page of a query result."""
 
     records: list[Record[D]]

@@ -1,7 +1,5 @@
 """Statistics of databases and collections, and the state of their encryption."""
 
-from __future__ import annotations
-
 from blockdb.results.generated import (
     CollectionStats,
     DatabaseStats,

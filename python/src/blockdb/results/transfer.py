@@ -1,7 +1,5 @@
 """The results of imports and exports of files."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The results of proofs, verifications, backups, repairs and work on the archive."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Literal

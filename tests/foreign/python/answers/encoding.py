@@ -3,11 +3,9 @@
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 import cbor2
 
-T = TypeVar("T")
 Document = dict[str, object]
 
 INTEGERS = range(-(2**63), 2**63)
@@ -31,14 +29,14 @@ def require(holds: bool, fault: str) -> None:
         raise Refused(fault)
 
 
-def typed(item: object, kind: type[T]) -> T:
+def typed[T](item: object, kind: type[T]) -> T:
     """Returns the item if it has exactly this type. So a boolean does not count as an integer."""
     if isinstance(item, kind) and type(item) is kind:
         return item
     raise Refused(f"expected {kind.__name__}, found {type(item).__name__}")
 
 
-def optional(item: object, kind: type[T]) -> T | None:
+def optional[T](item: object, kind: type[T]) -> T | None:
     return None if item is None else typed(item, kind)
 
 
