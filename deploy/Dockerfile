@@ -8,7 +8,7 @@
 #   docker build --file deploy/Dockerfile --tag blockdb \
 #     --build-arg COMMAND=target/release/blockdb --build-arg BASE=docker.io/library/debian:trixie-slim .
 
-ARG BASE=docker.io/library/rust:1.95-slim-trixie
+ARG BASE=docker.io/library/rust:1.100-slim-trixie
 FROM ${BASE} AS build
 ARG PROGRAM=blockdb
 ARG COMMAND=

@@ -13,16 +13,16 @@ jobs:
   nightly:
     runs-on: ubuntu-24.04
     # Debian 12 has PostgreSQL 15, with which the tests of SQL compare their results.
-    container: { image: "rust:1.95-bookworm", options: --init }
+    container: { image: "rust:1.100-bookworm", options: --init }
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v6
         # The checks of upgrades and of earlier programs read earlier commits.
         with: { persist-credentials: false, fetch-depth: 0 }
       - uses: actions/setup-node@v6
-        with: { node-version: "20" }
+        with: { node-version: "26" }
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - name: Install the programs that the checks use
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

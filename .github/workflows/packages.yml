@@ -56,7 +56,7 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-java@v5
-        with: { distribution: temurin, java-version: "17" }
+        with: { distribution: temurin, java-version: "25" }
       - uses: gradle/actions/setup-gradle@v5
         with: { gradle-version: "8.14.3" }
       - run: |
@@ -109,9 +109,9 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-python@v6
-        with: { python-version: "3.12" }
+        with: { python-version: "3.15" }
       - uses: actions/setup-node@v6
-        with: { node-version: "24" }
+        with: { node-version: "26" }
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       - uses: actions/download-artifact@v8
         with: { pattern: packages-*, path: packages, merge-multiple: true }

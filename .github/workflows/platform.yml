@@ -22,9 +22,9 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-python@v6
-        with: { python-version: "3.12" }
+        with: { python-version: "3.15" }
       - uses: actions/setup-node@v6
-        with: { node-version: "24" }
+        with: { node-version: "26" }
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       - name: Test the engine, the server and the command
         run: >-
@@ -41,9 +41,9 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: actions/setup-python@v6
-        with: { python-version: "3.12" }
+        with: { python-version: "3.15" }
       - uses: actions/setup-node@v6
-        with: { node-version: "24" }
+        with: { node-version: "26" }
       - run: rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
       # Each of these installs its package, and runs a program with it.
       - name: Build and try the packages

@@ -39,6 +39,15 @@ impl Cli {
         self.open_read_only_or_connect()
     }
 
+    /// Like [`Cli::open_for_reading`], for a read that outlasts the processes that share a folder.
+    pub fn open_files_or_node(&self) -> Result<Db> {
+        #[cfg(feature = "server")]
+        if let Some(node) = self.connect_to_node_for_read()? {
+            return Ok(node);
+        }
+        self.open_read_only_or_connect()
+    }
+
     /// Like [`Cli::open_for_reading`], but reads the files of a shared folder too. So the result does not depend on another process,
     /// and has [`Db::database`] unless `--db` is a URL.
     pub fn open_read_only_or_connect(&self) -> Result<Db> {

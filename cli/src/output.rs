@@ -180,7 +180,7 @@ impl Output {
         }
         let truncates = matches!(arrangement, ContentArrangement::Dynamic);
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING).set_content_arrangement(arrangement);
+        table.load_style(presets::NOTHING).set_content_arrangement(arrangement);
         // Cells are cut at the end of their column, and not at their last space before it.
         table.set_delimiter('\0');
         // The terminals of `script` and `docker run -t` can have no size.

@@ -89,12 +89,13 @@ impl Cli {
         use Command::{
             Aggregate, Checkpoint, Collections, Count, Create, Describe, Diff, Evidence, Export,
             Find, Follow, Get, History, Import, Index, Insert, Prove, Put, Scan, Seal, Search, Txn,
+            Watch,
         };
         match self.command {
             _ if self.names_reserved => false,
             Create(_) | Collections(_) | Describe(_) | Index(_) => true,
             Insert(_) | Put(_) | Txn(_) | Import(_) | Follow(_) => true,
-            Get(_) | History(_) | Diff(_) | Scan(_) | Export(_) => true,
+            Get(_) | History(_) | Diff(_) | Scan(_) | Export(_) | Watch(_) => true,
             Find(_) | Search(_) | Count(_) | Aggregate(_) => true,
             Seal(_) | Checkpoint(_) | Prove(_) | Evidence(_) => true,
             _ => false,

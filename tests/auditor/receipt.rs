@@ -241,7 +241,7 @@ fn verify_consistency(
     let size = checkpoint.size;
     let root = &checkpoint.root;
     let path = match consistency_proof {
-        Some((from, path)) => Some(path).filter(|_| *from == trusted.size),
+        Some((from, path)) => (*from == trusted.size).then_some(path),
         None => None,
     };
     if consistency_proof.is_some() && path.is_none() {

@@ -48,8 +48,6 @@ pub fn build_release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
         "release",
         ["build", "--release", "--locked", "-p", "blockdb-cli", "-p", package],
     )
-    // Otherwise the library for Python would need the libpython of this machine.
-    .env("PYO3_BUILD_EXTENSION_MODULE", "1")
     .run()?;
     let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
     Ok((workspace::target_dir().join("release").join(name), library_path("release", package)))

@@ -215,7 +215,7 @@ fn write_table(
     rows: &[Vec<String>],
 ) -> SqlResult<()> {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     table
         .set_header(header_schema.fields().iter().map(|field| escape_control_chars(field.name())))
         .add_rows(rows);

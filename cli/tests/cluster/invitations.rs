@@ -138,6 +138,14 @@ fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
     );
     server.retry_until_ok("blockdb --db two count orders | grep -x 3");
     shell.run_ok("blockdb --db shop backup --verify copy");
+    let now =
+        blockdb::Timestamp::from_micros(blockdb::unstable::system::Host::real().clock.wall_us());
+    shell.run_ok(&format!(
+        "blockdb --db shop watch open --since 2020-01-01 --until {now} | grep -w k"
+    ));
+    server.retry_until_ok("blockdb --db shop export-tlog open tiles");
+    let report = shell.run_ok("blockdb --db two --json verify");
+    assert!(report.contains("the files of a running node lack them"), "{report}");
 
     // An invited node has only the token of the operator.
     let output = shell.run("blockdb --db two put orders third '{}'");

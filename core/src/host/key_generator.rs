@@ -40,7 +40,7 @@ impl KeyGenerator {
         let now = to_key_ticks(now_us);
         // The closure always returns a value, so both variants hold the value before.
         let (Ok(previous) | Err(previous)) =
-            self.last_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |newest| {
+            self.last_ticks.try_update(Ordering::Relaxed, Ordering::Relaxed, |newest| {
                 Some(now.max(newest + 1))
             });
         let key_ticks = now.max(previous + 1);

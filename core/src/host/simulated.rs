@@ -175,7 +175,7 @@ impl LimitedThreads {
     fn acquire_thread_slot(&self) -> io::Result<()> {
         let result = self
             .0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1));
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1));
         result.map(drop).map_err(|_| io::ErrorKind::WouldBlock.into())
     }
 }

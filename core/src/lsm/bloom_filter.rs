@@ -70,8 +70,8 @@ impl FilterProbe {
     pub fn may_contain(&self, page: &[u8]) -> Option<bool> {
         let block = page.get(self.offset_in_page..self.offset_in_page + BLOCK_BYTES)?;
         let mut missing_bits = 0;
-        for (word_index, bytes) in block.chunks_exact(4).enumerate() {
-            let bits = u32::from_le_bytes(bytes.try_into().expect("four bytes"));
+        for (word_index, bytes) in block.as_chunks::<4>().0.iter().enumerate() {
+            let bits = u32::from_le_bytes(*bytes);
             missing_bits |= word_mask(self.hash, word_index) & !bits;
         }
         Some(missing_bits == 0)
@@ -115,10 +115,10 @@ impl FilterBuilder {
         for &hash in &self.hashes {
             let start = block_index(hash, block_count) as usize * BLOCK_BYTES;
             for (word_index, word_bytes) in
-                bytes[start..start + BLOCK_BYTES].chunks_exact_mut(4).enumerate()
+                bytes[start..start + BLOCK_BYTES].as_chunks_mut::<4>().0.iter_mut().enumerate()
             {
-                let bits = u32::from_le_bytes((&*word_bytes).try_into().expect("four bytes"));
-                word_bytes.copy_from_slice(&(bits | word_mask(hash, word_index)).to_le_bytes());
+                let bits = u32::from_le_bytes(*word_bytes);
+                *word_bytes = (bits | word_mask(hash, word_index)).to_le_bytes();
             }
         }
         bytes

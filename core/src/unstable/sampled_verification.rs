@@ -78,7 +78,7 @@ impl OldestVerification {
                 *state.collections.get(id)?.collection.operation_counters.scrub_progress.lock();
             let was_verified = pass.last_complete_start_ms > 0;
             let since_ms = if was_verified { pass.last_complete_start_ms } else { pass.started_ms };
-            Some((now_ms.saturating_sub(since_ms), name, was_verified)).filter(|_| since_ms > 0)
+            (since_ms > 0).then_some((now_ms.saturating_sub(since_ms), name, was_verified))
         });
         let (age_ms, name, was_verified) = ages.max()?;
         Some(OldestVerification { collection: name.clone(), age_ms, was_verified })

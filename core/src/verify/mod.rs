@@ -203,6 +203,10 @@ impl<'a> Verification<'a> {
         self.verify_key_records(&pass.keys, &mut report)?;
         self.verify_views(&pass, &views, &mut report, collection_by_line, progress)?;
         pass.keys.check_keys_match(&mut report);
+        if self.database.is_running_node() {
+            let detail = "the newest records and collections: the files of a running node lack them, so verify through its URL";
+            report.not_checked.push(detail.to_owned());
+        }
         let is_whole_database = options.collection.is_none();
         if is_whole_database && report.interrupted.is_none() {
             self.verify_folder(&pass.keys, &mut report)?;

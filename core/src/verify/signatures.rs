@@ -473,8 +473,8 @@ impl SignatureCheck {
         // Only a process that has the key knows that the first signature will follow.
         let can_sign =
             verification.is_open_for_writing() && verification.shard.signer.signer().is_some();
-        let is_late = signed_size == 0 && !can_sign
-            || !are_signatures_in_log_only && (has_no_writer || has_old_leaf);
+        let is_late = !are_signatures_in_log_only
+            && (signed_size == 0 && !can_sign || has_no_writer || has_old_leaf);
         let unsigned_count = if has_no_writer {
             unsigned_count.max(view.end_seq.saturating_sub(signed_size))
         } else {

@@ -61,7 +61,7 @@ impl App {
     /// Records the ranges that a call names. Calls can arrive in any order, but a later one never names fewer writes.
     pub(crate) fn record_cancelled_writes(&self, client_id: u128, bounds: Vec<u64>) {
         let cancelled_count = |range_bounds: &[u64]| {
-            range_bounds.chunks_exact(2).map(|it| it[1] - it[0]).sum::<u64>()
+            range_bounds.as_chunks().0.iter().map(|[start, end]| end - start).sum::<u64>()
         };
         let mut ranges = self.cancelled_writes.0.lock().unwrap_or_else(PoisonError::into_inner);
         if ranges.by_client.len() + ranges.bound_count >= ENTRIES_MAX {

@@ -53,9 +53,9 @@ pub fn key(order: KeyOrder, index: u64) -> Key {
 pub fn value(index: u64) -> [u8; VALUE_BYTES] {
     let mut value = [0; VALUE_BYTES];
     let mut state = mix_bits(index ^ 0x5eed);
-    for word in value[..RANDOM_BYTES].chunks_exact_mut(8) {
+    for word in value[..RANDOM_BYTES].as_chunks_mut::<8>().0 {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        word.copy_from_slice(&mix_bits(state).to_le_bytes());
+        *word = mix_bits(state).to_le_bytes();
     }
     value.copy_within(..RANDOM_BYTES, RANDOM_BYTES);
     value
@@ -64,10 +64,11 @@ pub fn value(index: u64) -> [u8; VALUE_BYTES] {
 /// Returns a checksum that depends on every byte of a value. The sums of many values are compared with the expected
 /// ones, so that an engine cannot be fast by returning wrong data.
 pub fn checksum(value: &[u8]) -> u64 {
-    let words = value.chunks_exact(8);
-    let tail_sum = words.remainder().iter().fold(0, |sum, byte| sum * 257 + u64::from(*byte));
-    let word = |word: &[u8]| word.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-    words.fold(tail_sum, |sum, bytes| sum.rotate_left(1).wrapping_add(word(bytes)))
+    let (words, tail) = value.as_chunks();
+    let tail_sum = tail.iter().fold(0, |sum, byte| sum * 257 + u64::from(*byte));
+    words
+        .iter()
+        .fold(tail_sum, |sum: u64, word| sum.rotate_left(1).wrapping_add(u64::from_le_bytes(*word)))
 }
 
 /// A bijection of 64-bit numbers without a visible pattern (the finaliser of SplitMix64: Steele, Lea, Flood, "Fast

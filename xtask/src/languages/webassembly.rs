@@ -10,7 +10,7 @@ use crate::{tools, workspace};
 
 const TARGET_TRIPLE: &str = "wasm32-unknown-unknown";
 /// Another version of Rust gives other bytes. After a change, run `cargo xtask pages`.
-const RUST_VERSION: &str = "1.95.0";
+const RUST_VERSION: &str = "1.100.1";
 
 /// The names of symbols, and so their order, depend on the system on which the compiler runs.
 pub fn is_reproducible_here() -> bool {

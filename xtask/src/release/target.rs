@@ -165,9 +165,7 @@ impl ReleaseTarget {
     /// Builds the native library of the Python package for Linux with the engine of the command, and returns its path.
     pub fn build_python_library(self) -> anyhow::Result<PathBuf> {
         let selection = ["--lib", "-p", "blockdb-cli", "-p", "blockdb-python"].map(str::to_owned);
-        let build = self.release_build_step("Python library", PACKAGES_PROFILE)?.args(selection);
-        // Otherwise the library would need a libpython.
-        build.env("PYO3_BUILD_EXTENSION_MODULE", "1").run()?;
+        self.release_build_step("Python library", PACKAGES_PROFILE)?.args(selection).run()?;
         Ok(self.output_folder(PACKAGES_PROFILE).join(self.library_name("blockdb-python")))
     }
 

@@ -146,7 +146,7 @@ async fn period_filter_with_source_times(
         if period.time.is_some() || !collection.describe()?.settings.is_followed() {
             return period.restrict(&collection, filter);
         }
-        let time = Some(COMMIT_TIME_FIELD.to_owned()).filter(|_| !period.is_unbounded());
+        let time = (!period.is_unbounded()).then(|| COMMIT_TIME_FIELD.to_owned());
         let filter = RequestedPeriod { time, ..period }.restrict(&collection, filter)?;
         let range = Document::from_value(&filter)?;
         match period_time_range(&range) {

@@ -108,7 +108,7 @@ pub fn array_from_values(
         }};
     }
     let checked_micros =
-        |it| Some(time::to_unix_micros(it)).filter(|_| time::has_four_digit_year(&it));
+        |it| time::has_four_digit_year(&it).then(|| time::to_unix_micros(it));
     Ok(match of {
         ValueType::Unknown => Arc::new(NullArray::new(values.len())),
         ValueType::Boolean => Arc::new(collect!(BooleanArray, Boolean(it) => Some(it))),

@@ -94,7 +94,7 @@ impl Value {
                 ))?)
             }
             (Value::Float(number), _) if to.is_integer() => {
-                let rounded = Some(number.round_ties_even() as i128).filter(|_| number.is_finite());
+                let rounded = number.is_finite().then_some(number.round_ties_even() as i128);
                 Value::Integer(
                     rounded
                         .and_then(|it| it.try_into().ok())

@@ -133,7 +133,7 @@ pub fn parse(text: &str, sql_type: ValueType) -> SqlResult<(NaiveDateTime, Optio
         let number_or_zero = |group_index| number(group_index).unwrap_or(0);
         let date = match number(1) {
             Some(year) => NaiveDate::from_ymd_opt(year as i32, number(2)?, number(3)?)?,
-            None => Some(NaiveDate::default()).filter(|_| sql_type == ValueType::Time)?,
+            None => (sql_type == ValueType::Time).then(NaiveDate::default)?,
         };
         if sql_type == ValueType::Time {
             number(4)?;

@@ -127,9 +127,9 @@ pub fn detect_code_page(
         return Ok(None);
     }
     let text = lines.invalid[..lines.invalid.len().min(DETECTION_SAMPLE_LINES)].concat();
-    let mut detector = chardetng::EncodingDetector::new();
+    let mut detector = chardetng::EncodingDetector::new(chardetng::Iso2022JpDetection::Allow);
     detector.feed(&text, false);
-    let likeliest = detector.guess(None, false);
+    let likeliest = detector.guess(None, chardetng::Utf8Detection::Deny);
     let non_ascii_bytes: BTreeSet<&u8> = text.iter().filter(|it| !it.is_ascii()).collect();
     let distinct_bytes_min =
         if is_latin(&text) { DISTINCT_LATIN_BYTES_MIN } else { DISTINCT_NON_LATIN_BYTES_MIN };

@@ -95,9 +95,7 @@ impl Headings {
             let Some(value) = object.get(&text[..end]) else { continue };
             names.push(text[..end].to_owned());
             let found = match (text.get(end + 1..), value) {
-                (None, value) => {
-                    Some(value).filter(|_| !self.claimed_paths.contains(names.as_slice()))
-                }
+                (None, value) => (!self.claimed_paths.contains(names.as_slice())).then_some(value),
                 (Some(rest), Value::Object(inner)) => self.find_by_joined_names(inner, rest, names),
                 (Some(_), _) => None,
             };

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use blockdb::Code;
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
@@ -44,7 +45,12 @@ impl ExportTlogCommand {
         // The first function runs with read access. If it returns `None`, the second one runs, with write access if
         // possible, so that it can sign.
         let export_result = cli.read_or_sign_if_needed(
-            |db| if needs_signing(db, name)? { Ok(None) } else { export(db).map(Some) },
+            |db| match needs_signing(db, name) {
+                Ok(false) => export(db).map(Some),
+                // The files of a running node do not show whether it has newer records.
+                Err(error) if error.code() != Code::NotLeader => Err(error),
+                Ok(true) | Err(_) => Ok(None),
+            },
             export,
         );
         bar.finish_and_clear();

@@ -57,7 +57,7 @@ impl WatchCommand {
             }
             after = now().into();
         }
-        let db = cli.open_read_only_or_connect()?;
+        let db = cli.open_files_or_node()?;
         let collection = db.collection(&self.name);
         if self.period.time_field().is_some() {
             filter =

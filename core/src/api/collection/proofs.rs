@@ -96,6 +96,10 @@ impl Collection {
         let export =
             |database: &Database| export_tlog(database, &self.name, dir.as_ref(), progress);
         if let Some(database) = self.engine.embedded() {
+            // The export is of a signed checkpoint, which the files of a running node have.
+            if database.is_running_node() {
+                return export(&*database.with_current_files()?);
+            }
             return database.read_current(true, &|database| export(database));
         }
         // The owner of a shared folder signs. This process writes the export, with its own rights.

@@ -154,7 +154,7 @@ impl Prover<'_> {
         };
         let has_same_keys =
             newest.signatures().iter().all(|line| has_signature(&line.name, line.key_id));
-        Ok(Some(cosigned).filter(|_| has_same_keys))
+        Ok(has_same_keys.then_some(cosigned))
     }
 }
 

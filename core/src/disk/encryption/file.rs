@@ -263,7 +263,8 @@ impl EncryptedFile {
             bytes[bytes_read..].fill(0);
             let mut chunk_offset = chunk_offset;
             let mut is_last_valid = false;
-            for (page_chunk_index, page) in (chunk_index..).zip(bytes.chunks_exact_mut(PAGE_BYTES))
+            for (page_chunk_index, page) in
+                (chunk_index..).zip(bytes.as_chunks_mut::<PAGE_BYTES>().0)
             {
                 let copy_len = (ENCRYPTION_CHUNK_BYTES - chunk_offset).min(buf.len());
                 let (out, rest) = std::mem::take(&mut buf).split_at_mut(copy_len);
@@ -305,7 +306,7 @@ impl EncryptedFile {
     ) -> io::Result<()> {
         let mut pages = read_slots(&*self.file)?;
         let mut newest: Option<(u64, Vec<u8>)> = None;
-        for (slot, page) in pages.chunks_exact_mut(PAGE_BYTES).enumerate() {
+        for (slot, page) in pages.as_chunks_mut::<PAGE_BYTES>().0.iter_mut().enumerate() {
             let header = PageHeader::parse(page);
             let is_newer = newest.as_ref().is_none_or(|(version, _)| header.version > *version);
             if header.version > 0
@@ -386,7 +387,8 @@ impl EncryptedFile {
             }
             let first_page = FIRST_CHUNK_PAGE + chunk_index;
             let nonces = new_nonces(&*self.random, chunk_count).into_iter();
-            let chunk_pages = pages[preamble_pages * PAGE_BYTES..].chunks_exact_mut(PAGE_BYTES);
+            let chunk_pages =
+                pages[preamble_pages * PAGE_BYTES..].as_chunks_mut::<PAGE_BYTES>().0.iter_mut();
             for ((page, nonce), page_number) in chunk_pages.zip(nonces).zip(first_page..) {
                 let plaintext =
                     &mut page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + ENCRYPTION_CHUNK_BYTES];
@@ -510,8 +512,13 @@ fn read_slots(file: &dyn VfsFile) -> io::Result<Vec<u8>> {
 /// Finds the newest valid slot. A new file has none.
 fn load_newest_slot(file: &dyn VfsFile, key: &DataKey) -> io::Result<(SlotState, FileTail)> {
     let mut pages = read_slots(file)?;
-    let mut pages: Vec<(usize, &mut [u8])> =
-        pages.chunks_exact_mut(PAGE_BYTES).enumerate().collect();
+    let mut pages: Vec<(usize, &mut [u8])> = pages
+        .as_chunks_mut::<PAGE_BYTES>()
+        .0
+        .iter_mut()
+        .map(|page| page.as_mut_slice())
+        .enumerate()
+        .collect();
     pages
         .size_optimized_sort_by_key(|(_, page)| std::cmp::Reverse(PageHeader::parse(page).version));
     for (slot, page) in pages {

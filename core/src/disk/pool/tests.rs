@@ -22,7 +22,7 @@ impl Vfs for CountingVfs {
         // Give the other threads of the test time to arrive.
         std::thread::yield_now();
         let decrement = |remaining: usize| remaining.checked_sub(1);
-        if self.opens_to_fail.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
+        if self.opens_to_fail.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement).is_ok() {
             return Err(io::Error::from_raw_os_error(OUT_OF_HANDLES_CODES[0]));
         }
         RealVfs.open(path, access)

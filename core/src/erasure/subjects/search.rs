@@ -220,7 +220,7 @@ impl SearchableCollection<'_> {
             };
             let key = || leaf.key.as_deref().map(|key| String::from_utf8_lossy(key).into_owned());
             // An erased record has no personal key any more, but its next revision has.
-            let own_seq = Some(seq).filter(|_| !collection.has_personal_keys);
+            let own_seq = (!collection.has_personal_keys).then_some(seq);
             if own_seq.into_iter().chain(leaf.prev_seq).any(|seq| erased_before.contains(seq)) {
                 affected_keys.extend(key());
             }

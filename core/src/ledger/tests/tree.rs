@@ -13,8 +13,12 @@ use crate::proof::{
 fn naive_stored_levels(leaves: &[Hash]) -> Vec<Vec<Hash>> {
     let mut levels = vec![leaves.to_vec()];
     loop {
-        let parent_level: Vec<Hash> =
-            levels[levels.len() - 1].chunks_exact(16).map(naive_root).collect();
+        let parent_level: Vec<Hash> = levels[levels.len() - 1]
+            .as_chunks::<16>()
+            .0
+            .iter()
+            .map(|group| naive_root(group))
+            .collect();
         if parent_level.is_empty() {
             return levels;
         }

@@ -222,8 +222,8 @@ impl HardState {
         ];
         let mut bytes = [0; STATE_BYTES];
         bytes[..2].copy_from_slice(&[VERSION, flags]);
-        for (out, field) in bytes[2..].chunks_exact_mut(8).zip(fields) {
-            out.copy_from_slice(&field.to_le_bytes());
+        for (out, field) in bytes[2..].as_chunks_mut::<8>().0.iter_mut().zip(fields) {
+            *out = field.to_le_bytes();
         }
         bytes
     }

@@ -318,9 +318,9 @@ impl BinaryField for RequestResults {
         for _ in 0..u32::decode_from(from)? {
             let (request_slot, number, digest, time_us, expires_at_us) =
                 BinaryField::decode_from(from)?;
-            let (has_txn, txn, parts): (_, _, U16PrefixedVec<(CollectionId, u64, u32)>) =
+            let (has_txn, txn, parts): (bool, _, U16PrefixedVec<(CollectionId, u64, u32)>) =
                 BinaryField::decode_from(from)?;
-            let txn = Some(txn).filter(|_| has_txn);
+            let txn = has_txn.then_some(txn);
             let parts = parts.0.into();
             results.insert(
                 request_slot,

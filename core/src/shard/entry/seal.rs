@@ -40,8 +40,8 @@ impl BinaryField for BlockSeal {
 
     fn decode_from(from: &mut &[u8]) -> Option<Self> {
         let (collection, first_seq, leaf_count, timestamp_us) = BinaryField::decode_from(from)?;
-        let (is_known, id, hash) = BinaryField::decode_from(from)?;
-        let last_known_header = Some((id, hash)).filter(|_| is_known);
+        let (is_known, id, hash): (bool, _, _) = BinaryField::decode_from(from)?;
+        let last_known_header = is_known.then_some((id, hash));
         Some(BlockSeal { collection, first_seq, leaf_count, timestamp_us, last_known_header })
     }
 }

@@ -131,7 +131,7 @@ fn read_checkpoint(db: &Db, name: &str, head: TreeHead) -> Result<Option<Note>> 
     let Some(text) = db.collection(name).last_checkpoint()? else { return Ok(None) };
     let note = Note::parse(&text)?;
     let size = Checkpoint::parse_text(note.text())?.size;
-    Ok(Some(note).filter(|_| size == head.size))
+    Ok((size == head.size).then_some(note))
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ fn start_behind_proxy(db: &Db, failure_count: &Arc<AtomicU32>) -> TestServer {
     let failure_count = failure_count.clone();
     let proxy = move |request: Request, next: Next| {
         let failure = failure_count
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
         async move {
             let response = next.run(request).await;
             let Ok(count) = failure else { return response };

@@ -19,7 +19,7 @@ use crate::spreadsheet::headings::KEY_COLUMN;
 use crate::spreadsheet::{restore, value_to_text};
 
 /// The separators with which spreadsheets save a table.
-const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 
 /// The cells of a row.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::ambiguity::{AmbiguityChoice, AmbiguityRecorder, ImportSetting};
 use crate::option_names::{COLUMNS_OPTION, ENCODING, HEADER_OPTION};
 
 /// Separators that are detected. A tab hardly occurs in texts, so it comes first.
-pub const SEPARATORS: [u8; 4] = [b'\t', b',', b';', b'|'];
+pub const SEPARATORS: [u8; 4] = *b"\t,;|";
 /// Number of rows that are compared.
 pub const SAMPLE_ROW_COUNT: usize = 100;
 /// Minimum share of rows with the same number of fields.

@@ -89,7 +89,7 @@ impl MapCommitment {
         let erased = as_u64(object.get("erased")?)?;
         let maps = object.get("maps")?.as_array().filter(|maps| maps.len() <= INDEXES_MAX + 1)?;
         let maps = maps.iter().map(|map| CommittedMap::from_object(map.as_object()?, end));
-        Some(MapCommitment { end, erased, maps: maps.collect::<Option<_>>()? }).filter(|_| end > 0)
+        (end > 0).then_some(MapCommitment { end, erased, maps: maps.collect::<Option<_>>()? })
     }
 }
 

@@ -82,7 +82,7 @@ impl CompletenessClaim {
         if note.contains(SIGNATURE_LINE_NAME) {
             let note = Note::parse(note)?;
             let lines = note.signatures().iter().filter(|line| line.name == SIGNATURE_LINE_NAME);
-            for pair in lines.flat_map(|line| line.signature.chunks_exact(2)) {
+            for pair in lines.flat_map(|line| line.signature.as_chunks::<2>().0) {
                 let field = self.definition.fields().nth(pair[0].into()).map(str::to_owned);
                 self.other_types.extend(field.zip(type_name(pair[1])));
             }

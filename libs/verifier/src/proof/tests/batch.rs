@@ -65,6 +65,6 @@ fn hashes_of_a_batch_are_those_of_its_members() {
     batch.hash_into(&mut actual);
     assert_eq!((actual[0], &actual[1..], batch.len()), ([9; 32], &expected[..], 0));
 
-    let pairs = expected.chunks_exact(2).map(|pair| hash_node(&pair[0], &pair[1]));
+    let pairs = expected.as_chunks().0.iter().map(|[left, right]| hash_node(left, right));
     assert_eq!(parents(&expected[..39]), pairs.take(19).collect::<Vec<_>>());
 }

@@ -59,7 +59,9 @@ impl TestLog {
         let mut levels = vec![leaves.iter().map(|leaf| hash_leaf(leaf)).collect::<Vec<Hash>>()];
         while levels[levels.len() - 1].len() >= 256 {
             let lower_level = &levels[levels.len() - 1];
-            levels.push(lower_level.chunks_exact(256).map(naive_root).collect());
+            levels.push(
+                lower_level.as_chunks::<256>().0.iter().map(|tile| naive_root(tile)).collect(),
+            );
         }
         TestLog { disk, ledger, leaves, tile_levels: levels }
     }
