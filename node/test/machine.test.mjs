@@ -100,16 +100,13 @@ test('verify hashes the records that a killed writer left', async t => {
   assert.equal(verified.records, 1500)
 })
 
-test('a bulk insert makes keys for documents without the key field', async t => {
+test('a bulk insert refuses documents without the key field', async t => {
   const db = await database(t, sync)
   const orders = db.createCollection('orders', { keyField: 'id' })
-  assert.equal(orders.insertMany([{ id: 'A-1' }, { cents: 5 }]).inserted, 2)
-  const lengths = orders
-    .scan()
-    .all()
-    .map(({ key }) => key.length)
-  assert.deepEqual(
-    lengths.sort((a, b) => a - b),
-    [3, 36],
-  )
+  assert.throws(() => orders.insertMany([{ id: 'A-1' }, { cents: 5 }]), {
+    code: 'invalid_argument',
+    message: /lacks the key field "id".*it is item 1/,
+    inserted: 0,
+  })
+  assert.deepEqual(orders.scan().all(), [])
 })
