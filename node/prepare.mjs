@@ -4,10 +4,9 @@
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { join } from 'node:path'
 
-const folder = dirname(fileURLToPath(import.meta.url))
+const folder = import.meta.dirname
 const root = join(folder, '..')
 
 /** Runs a program in `cwd`, and ends with `advice` if it is missing. */
@@ -39,7 +38,7 @@ if (!files.some(existsSync)) {
     'cargo',
     ['build', '--release', '--locked', '-p', 'blockdb-node', '--target-dir', target],
     root,
-    'From a git address, the package is built on your machine: install Rust 1.95 or later and a C compiler',
+    'From a git address, the package is built on your machine: install Rust 1.100 or later and a C compiler',
   )
   const names = { darwin: 'libblockdb_node.dylib', win32: 'blockdb_node.dll' }
   mkdirSync(join(folder, 'native'), { recursive: true })

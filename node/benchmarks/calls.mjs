@@ -13,7 +13,6 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { fileURLToPath } from 'node:url'
 
 // Fewer records allow more rounds, which helps on a shared machine.
 const RECORDS = Number(process.env.RECORDS ?? 200_000)
@@ -127,7 +126,7 @@ async function measured(folder) {
   return took
 }
 
-const program = fileURLToPath(import.meta.url)
+const program = import.meta.filename
 const [first, second] = process.argv.slice(2)
 if (first === '--measure') {
   console.log(JSON.stringify(await measured(second)))

@@ -166,6 +166,7 @@ for (const bundler of ['turbopack', 'webpack']) {
     }))
 }
 
+// `package.json` pins an old TypeScript for this test, and a version of `@types/node` that it can read.
 test('TypeScript finds the types with the settings of older projects', () => {
   const settings = ['--noEmit', '--strict', '--module', 'commonjs', '--target', 'es2022']
   const args = [join(modules, 'typescript/bin/tsc'), ...settings, join(project, 'types/usage.ts')]

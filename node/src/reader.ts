@@ -266,9 +266,10 @@ function uint32(bytes: Buffer, at: number): number {
   return uint16(bytes, at) * 0x1_0000 + uint16(bytes, at + 2)
 }
 
+/** Converts the bits of a half to a number, for which `Buffer` has no method. */
+const halfView = new DataView(new ArrayBuffer(2))
+
 function halfValue(half: number): number {
-  const exponent = (half >> 10) & 0x1f
-  const fraction = half & 0x3ff
-  const value = exponent === 0 ? fraction * 2 ** -24 : (1 + fraction / 1024) * 2 ** (exponent - 15)
-  return half & 0x8000 ? -value : value
+  halfView.setUint16(0, half)
+  return halfView.getFloat16(0)
 }

@@ -425,34 +425,22 @@ function putHead(bytes: Buffer, at: number, major: number, value: number): numbe
   return bytes.writeUInt32BE(value >>> 0, at + 5)
 }
 
+/** Converts a number to the bits of a half, for which `Buffer` has no method. */
+const halfView = new DataView(new ArrayBuffer(2))
+
 /** Writes the shortest of half, single and double precision that represents the value exactly. */
 function putFloat(bytes: Buffer, at: number, value: number): number {
   if (Math.fround(value) !== value) {
     bytes[at] = 0xfb
     return bytes.writeDoubleBE(value, at + 1)
   }
-  bytes[at] = 0xfa
-  bytes.writeFloatBE(value, at + 1)
-  const half = halfOf(bytes.readUInt32BE(at + 1))
-  if (half === undefined) return at + 5
-  bytes[at] = 0xf9
-  return bytes.writeUInt16BE(half, at + 1)
-}
-
-/** Converts the bits of a single to those of an equal half (IEEE 754). Returns `undefined` if there is none. */
-function halfOf(single: number): number | undefined {
-  const sign = (single >>> 16) & 0x8000
-  const exponent = ((single >>> 23) & 0xff) - 127
-  const fraction = single & 0x7f_ffff
-  if (exponent === -127 && fraction === 0) return sign
-  if (exponent >= -14 && exponent <= 15) {
-    return (fraction & 0x1fff) === 0 ? sign | ((exponent + 15) << 10) | (fraction >> 13) : undefined
+  if (Math.f16round(value) !== value) {
+    bytes[at] = 0xfa
+    return bytes.writeFloatBE(value, at + 1)
   }
-  if (exponent < -24 || exponent > 15) return undefined
-  // Below the smallest normal half, the significand includes the leading one and is shifted to the right.
-  const shift = -1 - exponent
-  const significand = fraction | 0x80_0000
-  return (significand & ((1 << shift) - 1)) === 0 ? sign | (significand >> shift) : undefined
+  bytes[at] = 0xf9
+  halfView.setFloat16(0, value)
+  return bytes.writeUInt16BE(halfView.getUint16(0), at + 1)
 }
 
 function named(value: unknown): string {

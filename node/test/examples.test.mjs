@@ -66,8 +66,8 @@ test('an audit trail is written with each change, and proven to who asks', async
   assert.match(stdout, /"user":"ada".*\nis entry \d+ of \d+ in the log of trail/)
 })
 
-/** Compiles `examples/express` in a new folder, with the packages of this one. Returns the path of its program. */
-async function buildLedger(t) {
+/** Copies `examples/express` to a new folder with the packages of this one, and checks its types. Returns the path of its program. */
+async function installLedger(t) {
   const path = name => fileURLToPath(new URL(name, import.meta.url))
   const project = await folder(t)
   for (const name of ['package.json', 'tsconfig.json', 'src']) {
@@ -78,9 +78,9 @@ async function buildLedger(t) {
   for (const name of ['express', 'zod', '@types']) {
     await symlink(path(`../node_modules/${name}`), join(project, 'node_modules', name))
   }
-  const built = spawnSync(path('../node_modules/.bin/tsc'), ['-p', project], { encoding: 'utf8' })
-  assert.equal(built.status, 0, built.stdout)
-  return join(project, 'dist/main.js')
+  const checked = spawnSync(path('../node_modules/.bin/tsc'), ['-p', project], { encoding: 'utf8' })
+  assert.equal(checked.status, 0, checked.stdout)
+  return join(project, 'src/main.ts')
 }
 
 /** Reads a stream of server-sent events. Returns the id and the data of its first event. */
@@ -162,7 +162,7 @@ async function useLedger(t, program, place, verifierKey) {
 }
 
 test('the ledger in Express works with a folder and with a server', async t => {
-  const program = await buildLedger(t)
+  const program = await installLedger(t)
   for (const isServed of [false, true]) {
     const data = join(await folder(t), 'data')
     const db = await blockdb.open(data)

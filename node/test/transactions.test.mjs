@@ -86,8 +86,7 @@ for (const [where, opened] of Object.entries({
     const db = await opened(t)
     const notes = await db.createCollection('notes', { revisions: true })
     const isOwn = { code: 'invalid_argument', message: /own handle/ }
-    let hasWritten
-    const written = new Promise(resolve => (hasWritten = resolve))
+    const { promise: written, resolve: hasWritten } = Promise.withResolvers()
     // The function does not make this call, so the call waits for the transaction.
     const other = written.then(() => notes.put('n', { n: 4 }))
     // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.

@@ -16,7 +16,7 @@ function prepare(t, schema = { type: 'object' }) {
   const db = open(':memory:')
   after(t, () => db.close())
   const stored = db.createCollection('orders', { revisions: true, schema })
-  function assertStored(key, expected, message) {
+  function assertStored(key, expected, message = key) {
     // A difference tells 12 from 12.0.
     stored.put(key, expected)
     assert.deepEqual(stored.diffRevisions(key).fields, [], message)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes target/sdk/blockdb.aar for Android: the Kotlin classes, and the library for four processors.
 #
-# It runs on Linux, on macOS, and in Git Bash on Windows. It needs a JDK 17 or later, Maven, the NDK in ANDROID_NDK_HOME, and:
+# It runs on Linux, on macOS, and in Git Bash on Windows. It needs a JDK 25 or later, Maven 3.10, the NDK in ANDROID_NDK_HOME, and:
 #   rustup target add aarch64-linux-android armv7-linux-androideabi x86_64-linux-android i686-linux-android
 #   cargo install cargo-ndk --locked --version 4.1.2
 set -eu

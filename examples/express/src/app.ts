@@ -4,7 +4,7 @@ import { pipeline } from 'node:stream/promises'
 import { BlockDBError } from 'blockdb'
 import express, { type ErrorRequestHandler, type Express } from 'express'
 import { z } from 'zod'
-import { Account, type Ledger, MissingFunds, pay, ReusedId, Transfer } from './ledger.js'
+import { Account, type Ledger, MissingFunds, pay, ReusedId, Transfer } from './ledger.ts'
 
 const PageQuery = z.object({
   page: z.coerce.number().int().min(1).default(1),

@@ -3,8 +3,8 @@
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { connect, open } from 'blockdb'
-import { createApp } from './app.js'
-import { declareLedger } from './ledger.js'
+import { createApp } from './app.ts'
+import { declareLedger } from './ledger.ts'
 
 const place = process.env.LEDGER_DATABASE ?? './data'
 await using db = await (/^https?:/.test(place) ? connect(place) : open(place))

@@ -12,22 +12,22 @@
     <dependency>
       <groupId>com.google.protobuf</groupId>
       <artifactId>protobuf-java</artifactId>
-      <version>4.36.2</version>
+      <version>4.37.1</version>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-protobuf</artifactId>
-      <version>1.85.1</version>
+      <version>1.86.0</version>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-stub</artifactId>
-      <version>1.85.1</version>
+      <version>1.86.0</version>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-netty-shaded</artifactId>
-      <version>1.85.1</version>
+      <version>1.86.0</version>
     </dependency>
   </dependencies>
 
@@ -36,25 +36,25 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.3</version>
+        <version>5.1.14</version>
         <executions>
           <execution>
             <goals><goal>generate</goal></goals>
           </execution>
         </executions>
         <configuration>
-          <protocVersion>4.36.2</protocVersion>
+          <protoc>4.37.1</protoc>
           <sourceDirectories>
             <sourceDirectory>${blockdb.sources}/proto/blockdb/v1</sourceDirectory>
           </sourceDirectories>
           <fatalWarnings>true</fatalWarnings>
-          <binaryMavenPlugins>
-            <binaryMavenPlugin>
+          <plugins>
+            <plugin kind="binary-maven">
               <groupId>io.grpc</groupId>
               <artifactId>protoc-gen-grpc-java</artifactId>
-              <version>1.85.1</version>
-            </binaryMavenPlugin>
-          </binaryMavenPlugins>
+              <version>1.86.0</version>
+            </plugin>
+          </plugins>
         </configuration>
       </plugin>
     </plugins>

@@ -17,12 +17,12 @@
     <dependency>
       <groupId>com.squareup.okhttp3</groupId>
       <artifactId>logging-interceptor</artifactId>
-      <version>4.12.0</version>
+      <version>5.5.1</version>
     </dependency>
     <dependency>
       <groupId>com.google.code.gson</groupId>
       <artifactId>gson</artifactId>
-      <version>2.10.1</version>
+      <version>2.15.0</version>
     </dependency>
     <dependency>
       <groupId>io.gsonfire</groupId>
@@ -32,7 +32,7 @@
     <dependency>
       <groupId>com.fasterxml.jackson.datatype</groupId>
       <artifactId>jackson-datatype-jsr310</artifactId>
-      <version>2.21.8</version>
+      <version>2.23.1</version>
     </dependency>
     <dependency>
       <groupId>org.openapitools</groupId>
@@ -47,7 +47,7 @@
     <dependency>
       <groupId>jakarta.annotation</groupId>
       <artifactId>jakarta.annotation-api</artifactId>
-      <version>1.3.5</version>
+      <version>3.0.0</version>
     </dependency>
   </dependencies>
 
@@ -67,6 +67,7 @@
           <inputSpec>${blockdb.sources}/server/openapi.json</inputSpec>
           <generatorName>java</generatorName>
           <library>${library}</library>
+          <configOptions><useJakartaEe>true</useJakartaEe></configOptions>
           <skipIfSpecIsUnchanged>true</skipIfSpecIsUnchanged>
           <generateApiTests>false</generateApiTests>
           <generateModelTests>false</generateModelTests>

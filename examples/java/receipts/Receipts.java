@@ -73,7 +73,7 @@ final class Receipts {
       return hash;
     }
     var leftSize = Long.highestOneBit(size - 1);
-    var sibling = path.get(path.size() - 1);
+    var sibling = path.getLast();
     var below = path.subList(0, path.size() - 1);
     return index < leftSize
         ? sha256(new byte[] {1}, root(hash, index, leftSize, below), sibling)

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -97,7 +98,7 @@ func judgeCases(known *keys, cases []testCase) {
 	for _, tool := range tools {
 		var accepted, refused, unseen int
 		for _, one := range cases {
-			if !contains(tool.kinds, one.Kind) {
+			if !slices.Contains(tool.kinds, one.Kind) {
 				continue
 			}
 			err := tool.accept(known, &one.Input)
@@ -156,15 +157,6 @@ func judgeFolder(known *keys, corpus string, log *folder) {
 	fmt.Printf("tile folder      %-24s %d files, %d flipped bits\n", log.Folder, len(files), len(log.Flips))
 }
 
-func contains(list []string, wanted string) bool {
-	for _, one := range list {
-		if one == wanted {
-			return true
-		}
-	}
-	return false
-}
-
 func read(parts ...string) []byte {
 	data, err := os.ReadFile(filepath.Join(parts...))
 	check(err == nil, "%v", err)
@@ -173,7 +165,7 @@ func read(parts ...string) []byte {
 
 func lines[T any](text []byte) []T {
 	var all []T
-	for _, line := range bytes.Split(bytes.TrimSpace(text), []byte("\n")) {
+	for line := range bytes.SplitSeq(bytes.TrimSpace(text), []byte("\n")) {
 		var one T
 		err := json.Unmarshal(line, &one)
 		check(err == nil, "a line of the corpus: %v", err)

@@ -12,7 +12,6 @@ import { Algorithms, Headers, Sign1 } from "@auth0/cose";
 import checkpoints from "@sigstore/verify/dist/tlog/checkpoint.js";
 import merkle from "@sigstore/verify/dist/tlog/merkle.js";
 import { Decoder } from "cbor-x";
-import { importSPKI } from "jose";
 
 const corpus = process.argv[2];
 const keys = JSON.parse(readFileSync(join(corpus, "keys.json"), "utf8"));
@@ -73,7 +72,7 @@ function sigstoreProof(input) {
 
 // @auth0/cose: the envelope of a COSE receipt. @sigstore/verify checks the proof in it.
 
-const coseKey = await importSPKI(keys.cose_pem, "EdDSA");
+const coseKey = createPublicKey(keys.cose_pem);
 const cbor = new Decoder({ mapsAsObjects: false, useRecords: false });
 
 async function coseReceipt(input) {

@@ -4,16 +4,14 @@ const { writeSync } = require("node:fs");
 const { ROOT_CONTEXT, trace } = require("@opentelemetry/api");
 const { detectResources, envDetector } = require("@opentelemetry/resources");
 const { BatchLogRecordProcessor, LoggerProvider } = require("@opentelemetry/sdk-logs");
-const { BasicTracerProvider, BatchSpanProcessor } = require("@opentelemetry/sdk-trace-base");
+const { BatchSpanProcessor, TracerProvider } = require("@opentelemetry/sdk-trace");
+const { letTimePass } = require("../../../node/test/support/waiting.mjs");
 
 const PACKAGES = { grpc: "grpc", protobuf: "proto", json: "http" };
 const SUCCESS = 0;
 
 /** Pauses after a failed export, as a program does whose exporter does not repeat requests. */
-async function backOff() {
-  const { letTimePass } = await import("../../../node/test/support/waiting.mjs");
-  await letTimePass(200);
-}
+const backOff = () => letTimePass(200);
 
 /** Lets `exporter` print a line for each record that the server has acknowledged. */
 function observed(exporter, line) {
@@ -33,8 +31,8 @@ async function main(protocol, count, batch) {
   const resource = detectResources({ detectors: [envDetector] });
   const exporter = observed(new OTLPLogExporter(), (record) => `logs ${record.body}`);
   const logs = new LoggerProvider({ resource, processors: [new BatchLogRecordProcessor({ exporter })] });
-  const spans = new BatchSpanProcessor(observed(new OTLPTraceExporter(), (span) => `spans ${span.name}`));
-  const traces = new BasicTracerProvider({ resource, spanProcessors: [spans] });
+  const spans = new BatchSpanProcessor({ exporter: observed(new OTLPTraceExporter(), (span) => `spans ${span.name}`) });
+  const traces = new TracerProvider({ resource, spanProcessors: [spans] });
   const [logger, tracer] = [logs.getLogger("test"), traces.getTracer("test")];
   for (let n = 0; n < count; n++) {
     const span = tracer.startSpan(`${n}`, { attributes: { "gen_ai.tool.name": "search" } });

@@ -1,6 +1,6 @@
 //! `clients`: uses a running server with clients that others made (`tests/clients`). Their versions are
-//! pinned, and they are installed once below the build folder. Node 20.18 or later is required for its
-//! EventSource. Some tests also need nginx, syslog-ng, Maven or Go. "The command" is the program `blockdb`.
+//! pinned, and they are installed once below the build folder. Node is required. Some tests also need
+//! nginx, syslog-ng, Maven or Go. "The command" is the program `blockdb`.
 
 use std::path::PathBuf;
 

@@ -6,7 +6,7 @@
 //!                                                                            build folder)  the checkout)
 //! ```
 //!
-//! Maven and JDK 17 or later are required. Maven's downloads are also stored below the build folder.
+//! Maven 3.10 and JDK 25 or later are required. Maven's downloads are also stored below the build folder.
 
 use std::path::{Path, PathBuf};
 

@@ -15,7 +15,7 @@ mvn --batch-mode --quiet --no-transfer-progress -Dmaven.repo.local="$sdk/reposit
     --activate-profiles aar compile dependency:copy-dependencies
 
 # As in Android's build, each library brings its own rules, and the system has no classes for desktops.
-modules=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')/jmods
+jdk=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p')
 {
     echo '-injars target/classes'
     echo '-injars aar/classes.jar(!META-INF/**)'
@@ -24,7 +24,8 @@ modules=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home 
         echo "-injars $library(!META-INF/**)"
     done
     for module in java.base java.logging java.instrument jdk.unsupported; do
-        echo "-libraryjars $modules/$module.jmod(!**.jar;!module-info.class)"
+        "$jdk/bin/jimage" extract --dir system --include "regex:/$module/.*" "$jdk/lib/modules"
+        echo "-libraryjars system/$module(!module-info.class)"
     done
     cat aar/proguard.txt rules/META-INF/proguard/*
     echo '-dontwarn android.annotation.**' # Android has these classes, and the JVM does not.
@@ -32,4 +33,5 @@ modules=$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home 
 } > app.pro
 java -XX:TieredStopAtLevel=1 -cp 'target/dependency/test/*:target/dependency/compile/*' proguard.ProGuard @app.pro
 
-sh "$own/../../life.sh" "$built/blockdb" java -XX:TieredStopAtLevel=1 -Djna.library.path="$built" -cp "$PWD/app.jar" notes.MainKt
+sh "$own/../../life.sh" "$built/blockdb" java -XX:TieredStopAtLevel=1 --enable-native-access=ALL-UNNAMED \
+    -Djna.library.path="$built" -cp "$PWD/app.jar" notes.MainKt

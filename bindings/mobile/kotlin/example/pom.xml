@@ -10,7 +10,7 @@
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <kotlin.version>2.4.21</kotlin.version>
+    <kotlin.version>2.5.0</kotlin.version>
     <kotlin.compiler.jvmTarget>11</kotlin.compiler.jvmTarget>
   </properties>
 
@@ -62,7 +62,7 @@
         <dependency>
           <groupId>com.guardsquare</groupId>
           <artifactId>proguard-base</artifactId>
-          <version>7.7.0</version>
+          <version>7.10.0</version>
           <scope>test</scope>
         </dependency>
       </dependencies>
@@ -71,7 +71,7 @@
           <plugin>
             <groupId>org.apache.maven.plugins</groupId>
             <artifactId>maven-dependency-plugin</artifactId>
-            <version>3.8.1</version>
+            <version>3.11.0</version>
             <configuration>
               <useSubDirectoryPerScope>true</useSubDirectoryPerScope>
             </configuration>

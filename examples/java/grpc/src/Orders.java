@@ -11,8 +11,8 @@ import java.security.SecureRandom;
 import java.util.List;
 
 /** Stores and proves orders over gRPC. The arguments are a URL and a collection. */
-public final class Orders {
-  public static void main(String[] arguments) throws Exception {
+final class Orders {
+  static void main(String[] arguments) throws Exception {
     var url = URI.create(arguments[0]);
     var security = url.getScheme().equals("http") ? InsecureChannelCredentials.create() : TlsChannelCredentials.create();
     var headers = new Metadata();
@@ -40,10 +40,10 @@ public final class Orders {
     var insert = InsertRequest.newBuilder().setCollection(orders).setItem(order(1)).setRequest(id).build();
     for (int attempt = 0; attempt < 2; attempt++) {
       var record = db.insert(insert);
-      System.out.println("inserted " + record.getKey() + " revision " + record.getRevision());
+      IO.println("inserted " + record.getKey() + " revision " + record.getRevision());
     }
 
-    System.out.println("imported " + importItems(db, orders, List.of(order(1), order(2), order(3))).getInserted());
+    IO.println("imported " + importItems(db, orders, List.of(order(1), order(2), order(3))).getInserted());
 
     var filter = document("{\"cents\": {\"$gte\": 100}}");
     var query = FindRequest.newBuilder().setCollection(orders).setFilter(filter).addSort("-cents");
@@ -52,7 +52,7 @@ public final class Orders {
     do {
       page = db.findPage(request.build());
       var keys = page.getRecordsList().stream().map(record -> record.getKey()).toList();
-      System.out.println("page " + String.join(" ", keys));
+      IO.println("page " + String.join(" ", keys));
       request.setCursor(page.getNextCursor());
     } while (page.hasNextCursor());
 
@@ -61,7 +61,7 @@ public final class Orders {
     db.put(put.setDocument(document("{\"cents\": 150}")).build());
     var other = db.get(GetRequest.newBuilder().setTransaction(tx).setCollection(orders).setKey("o-9").build());
     var written = db.commit(CommitRequest.newBuilder().setTransaction(tx).build()).getRecords(0);
-    System.out.println("committed revision " + written.getRevision() + " and found o-9: " + other.hasRecord());
+    IO.println("committed revision " + written.getRevision() + " and found o-9: " + other.hasRecord());
 
     // The second feed continues after the last event of the first.
     var cursor = follow(db, orders, "0", 2);
@@ -72,7 +72,7 @@ public final class Orders {
     var origin = db.origin(CollectionRequest.newBuilder().setCollection(orders).build()).getOrigin();
     var receipt = db.prove(ProveRequest.newBuilder().setCollection(orders).setKey("o-1").build()).getReceipt();
     var proven = Receipts.check(receipt.toByteArray(), key, origin, "o-1");
-    System.out.println("proven: o-1 has " + proven.get("cents") + " cents");
+    IO.println("proven: o-1 has " + proven.get("cents") + " cents");
   }
 
   /** Inserts the items that are not stored yet. */
@@ -93,7 +93,7 @@ public final class Orders {
     var feed = db.feed(FeedRequest.newBuilder().setCollection(orders).setCursor(cursor).setFollow(true).build());
     while (true) {
       for (var event : feed.read().getEventsList()) {
-        System.out.println("event " + event.getRecord().getKey() + " revision " + event.getRecord().getRevision());
+        IO.println("event " + event.getRecord().getKey() + " revision " + event.getRecord().getRevision());
         if (--count == 0) {
           feed.cancel("enough events", null);
           return event.getCursor();

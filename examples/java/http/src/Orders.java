@@ -11,8 +11,8 @@ import org.openapitools.client.model.Operation.OpEnum;
 import org.openapitools.client.model.Record;
 
 /** Stores and proves orders over HTTP. The arguments are a URL and a collection. */
-public final class Orders {
-  public static void main(String[] arguments) throws Exception {
+final class Orders {
+  static void main(String[] arguments) throws Exception {
     var db = Connection.open(arguments[0], System.getenv("BLOCKDB_TOKEN"));
     var orders = arguments[1];
 
@@ -22,7 +22,7 @@ public final class Orders {
     var first = new NewRecord().key("o-1").document(Map.of("cents", 100));
     for (int attempt = 0; attempt < 2; attempt++) {
       var record = db.insertRecords(orders, first, orders + "/o-1");
-      System.out.println("inserted " + record.getKey() + " revision " + record.getRevision());
+      IO.println("inserted " + record.getKey() + " revision " + record.getRevision());
     }
 
     // An import passes over the records that are stored already.
@@ -31,14 +31,14 @@ public final class Orders {
         {"key": "o-2", "document": {"cents": 200}}
         {"key": "o-3", "document": {"cents": 300}}
         """;
-    System.out.println("imported " + db.importRecords(orders, lines, null, null, null).getInserted());
+    IO.println("imported " + db.importRecords(orders, lines, null, null, null).getInserted());
 
     Map<String, Object> filter = Map.of("cents", Map.of("$gte", 100));
     var query = new FindRecordsRequest().filter(filter).sort(List.of("-cents")).limit(2L);
     do {
       var page = db.findRecords(orders, query);
       var keys = page.getRecords().stream().map(Record::getKey).toList();
-      System.out.println("page " + String.join(" ", keys));
+      IO.println("page " + String.join(" ", keys));
       query.cursor(page.getNextCursor());
     } while (query.getCursor() != null);
 
@@ -46,8 +46,8 @@ public final class Orders {
         new Operation().op(OpEnum.PUT).collection(orders).key("o-1").expect(1L).document(Map.of("cents", 150)),
         new Operation().op(OpEnum.GET).collection(orders).key("o-9"));
     var results = db.transact(operations, null, null, null, null).getResults();
-    System.out.println(
-        "committed revision " + results.get(0).getRevision() + " and found o-9: " + (results.get(1) != null));
+    IO.println(
+        "committed revision " + results.getFirst().getRevision() + " and found o-9: " + (results.get(1) != null));
 
     // The second call continues after the last event of the first.
     var cursor = readChanges(db, orders, "0", 2);
@@ -59,13 +59,13 @@ public final class Orders {
     var file = db.proveRecord(orders, "o-1", null, null, null, null).toPath();
     var proven = Receipts.check(Files.readAllBytes(file), key, origin, "o-1");
     Files.delete(file);
-    System.out.println("proven: o-1 has " + proven.get("cents") + " cents");
+    IO.println("proven: o-1 has " + proven.get("cents") + " cents");
   }
 
   /** Prints up to {@code count} changes after a cursor, and returns the cursor of the last one. */
   private static String readChanges(DefaultApi db, String orders, String cursor, long count) throws ApiException {
     for (var record : db.getChanges(orders, cursor, null, count, null, null, null, null).getRecords()) {
-      System.out.println("event " + record.getKey() + " revision " + record.getRevision());
+      IO.println("event " + record.getKey() + " revision " + record.getRevision());
       cursor = record.getCursor();
     }
     return cursor;

@@ -48,7 +48,7 @@ export async function verify(
   })
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
   const brokenOff = new Problem(0, 'unavailable', 'The verification broke off. Start it again.')
-  for (let rest = ''; ; ) {
+  for (let rest = ''; ;) {
     const piece = await reader?.read().catch(() => undefined)
     if (!piece || piece.done) throw brokenOff
     const lines = (rest + piece.value).split('\n')

@@ -1,7 +1,7 @@
 // An empty app with the AAR. Its test plays the scenarios of tests/conformance on a device or in an emulator.
 plugins {
     id("com.android.application") version "8.13.2"
-    kotlin("android") version "2.4.21"
+    kotlin("android") version "2.5.0"
 }
 
 val root = file("../../../../..")
