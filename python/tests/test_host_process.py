@@ -164,7 +164,11 @@ def test_the_settings_of_the_process_stay_and_programs_inherit_no_descriptors(fo
 
 
 @on_linux
-def test_the_package_asks_for_no_huge_pages_and_little_address_space(folder: Path) -> None:
+def test_the_package_asks_for_no_huge_pages_and_little_address_space(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The allocator of Python asks for huge pages itself.
+    monkeypatch.setenv("PYTHONMALLOC", "malloc")
     program = """
         import re
         from pathlib import Path

@@ -122,11 +122,12 @@ os.kill(os.getpid(), signal.SIGKILL)
         assert verified["events"] == 1500
 
 
-def test_a_bulk_insert_makes_keys_for_documents_without_the_key_field(db: blockdb.Database) -> None:
+def test_a_bulk_insert_refuses_documents_without_the_key_field(db: blockdb.Database) -> None:
     orders = db.create_collection("orders", key_field="id")
-    assert orders.insert_many([{"id": "A-1"}, {"cents": 5}]).inserted == 2
-    first, made = sorted((record.key for record in orders.scan()), key=len)
-    assert (first, len(made)) == ("A-1", 36)
+    with pytest.raises(blockdb.InvalidArgument, match='lacks the key field "id".* item 1'):
+        orders.insert_many([{"id": "A-1"}, {"cents": 5}])
+    assert orders.insert_many([{"id": "A-2"}, ("A-3", {"cents": 5})]).inserted == 2
+    assert [record.key for record in orders.scan()] == ["A-2", "A-3"]
 
 
 def test_the_package_contains_the_command() -> None:

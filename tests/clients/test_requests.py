@@ -75,7 +75,7 @@ def test_large_answers_arrive_complete_in_pages_lines_and_compressed(
     pages = []
     while True:
         page = session.get(records, params=parameters)
-        assert page.headers["Content-Encoding"] == "gzip"
+        assert page.headers["Content-Encoding"] == "zstd"
         assert len(page.content) <= 4 << 20
         pages += [record["document"] for record in page.json()["records"]]
         if page.json()["next_cursor"] is None:
@@ -83,7 +83,7 @@ def test_large_answers_arrive_complete_in_pages_lines_and_compressed(
         parameters["cursor"] = page.json()["next_cursor"]
     assert pages == documents
 
-    for encoding in ["gzip", "identity"]:
+    for encoding in ["zstd", "gzip", "identity"]:
         headers = {"Accept": "application/x-ndjson", "Accept-Encoding": encoding}
         with session.get(records, headers=headers, stream=True) as answer:
             assert answer.headers.get("Content-Encoding", "identity") == encoding
