@@ -23,11 +23,21 @@ jobs:
         with: { node-version: "26" }
       - uses: actions/setup-go@v6
         with: { go-version: "1.27", cache: false }
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: "25" }
+      - uses: stCarolas/setup-maven@v5
+        with: { maven-version: "3.10.3" }
+      # The last version is `python3`. One client of SQL has no build for it.
+      - uses: actions/setup-python@v6
+        with:
+          python-version: |
+            3.14
+            3.15
       - name: Install the programs that the checks use
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes --no-install-recommends \
-            clang default-jdk-headless libclang-dev libfaketime maven nginx postgresql python3-venv
+            clang libclang-dev libfaketime nginx postgresql
       - run: cargo xtask test --nightly

@@ -58,7 +58,7 @@ jobs:
       - uses: actions/setup-java@v5
         with: { distribution: temurin, java-version: "25" }
       - uses: gradle/actions/setup-gradle@v5
-        with: { gradle-version: "8.14.3" }
+        with: { gradle-version: "9.1.0" }
       - run: |
           rustup toolchain install stable --profile minimal --no-self-update && rustup default stable
           rustup target add aarch64-linux-android armv7-linux-androideabi x86_64-linux-android i686-linux-android

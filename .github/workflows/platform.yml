@@ -60,7 +60,7 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           docker run --rm --volume "$PWD/packages:/packages:ro" "quay.io/pypa/manylinux2014_$(uname -m)" sh -euxc '
-            python=/opt/python/cp312-cp312/bin/python
+            python=/opt/python/cp315-cp315/bin/python
             $python -m pip install --no-index --only-binary :all: --find-links /packages "blockdb[sql]"
             $python -c "import blockdb; blockdb.open(\"/tmp/data\").close()"
             $python -m blockdb --db /tmp/data sql "select 1"

@@ -170,11 +170,8 @@ impl BulkInsertCall {
                 let arguments =
                     (error.value(py), result.inserted, producer.rejected.end_of(&result));
                 py.import("blockdb.errors")?.call_method1("end_bulk_insert", arguments)?;
-                // Before Python 3.11, exceptions have no notes.
-                if error.value(py).hasattr("add_note")? {
-                    let note = BulkStop { item: None, inserted: result.inserted }.to_string();
-                    error.value(py).call_method1("add_note", (note,))?;
-                }
+                error
+                    .add_note(py, BulkStop { item: None, inserted: result.inserted }.to_string())?;
                 Err(error)
             }
             (Err(StopReason::InvalidItem(error)), Ok(result)) => {

@@ -179,7 +179,7 @@ impl Record {
             let fields = value::to_dict(py, document)?;
             shutdown::run_python_callback(py, || converter.call1(py, (fields,))).or_else(|error| {
                 let note = format!("in the record '{key}' of '{collection}'");
-                models_module(py)?.call_method1("add_note", (error.value(py), note))?;
+                error.add_note(py, note)?;
                 Err(error)
             })
         };

@@ -1,6 +1,5 @@
-//! Keeps native threads out of Python while the interpreter ends. Before version 3.14, Python then ends each thread
-//! that asks for the interpreter, also in the middle of a call. The destructors of Rust run on that thread without the
-//! interpreter, and the process can crash (<https://github.com/rust-lang/rust/issues/135929>).
+//! Keeps native threads out of Python while the interpreter ends. Python then blocks each thread that asks for the
+//! interpreter for ever, also in the middle of a call. Such a thread keeps its locks, and whoever waits for it hangs.
 //!
 //! The same happens to a daemon thread of Python, if native code has called Python code on it.
 //!

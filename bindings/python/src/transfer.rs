@@ -121,11 +121,8 @@ fn run_blocking(
         Err(interrupt) => interrupt,
     };
     call.cancel();
-    // Before Python 3.11, exceptions have no notes.
-    if let Some(Ok(Some(detail))) = await_result(py, end_receiver, Some(CANCEL_TIMEOUT_MS))?
-        && interrupt.value(py).hasattr("add_note")?
-    {
-        interrupt.value(py).call_method1("add_note", (detail,))?;
+    if let Some(Ok(Some(detail))) = await_result(py, end_receiver, Some(CANCEL_TIMEOUT_MS))? {
+        interrupt.add_note(py, detail)?;
     }
     Err(interrupt)
 }

@@ -60,12 +60,7 @@ pub fn check_records(life: &mut LifeSimulation) -> CheckResult {
             "the records {missing_numbers:?} have gone by a rule or an earlier request"
         ));
         life.count_event("gone by a rule");
-        // Reads hide expired records before the hourly job erases them. The model has no state for that.
-        let leader_db = life.running_db.leader_db();
-        let shard = &leader_db.database().shard;
-        for name in life.model.collections.keys() {
-            shard.erase_expired_now(shard.snapshot().by_name(name)?.collection.id)?;
-        }
+        erase_expired_records(life)?;
         for model_collection in life.model.collections.values() {
             let expirable = model_collection
                 .live_records()
@@ -75,6 +70,16 @@ pub fn check_records(life: &mut LifeSimulation) -> CheckResult {
             );
         }
         life.model.mark_erased(&missing_numbers);
+    }
+    Ok(())
+}
+
+/// Reads hide expired records before the hourly job erases them. The model has no state for that, so this does the job.
+pub fn erase_expired_records(life: &LifeSimulation) -> CheckResult {
+    let leader_db = life.running_db.leader_db();
+    let shard = &leader_db.database().shard;
+    for name in life.model.collections.keys() {
+        shard.erase_expired_now(shard.snapshot().by_name(name)?.collection.id)?;
     }
     Ok(())
 }

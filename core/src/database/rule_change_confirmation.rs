@@ -104,9 +104,9 @@ fn count_newly_hidden(
     else {
         return Ok(0);
     };
-    let mut hidden_filter = Filter::exists(&FieldPath::parse(field)?, true);
+    let mut hidden_filter = Filter::soft_deleted(&FieldPath::parse(field)?);
     if let Some(current) = current {
-        hidden_filter = hidden_filter.and(Filter::exists(&FieldPath::parse(current)?, false));
+        hidden_filter = hidden_filter.and(Filter::not_soft_deleted(&FieldPath::parse(current)?));
     }
     RetentionChecker::at_time(view, now_us)?.count_held(&hidden_filter)
 }

@@ -1,6 +1,6 @@
 //! Soft deletes. A collection can name a field that marks soft-deleted records (`ended_field`). Scans, queries and
-//! counts skip a record whose newest revision has this field. Everything else returns it: `get`, `history`, feeds,
-//! proofs and exports.
+//! counts skip a record whose newest revision has a value other than null and `false` in this field. Everything else
+//! returns it: `get`, `history`, feeds, proofs and full exports.
 //!
 //! So a soft delete is an ordinary revision, and a revision without the field restores the record.
 
@@ -35,7 +35,7 @@ impl SoftDeleteFilter {
     #[inline(always)]
     pub fn is_deleted(&self, document: DocumentRef<'_>) -> Result<bool> {
         let Some(field) = &self.0 else { return Ok(false) };
-        Ok(!PathValues::in_document(document, field)?.is_missing())
+        Ok(PathValues::in_document(document, field)?.marks_soft_delete())
     }
 
     /// Returns the limit for the underlying scan. It has none if records can be skipped afterwards.
@@ -93,7 +93,7 @@ impl SoftDeleteFilter {
     pub fn exclude_deleted<'q>(&self, query: &'q ShardQuery) -> Cow<'q, ShardQuery> {
         match &self.0 {
             Some(field) if !query.filter.references_field(field) => {
-                let filter = query.filter.clone().and(Filter::exists(field, false));
+                let filter = query.filter.clone().and(Filter::not_soft_deleted(field));
                 Cow::Owned(ShardQuery { filter, ..query.clone() })
             }
             _ => Cow::Borrowed(query),
@@ -102,11 +102,14 @@ impl SoftDeleteFilter {
 
     /// Returns the number of keys whose records are not soft-deleted. An index on the field makes this fast.
     pub fn count_live(&self, view: &CollectionView) -> Result<u64> {
-        let deleted = match &self.0 {
-            Some(field) => view.count(&Filter::exists(field, true))?,
-            None => 0,
+        let all = view.count(&Filter::all())?;
+        let Some(field) = &self.0 else { return Ok(all) };
+        // An index has each of these two counts, without a read of the records.
+        let deleted = match view.count(&Filter::exists(field, true))? {
+            0 => 0,
+            with_value => with_value.saturating_sub(view.count(&Filter::is_false(field))?),
         };
-        Ok(view.count(&Filter::all())?.saturating_sub(deleted))
+        Ok(all.saturating_sub(deleted))
     }
 }
 
@@ -130,7 +133,8 @@ mod tests {
         let db = Db::open(":memory:")?;
         let options = CollectionOptions::new().revisions(true).set("ended_field", "ended");
         let people = db.create_collection("people", options)?;
-        for key in ["a", "b", "c", "d"] {
+        people.insert(("a", doc! { "name": "a", "team": 1, "ended": false }))?;
+        for key in ["b", "c", "d"] {
             people.insert((key, doc! { "name": key, "team": 1 }))?;
         }
         people.put("b", doc! { "name": "b", "team": 1, "ended": true }, None)?;
@@ -163,10 +167,10 @@ mod tests {
         let options = IndexOptions { sparse: true, ..IndexOptions::default() };
         people.create_index("ended", &["ended"], options)?;
         check(&["a", "c", "d"])?;
-        let deleted = people.find(doc! { "ended": { "$exists": true } })?.all()?;
+        let deleted = people.find(doc! { "ended": true })?.all()?;
         assert_eq!((deleted.len(), &*deleted[0].key), (1, "b"));
         assert_eq!(people.get("b")?.map(|record| record.revision), Some(2));
-        people.put("b", doc! { "name": "b", "team": 1 }, Some(2))?;
+        people.put("b", doc! { "name": "b", "team": 1, "ended": false }, Some(2))?;
         check(&["a", "b", "c", "d"])?;
         assert_eq!(people.history("b")?.len(), 3);
         Ok(())

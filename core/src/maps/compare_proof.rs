@@ -102,8 +102,8 @@ impl ProvenResult {
             for seq in amounts_by_matching_seq.keys() {
                 if let Some(LedgerBodySlot::Live { body, .. }) =
                     reader.read(*seq)?.map(|leaf| leaf.body_slot)
-                    && !PathValues::in_document(DocumentRef::from_trusted(&body), &path)?
-                        .is_missing()
+                    && PathValues::in_document(DocumentRef::from_trusted(&body), &path)?
+                        .marks_soft_delete()
                 {
                     seqs.push(*seq);
                 }

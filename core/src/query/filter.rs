@@ -132,6 +132,21 @@ impl Filter {
         Filter(FilterNode::Condition(Target::Field(field.clone()), ValueTest::Exists(must_exist)))
     }
 
+    /// The filter that accepts records in which a field is `false`.
+    pub(crate) fn is_false(field: &FieldPath) -> Self {
+        Filter(FilterNode::Condition(Target::Field(field.clone()), ValueTest::Equals(false.into())))
+    }
+
+    /// The filter that accepts the records that `field` marks as soft-deleted ([`PathValues::marks_soft_delete`]).
+    pub(crate) fn soft_deleted(field: &FieldPath) -> Self {
+        Filter::exists(field, true).and(Filter(Filter::is_false(field).0.negate()))
+    }
+
+    /// The filter that accepts the records that [`Filter::soft_deleted`] rejects.
+    pub(crate) fn not_soft_deleted(field: &FieldPath) -> Self {
+        Filter(FilterNode::or([Filter::exists(field, false).0, Filter::is_false(field).0]))
+    }
+
     /// The filter that accepts records in which `target` is not null.
     pub fn target_exists(target: &Target) -> Self {
         match target.is_present_in_every_record() {

@@ -124,8 +124,11 @@ impl<'n> SchemaComparison<'n> {
         if !newer.enums.is_empty() {
             self.compare_with_enum(step, unenumerated_types);
         }
+        if unenumerated_types.intersects(TypeSet::NUMBER.union(TypeSet::STRING)) {
+            self.compare_bounds(step, older, newer);
+        }
         if unenumerated_types.intersects(TypeSet::NUMBER) {
-            self.compare_numbers(step, older, newer);
+            self.compare_divisors(step, older, newer);
         }
         if unenumerated_types.intersects(TypeSet::STRING.union(TypeSet::BINARY)) {
             self.compare_counts(
@@ -213,7 +216,7 @@ impl<'n> SchemaComparison<'n> {
         }
     }
 
-    fn compare_numbers(&mut self, step: usize, older: &SchemaNode, newer: &SchemaNode) {
+    fn compare_bounds(&mut self, step: usize, older: &SchemaNode, newer: &SchemaNode) {
         let is_lower = |old: NumberBound, new| old.compare_minimum(new).is_lt();
         if let Some(new) = newer.minimum
             && older.minimum.is_none_or(|old| is_lower(old, new))
@@ -226,6 +229,9 @@ impl<'n> SchemaComparison<'n> {
         {
             self.report(step, new.maximum_keyword(), describe_change(older.maximum, newer.maximum));
         }
+    }
+
+    fn compare_divisors(&mut self, step: usize, older: &SchemaNode, newer: &SchemaNode) {
         for divisor in &newer.multiples_of {
             if !older.multiples_of.iter().any(|old| is_multiple(*old, *divisor)) {
                 self.report(step, "multipleOf", format_args!("{divisor} is new"));

@@ -22,7 +22,8 @@
 //!
 //! Decisions where JSON Schema is open or has fewer types than BlockDB:
 //! - `integer` means the type integer. 1.0 is a float, and BlockDB distinguishes the two. `number`
-//!   means both. `minimum`, `maximum` and `enum` compare numbers exactly by value.
+//!   means both. `minimum`, `maximum` and `enum` compare numbers exactly by value. Unlike in JSON Schema, the bounds
+//!   also apply to decimal text, because that is how amounts are stored.
 //! - `binary` and `timestamp` are values of `format` and replace `string`. With `"type": "string"`
 //!   or without a `type`, they accept only their own type and refuse strings. `"type": "string"`
 //!   alone accepts only strings. With a `type` that does not include `string`, they are refused

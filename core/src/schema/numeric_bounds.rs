@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use super::value_order::SchemaNumber;
+use crate::document::Value;
+use crate::query::compare_coerced;
 
 /// A bound of a number: `minimum`, `maximum` or their exclusive forms.
 #[derive(Clone, Copy, Debug)]
@@ -52,16 +54,19 @@ impl NumberBound {
         }
     }
 
-    /// Whether `number` violates this lower bound.
-    pub(super) fn is_violated_as_minimum_by(self, number: SchemaNumber) -> bool {
-        let order = number.compare(self.number);
-        order.is_lt() || (self.is_exclusive && order.is_eq())
+    /// Whether `value` is a number or a decimal text that violates this lower bound.
+    pub(super) fn is_violated_as_minimum_by(self, value: &Value) -> bool {
+        self.order_of(value).is_some_and(|it| it.is_lt() || (self.is_exclusive && it.is_eq()))
     }
 
-    /// Whether `number` violates this upper bound.
-    pub(super) fn is_violated_as_maximum_by(self, number: SchemaNumber) -> bool {
-        let order = number.compare(self.number);
-        order.is_gt() || (self.is_exclusive && order.is_eq())
+    /// Whether `value` is a number or a decimal text that violates this upper bound.
+    pub(super) fn is_violated_as_maximum_by(self, value: &Value) -> bool {
+        self.order_of(value).is_some_and(|it| it.is_gt() || (self.is_exclusive && it.is_eq()))
+    }
+
+    /// The side of the bound on which a filter finds `value`.
+    fn order_of(self, value: &Value) -> Option<Ordering> {
+        compare_coerced(value, &self.number.to_value())
     }
 
     /// The keyword of a lower bound.
@@ -195,12 +200,12 @@ mod tests {
             NumberBound::stricter_maximum(bound(1, true), bound(1, false)).unwrap();
         assert!(stricter_minimum.is_exclusive && stricter_maximum.is_exclusive);
         assert!(
-            stricter_minimum.is_violated_as_minimum_by(SchemaNumber::Float(1.0))
-                && !stricter_minimum.is_violated_as_minimum_by(SchemaNumber::Float(1.5))
+            stricter_minimum.is_violated_as_minimum_by(&Value::Float(1.0))
+                && !stricter_minimum.is_violated_as_minimum_by(&Value::Float(1.5))
         );
         assert!(
-            stricter_maximum.is_violated_as_maximum_by(SchemaNumber::Integer(1))
-                && !stricter_maximum.is_violated_as_maximum_by(SchemaNumber::Integer(0))
+            stricter_maximum.is_violated_as_maximum_by(&Value::Int(1))
+                && !stricter_maximum.is_violated_as_maximum_by(&Value::Int(0))
         );
     }
 }

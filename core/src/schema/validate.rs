@@ -155,6 +155,12 @@ impl Validator<'_> {
                 break;
             }
         }
+        if match_count == 1
+            && value.as_str().is_some()
+            && let Some(amount) = amount_node(self.nodes, union)
+        {
+            check_bounds(amount, value, path, violations);
+        }
         if match_count == 1 || violations.can_stop_early() {
             return;
         }
@@ -310,6 +316,19 @@ impl Validator<'_> {
     }
 }
 
+/// The schema for numbers in a union that describes an amount: any number or a text, and perhaps null. pydantic writes this
+/// for a `Decimal`, and puts the bounds only on the number.
+fn amount_node<'n>(nodes: &'n [SchemaNode], union: &SchemaUnion) -> Option<&'n SchemaNode> {
+    let alternatives = union.nodes.iter().map(|id| &nodes[*id]);
+    let mut alternatives = alternatives.filter(|node| node.types != TypeSet::NULL);
+    let (number, text) = (alternatives.next()?, alternatives.next()?);
+    let is_amount = number.types == TypeSet::NUMBER
+        && text.types == TypeSet::STRING
+        && text.enums.is_empty()
+        && alternatives.next().is_none();
+    is_amount.then_some(number)
+}
+
 /// The JSON form of a timestamp, if one is expected and the value is a string that contains a time.
 fn timestamp_hint(node: &SchemaNode, value: &Value) -> String {
     match value {
@@ -329,21 +348,29 @@ fn check_number(
     path: &ValuePath<'_>,
     violations: &mut ViolationList,
 ) {
+    check_bounds(node, value, path, violations);
     let Some(number) = SchemaNumber::from_value(value) else { return };
-    if let Some(minimum) = node.minimum.filter(|minimum| minimum.is_violated_as_minimum_by(number))
-    {
-        let relation = if minimum.is_exclusive { "more than" } else { "at least" };
-        let expected = format_args!("{relation} {}", minimum.number);
-        violations.add(path, minimum.minimum_keyword(), expected, number);
-    }
-    if let Some(maximum) = node.maximum.filter(|maximum| maximum.is_violated_as_maximum_by(number))
-    {
-        let relation = if maximum.is_exclusive { "less than" } else { "at most" };
-        let expected = format_args!("{relation} {}", maximum.number);
-        violations.add(path, maximum.maximum_keyword(), expected, number);
-    }
     for divisor in node.multiples_of.iter().filter(|divisor| !is_multiple(number, **divisor)) {
         violations.add(path, "multipleOf", format_args!("a multiple of {divisor}"), number);
+    }
+}
+
+/// Checks a number or a decimal text. Bounds ignore all other values.
+fn check_bounds(
+    node: &SchemaNode,
+    value: &Value,
+    path: &ValuePath<'_>,
+    violations: &mut ViolationList,
+) {
+    if let Some(minimum) = node.minimum.filter(|minimum| minimum.is_violated_as_minimum_by(value)) {
+        let relation = if minimum.is_exclusive { "more than" } else { "at least" };
+        let expected = format_args!("{relation} {}", minimum.number);
+        violations.add(path, minimum.minimum_keyword(), expected, DisplayValue(value));
+    }
+    if let Some(maximum) = node.maximum.filter(|maximum| maximum.is_violated_as_maximum_by(value)) {
+        let relation = if maximum.is_exclusive { "less than" } else { "at most" };
+        let expected = format_args!("{relation} {}", maximum.number);
+        violations.add(path, maximum.maximum_keyword(), expected, DisplayValue(value));
     }
 }
 
@@ -356,6 +383,7 @@ fn check_text(
     path: &ValuePath<'_>,
     violations: &mut ViolationList,
 ) {
+    check_bounds(node, value, path, violations);
     let bytes = text.len() as u64;
     if bytes > node.length_range.max || bytes.div_ceil(4) < node.length_range.min {
         check_length(node, text.chars().count() as u64, value, path, violations);

@@ -26,7 +26,7 @@ impl SchemaNumber {
         }
     }
 
-    fn to_value(self) -> Value {
+    pub(super) fn to_value(self) -> Value {
         match self {
             SchemaNumber::Integer(value) => Value::Int(value),
             SchemaNumber::Float(value) => Value::Float(value),

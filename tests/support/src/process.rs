@@ -13,8 +13,11 @@ pub fn blockdb_path() -> PathBuf {
         return path.into();
     }
     let test_program = std::env::current_exe().unwrap();
-    let profile_folder = test_program.ancestors().nth(2).expect("test programs are in `deps`");
-    profile_folder.join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
+    let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
+    let mut candidates = test_program.ancestors().skip(2).map(|folder| folder.join(&name));
+    candidates
+        .find(|path| path.is_file())
+        .expect("the command is built, in a folder above the test program")
 }
 
 /// Prepares the command of [`blockdb_path`]. On Windows it gets a hidden console, so that Ctrl-C reaches only this process

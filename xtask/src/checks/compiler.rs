@@ -86,7 +86,7 @@ fn compile(target_dir: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::
         args.push(FIXED_ADDRESS_FLAG.into());
     }
     // No test runs a benchmark, so its code is not generated.
-    if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS_PACKAGE) {
+    if is_benchmark() {
         let emit = args.iter_mut().filter(|arg| *arg == "--emit=dep-info,link");
         emit.for_each(|arg| *arg = "--emit=dep-info,metadata".into());
     }
@@ -108,7 +108,7 @@ fn commands_with_lints(
 ) -> anyhow::Result<Vec<Command>> {
     let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
     clippy.arg(rustc).args(args);
-    let rustdoc = rustdoc_args(args).map(|args| {
+    let rustdoc = rustdoc_args(args).filter(|_| !is_benchmark()).map(|args| {
         let mut rustdoc = command_with_args(&rustc.with_file_name("rustdoc"), &args);
         rustdoc.arg("-Dwarnings").arg("--out-dir").arg(target_dir.join("doc"));
         rustdoc
@@ -119,6 +119,10 @@ fn commands_with_lints(
     let reduced_check_commands =
         reduced_check_args.iter().map(|args| command_with_args(rustc, args));
     Ok(std::iter::once(clippy).chain(rustdoc).chain(reduced_check_commands).collect())
+}
+
+fn is_benchmark() -> bool {
+    std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS_PACKAGE)
 }
 
 fn command_with_args(program: &Path, args: &[OsString]) -> Command {
@@ -154,7 +158,10 @@ fn rustdoc_args(args: &[OsString]) -> Option<Vec<OsString>> {
     let name = option_value("--crate-name")?;
     let crate_type = option_value("--crate-type")?;
     let is_test = args.iter().any(|arg| arg == "--test");
-    let is_example = option_value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
+    let is_example = args.iter().map(Path::new).any(|path| {
+        let is_in_examples = path.parent().is_some_and(|folder| folder.ends_with("examples"));
+        is_in_examples && path.extension().is_some_and(|extension| extension == "rs")
+    });
     // Cargo uses the crate name "___" when it only asks the compiler for information.
     if is_test || is_example || name == "build_script_build" || name == "___" {
         return None;
@@ -166,6 +173,8 @@ fn rustdoc_args(args: &[OsString]) -> Option<Vec<OsString>> {
             // These options apply to the compiler's output.
             "--out-dir" | "-C" => drop(rest.next()),
             text if text.starts_with("--emit") || text.starts_with("-C") => {}
+            // Cargo looks for unused dependencies in this way. `rustdoc` does not read the bodies of functions.
+            text if text.starts_with("--force-warn=") => {}
             text if text.starts_with("--json") => {
                 doc_args.push("--json=diagnostic-rendered-ansi".into())
             }
@@ -216,7 +225,7 @@ mod tests {
             Some(10)
         );
         assert_eq!(rustdoc_args(&split_args(&format!("{line} --test"))), None);
-        assert_eq!(rustdoc_args(&split_args(&line.replace("dir x", "dir x/examples"))), None);
+        assert_eq!(rustdoc_args(&split_args(&line.replace("src/lib.rs", "examples/a.rs"))), None);
         assert_eq!(
             rustdoc_args(&split_args(&line.replace("-name a", "-name build_script_build"))),
             None

@@ -3,8 +3,7 @@
 //! programs then check the same files, with packages of pinned versions that are installed once below the build
 //! folder.
 //!
-//! Python 3.11 or later and Node with npm are required. Checks that need Python 3.12 or Go are skipped with a message
-//! if these are missing.
+//! Python and Node with npm are required. Checks that need Go are skipped with a message if it is missing.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -24,20 +23,12 @@ pub fn install_and_plan_steps() -> anyhow::Result<Vec<TaskStep>> {
         ["--test", "evidence", "--", "foreign::", "--nocapture"],
     );
     let mut steps = vec![rust_step.env("BLOCKDB_FOREIGN_CORPUS", path_arg(&corpora))];
-    let import_check_step = TaskStep::new("aics-tlog", ["-c", "import aics_tlog"])
-        .override_program(ensure_python_venv()?);
-    if import_check_step.output().is_err() {
-        skipped::record_skipped_check(
-            "in foreign",
-            "the checker aics-tlog needs Python 3.12 or later",
-        );
-    }
     let mut languages = vec![("python", python_step()?), ("node", node_step()?)];
     match go_step()? {
         Some(step) => languages.push(("go", step)),
         None => skipped::record_skipped_check(
             "in foreign",
-            "checkers and witnesses in Go need Go 1.25 or later",
+            "checkers and witnesses in Go need Go 1.27 or later",
         ),
     }
     for (language, step) in languages {
@@ -89,7 +80,7 @@ pub fn node_step() -> anyhow::Result<TaskStep> {
     Ok(TaskStep::new("foreign node", []).override_program("node").arg(path_arg(&program)))
 }
 
-/// Builds the Go checks, and returns them without the path of the corpus. Returns `None` without Go 1.25.
+/// Builds the Go checks, and returns them without the path of the corpus. Returns `None` without Go 1.27.
 pub fn go_step() -> anyhow::Result<Option<TaskStep>> {
     let folder = build_go_programs("go", &["."])?;
     Ok(folder.map(|folder| {
@@ -97,7 +88,7 @@ pub fn go_step() -> anyhow::Result<Option<TaskStep>> {
     }))
 }
 
-/// Builds the programs for tests of witnesses, and returns their folder. Returns `None` without Go 1.25.
+/// Builds the programs for tests of witnesses, and returns their folder. Returns `None` without Go 1.27.
 pub fn witness() -> anyhow::Result<Option<PathBuf>> {
     build_go_programs(
         "witness",
@@ -119,7 +110,7 @@ fn build_go_programs(module: &str, packages: &[&str]) -> anyhow::Result<Option<P
         .trim()
         .strip_prefix("go1.")
         .and_then(|rest| rest.split('.').next()?.parse().ok());
-    if minor.is_none_or(|minor: u32| minor < 25) {
+    if minor.is_none_or(|minor: u32| minor < 27) {
         return Ok(None);
     }
     let folder = workspace::target_dir().join("foreign");

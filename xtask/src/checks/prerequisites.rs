@@ -21,13 +21,13 @@ const REQUIRED_PROGRAMS: [(&str, &str); 6] = [
     ("rustfmt", "rustup component add rustfmt"),
     ("git", "apt-get install git"),
     ("strip", "apt-get install binutils"),
-    ("node", "install Node 20 or later"),
-    ("npm", "install Node 20 or later"),
+    ("node", "install Node 26 or later"),
+    ("npm", "install Node 26 or later"),
 ];
 
 /// The same for the part `kotlin`.
 const PROGRAMS_FOR_KOTLIN: [(&str, &str); 2] =
-    [("javac", "apt-get install default-jdk-headless"), ("mvn", "apt-get install maven")];
+    [("javac", "install JDK 25 or later"), ("mvn", "install Maven 3.10 or later")];
 
 /// The folders with Rust tests that have a prerequisite.
 const TEST_FOLDERS: [&str; 3] = ["add-ons/postgres", "cli/tests", "server"];
@@ -145,7 +145,7 @@ pub fn check(parts: &[CiPart]) -> anyhow::Result<()> {
     let mut missing: Vec<String> =
         missing.map(|(name, remedy)| format!("{name} is missing; {remedy}")).collect();
     if let Err(error) = packages::python_step("python", []) {
-        missing.push(format!("{error}; apt-get install python3-venv"));
+        missing.push(error.to_string());
     }
     if parts.contains(&CiPart::Machine) {
         let unmet = Prerequisite::ALL.into_iter().filter(|prerequisite| !prerequisite.is_met());

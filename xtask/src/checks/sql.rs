@@ -1,7 +1,7 @@
 //! `sql`: builds and tests the workspace `add-ons/sql/`. Its tests use the unoptimised command as the server, and clients that
 //! others made (`add-ons/sql/tests/clients`). These are pinned, and installed once below the build folder.
 //!
-//! PostgreSQL 15 with its server, Maven with JDK 17, Go and Python are required.
+//! PostgreSQL 15 with its server, Maven with JDK 25, Go and Python 3.14 are required.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,9 @@ pub fn run() -> anyhow::Result<()> {
         .override_program(tools::ensure_tool("cargo-deny")?)
         .run()?;
     artifacts::build_cli_and_libraries()?;
-    let python = packages::python_venv("sql/python", &clients_folder().join("requirements.txt"))?;
+    // connectorx has no build for Python 3.15.
+    let pins = clients_folder().join("requirements.txt");
+    let python = packages::venv_of("python3.14", "sql/python", &pins)?;
     // `cargo clippy` would compile all dependencies once more.
     TaskStep::new(
         "sql",
@@ -54,7 +56,7 @@ fn fetch_jdbc_driver() -> anyhow::Result<PathBuf> {
     let version = "42.7.15";
     let jar = build_folder().join(format!("postgresql-{version}.jar"));
     if !jar.exists() {
-        let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
+        let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy";
         TaskStep::new("jdbc driver", ["--batch-mode", "--quiet", "--no-transfer-progress", goal])
             .override_program("mvn")
             .arg(format!("-Dartifact={group}:postgresql:{version}"))

@@ -9,8 +9,8 @@ use crate::step::TaskStep;
 use crate::terminal;
 use crate::workspace::path_arg;
 
-const PYTHON_VERSION: &str = "3.12";
-const NODE_VERSION: &str = "20";
+const PYTHON_VERSION: &str = "3.15";
+const NODE_VERSION: &str = "26";
 
 /// Installs Python into the folder `prefix`, and for Linux on x64 also Node. Does nothing if an earlier run has done it.
 pub fn install_python_and_node(target: ReleaseTarget, prefix: &Path) -> anyhow::Result<()> {

@@ -83,7 +83,7 @@ impl CollectionView {
         // A filter that names the field would also find soft-deleted records. Without a filter, the number of keys
         // is known.
         let filter = match self.soft_delete_field.as_deref().filter(|_| !filter.is_empty()) {
-            Some(field) => filter::all_of(vec![filter, filter::missing_field_filter(field)]),
+            Some(field) => filter::all_of(vec![filter, filter::not_soft_deleted_filter(field)]),
             None => filter,
         };
         Ok(self.collection.find(filter)?.as_of(self.end_position).all_revisions(self.all_revisions))

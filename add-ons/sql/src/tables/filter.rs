@@ -113,9 +113,11 @@ pub fn all_of(mut filters: Vec<Object>) -> Object {
     }
 }
 
-/// The filter for records without a value at `path`.
-pub fn missing_field_filter(path: &str) -> Object {
-    single_field_object(path, Value::Object(single_field_object("$exists", Value::Bool(false))))
+/// The filter for the records that the field at `path` does not mark as soft-deleted.
+pub fn not_soft_deleted_filter(path: &str) -> Object {
+    let missing = Value::Object(single_field_object("$exists", Value::Bool(false)));
+    let conditions = [missing, Value::Bool(false)].map(|it| single_field_object(path, it));
+    single_field_object("$or", Value::Array(conditions.map(Value::Object).to_vec()))
 }
 
 /// The filter for rows in which the column is null, or is not.

@@ -107,8 +107,7 @@ pub fn array_from_values(
             values.into_iter().map(item).collect::<SqlResult<$array>>()?
         }};
     }
-    let checked_micros =
-        |it| time::has_four_digit_year(&it).then(|| time::to_unix_micros(it));
+    let checked_micros = |it| time::has_four_digit_year(&it).then(|| time::to_unix_micros(it));
     Ok(match of {
         ValueType::Unknown => Arc::new(NullArray::new(values.len())),
         ValueType::Boolean => Arc::new(collect!(BooleanArray, Boolean(it) => Some(it))),

@@ -230,8 +230,8 @@ impl<'a> Export<'a> {
             }
             if !has_soft_deleted && let Some(soft_delete_field) = &soft_delete_field {
                 has_soft_deleted =
-                    !PathValues::in_object(&record.document.try_to_object()?, soft_delete_field)
-                        .is_missing();
+                    PathValues::in_object(&record.document.try_to_object()?, soft_delete_field)
+                        .marks_soft_delete();
             }
             Ok(record)
         });

@@ -100,7 +100,7 @@ impl DocumentComparer {
     /// column for it.
     pub fn retained_soft_delete_field(&self, stored: &Document, item: &ImportItem) -> Option<&str> {
         let (field, row) = self.soft_delete_field.as_deref().zip(item.row.as_ref())?;
-        let is_soft_deleted = matches!(stored.get(field), Ok(Some(value)) if !value.is_null());
+        let is_soft_deleted = matches!(stored.get(field), Ok(Some(value)) if !matches!(value, Value::Null | Value::Bool(false)));
         (is_soft_deleted && !row.is_export() && !row.has_column(field)).then_some(field)
     }
 

@@ -178,6 +178,7 @@ fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
     continue_on_machine(life, machine)?;
 
     let mut removed_serial_numbers = BTreeSet::new();
+    let mut hidden_numbers = BTreeSet::new();
     let mut erasure_requested_numbers = BTreeSet::new();
     for (name, model_collection) in &life.model.collections {
         let found_records =
@@ -187,7 +188,8 @@ fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
             .collections
             .get(name)
             .is_none_or(|later| later.creation_number != model_collection.creation_number);
-        for number in model_collection.live_records().map(|entry| entry.serial_number) {
+        for entry in model_collection.live_records() {
+            let number = entry.serial_number;
             let has_expired = lost_model.expired.contains(&number)
                 && !lost_model.purged_serial_numbers.contains(&number);
             let is_listed = lost_model.erased_serial_numbers.contains(&number)
@@ -195,7 +197,11 @@ fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
             if is_listed && !has_expired {
                 removed_serial_numbers.insert(number);
             } else if (has_expired || is_dropped) && !found_records.contains_key(&number) {
-                removed_serial_numbers.insert(number);
+                // An expired record may be only hidden, and then leaves the files later.
+                match model_collection.may_expire(entry, life.true_time_us) {
+                    true => hidden_numbers.insert(number),
+                    false => removed_serial_numbers.insert(number),
+                };
                 life.model.expired.insert(number);
             } else if lost_model.erasure_requested.contains(&number) && !is_listed {
                 erasure_requested_numbers.insert(number);
@@ -212,6 +218,10 @@ fn restore_earlier(life: &mut LifeSimulation) -> CheckResult {
         .filter(|it| erasure_requested_numbers.contains(&it.serial_number))
         .for_each(|it| it.state = RecordState::ErasureRequested);
     life.model.erasure_requested.extend(erasure_requested_numbers);
+    if !hidden_numbers.is_empty() {
+        checks::erase_expired_records(life)?;
+        life.model.mark_erased(&hidden_numbers);
+    }
     life.model.mark_erased(&removed_serial_numbers);
     life.model.numbers_absent_from_files.extend(removed_serial_numbers);
     Ok(())

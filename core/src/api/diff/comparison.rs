@@ -95,7 +95,7 @@ impl RevisionComparison {
         let document = &self.previous_document;
         let is_soft_deleted = |document: &Object| {
             soft_delete_field
-                .is_some_and(|field| !PathValues::in_object(document, field).is_missing())
+                .is_some_and(|field| PathValues::in_object(document, field).marks_soft_delete())
         };
         let kind = match self.from_revision {
             _ if is_soft_deleted(document) && !is_soft_deleted(&self.first_document) => {

@@ -380,7 +380,8 @@ impl CompletenessProofRequest<'_> {
                 .to_owned()
         } else {
             format!(
-                "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter"
+                "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter; \
+                 records in which it is false need a proof with that value"
             )
         };
         Err(Error::invalid(format!(

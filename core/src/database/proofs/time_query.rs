@@ -284,7 +284,8 @@ impl<'a> TimeQuery<'a> {
         if let Some(field) = soft_delete_field {
             let condition = Value::Object(Object::from_iter([(field, Value::Null)]));
             let advice = format!(
-                "an index has soft-deleted records too, so add {} to the filter",
+                "an index has soft-deleted records too, so add {} to the filter; records in which the field is false need a \
+                 proof with that value",
                 serde_json::json!(condition)
             );
             detail = if has_index { advice } else { format!("{detail}; {advice}") };

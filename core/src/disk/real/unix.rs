@@ -5,8 +5,6 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::FlockOperation;
-
 pub use std::fs::{remove_file as unlink, rename};
 
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
@@ -53,27 +51,15 @@ pub fn write_once(file: &File, buf: &[u8], offset: u64) -> io::Result<usize> {
 }
 
 pub fn try_lock(file: &File) -> Result<(), TryLockError> {
-    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(to_lock_error)
+    file.try_lock()
 }
 
 pub fn try_lock_shared(file: &File) -> Result<(), TryLockError> {
-    flock(file, FlockOperation::NonBlockingLockShared).map_err(to_lock_error)
+    file.try_lock_shared()
 }
 
 pub fn unlock(file: &File) -> io::Result<()> {
-    flock(file, FlockOperation::Unlock)
-}
-
-/// The locks of the standard library are the same call, but before Rust 1.98 they always fail on Android.
-fn flock(file: &File, operation: FlockOperation) -> io::Result<()> {
-    Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation))?)
-}
-
-fn to_lock_error(error: io::Error) -> TryLockError {
-    match error.kind() {
-        io::ErrorKind::WouldBlock => TryLockError::WouldBlock,
-        _ => TryLockError::Error(error),
-    }
+    file.unlock()
 }
 
 pub fn sync_data(file: &File) -> io::Result<()> {

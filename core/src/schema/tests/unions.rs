@@ -28,7 +28,9 @@ fn bounds_can_exclude_their_number() {
             ("0", &["exclusiveMinimum"]),
             ("0.5", &[]),
             ("1.0", &["exclusiveMaximum"]),
-            ("\"0\"", &[]),
+            ("\"0.00\"", &["exclusiveMinimum"]),
+            ("\"0.99999999999999999999\"", &[]),
+            ("\"none\"", &[]),
         ],
     );
     assert_violations(
@@ -36,6 +38,26 @@ fn bounds_can_exclude_their_number() {
         &[("0", &["exclusiveMinimum"]), ("0.1", &[])],
     );
     assert_violations(r#"{"multipleOf":0.01}"#, &[("19.99", &[]), ("19.999", &["multipleOf"])]);
+}
+
+#[test]
+fn the_bounds_of_a_decimal_of_pydantic_hold_for_its_text() {
+    assert_violations(
+        r#"{"anyOf":[{"type":"number","minimum":0.0,"maximum":100},{"type":"string"},{"type":"null"}]}"#,
+        &[
+            ("\"-50.00\"", &["minimum"]),
+            ("\"100.01\"", &["maximum"]),
+            ("\"8.00\"", &[]),
+            ("\"-0.00\"", &[]),
+            ("-50", &["minimum"]),
+            ("null", &[]),
+        ],
+    );
+    // This is an id, and no amount.
+    assert_violations(
+        r#"{"anyOf":[{"type":"integer","maximum":100},{"type":"string"}]}"#,
+        &[("\"80331\"", &[])],
+    );
 }
 
 #[test]

@@ -25,9 +25,6 @@ from blockdb.models.unknown import places
 from blockdb.models.view import View
 from blockdb.models.writing import before_update, edited, refuse_lost, validated, whole
 
-add_note = BaseException.add_note
-"""The native part calls this."""
-
 __all__ = [
     "View",
     "_validate",

@@ -115,6 +115,14 @@ impl<'a> PathValues<'a> {
         matches!(self, PathValues::One(value) if value.is_null())
     }
 
+    /// Whether these values of a collection's `ended_field` soft-delete the record. Null and `false` do not.
+    pub fn marks_soft_delete(&self) -> bool {
+        let no = Value::Bool(false);
+        let says_no =
+            |value: &Value| *value == no || value.as_array().is_some_and(|it| it.contains(&no));
+        !self.is_missing() && !self.values().iter().any(|value| says_no(value))
+    }
+
     /// The single value for a sort or a group. Values from the objects of an array form an array, without nulls.
     #[inline]
     pub fn into_value(self) -> Cow<'a, Value> {
