@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use blockdb::unstable::local_clients::ProcessKind;
 use blockdb::{Code, Db, Error, Options, Result};
 use blockdb_command::open::NOT_SHARED_NOTE;
 pub use blockdb_command::open::{check_is_folder_path, key_source};
@@ -51,7 +52,8 @@ impl Cli {
     /// Like [`Cli::open_for_reading`], but reads the files of a shared folder too. So the result does not depend on another process,
     /// and has [`Db::database`] unless `--db` is a URL.
     pub fn open_read_only_or_connect(&self) -> Result<Db> {
-        let db = self.open(self.options()?.create(false).read_only(true))?;
+        let options = self.options()?.process_kind(ProcessKind::Command);
+        let db = self.open(options.create(false).read_only(true))?;
         for warning in db.recovery().into_iter().flat_map(|report| &report.warnings) {
             print_note(self.output, warning);
         }

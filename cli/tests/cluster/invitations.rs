@@ -34,6 +34,9 @@ fn each_leader_asks_the_witness_publishes_and_backs_up_and_no_disk_has_a_plain_d
     let _first = server.serve("shop");
     server.run_ok_as("auditor", "verifier-key --witness-keys witness.keys > auditor.key");
     let (_second, second_port) = add_node(&server, "two");
+    // A join that another one disturbs is repeated, and then gets the next number.
+    server.retry_until_ok("blockdb --db shop cluster transfer-leader 2");
+    server.retry_until_ok("blockdb --db shop cluster transfer-leader 1");
     let (_third, third_port) = add_node(&server, "three");
 
     for (node, port) in [(2, second_port), (3, third_port), (1, server.port)] {
@@ -136,7 +139,9 @@ fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
     shell.run_ok(
         "blockdb --db shop prove open k -o receipt && blockdb --db shop --token-file safe/auditor/auditor.token get _system protections",
     );
-    server.retry_until_ok("blockdb --db two count orders | grep -x 3");
+    server.retry_until_ok(
+        "blockdb --db two --token-file safe/tokens/app.token count orders | grep -x 3",
+    );
     shell.run_ok("blockdb --db shop backup --verify copy");
     let now =
         blockdb::Timestamp::from_micros(blockdb::unstable::system::Host::real().clock.wall_us());

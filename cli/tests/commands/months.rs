@@ -70,7 +70,9 @@ fn a_month_whose_times_no_index_can_read_is_refused_and_an_empty_period_is_expla
     let refusal = shell.run(&format!("blockdb evidence bookings {MARCH} --time at -o m.period"));
     assert!(refusal.status == 1 && refusal.stderr.contains("no index reads"), "{refusal:?}");
 
-    shell.run_ok("blockdb evidence bookings --since 2020-03 --until 2020-03 -o stored.period");
+    shell.run_ok(
+        "blockdb evidence bookings --since 2020-03 --until 2020-03 --time '$time' -o stored.period",
+    );
     let checked = shell.run(&format!("{CHECK} stored.period"));
     assert!(checked.stderr.contains("--time FIELD"), "{checked:?}");
 }

@@ -109,8 +109,8 @@ fn import_rejects_a_document_without_the_key_field() {
     // The key field in the settings of the collection is required too.
     let output = shell.run("echo '{\"n\":5}' | blockdb import some -");
     assert!(output.status == 2 && output.stderr.contains("has no field \"id\""), "{output:?}");
-    // Inserts without the key field get a generated key, as documented.
-    shell.run_ok("blockdb insert some '{\"n\":6}'");
+    assert_eq!(shell.run("blockdb insert some '{\"n\":6}'").status, 2);
+    shell.run_ok("blockdb insert some --key six '{\"n\":6}'");
     assert_eq!(shell.run_ok("blockdb count some").trim(), "3");
 }
 

@@ -8,7 +8,7 @@ fn an_export_in_parquet_is_copied_with_its_keys_but_revises_nothing() {
     let shell = Shell::new();
     shell.write("a", r#"{"id":"a","n":1,"home":{"tags":["t"]}}{"id":"b","at":{"$timestamp":"2026-03-04T09:30:00.000002Z"},"raw":{"$binary":"+/8="}}{"id":"a","n":2}"#);
     shell.run_ok(
-        "blockdb import a a --key-field id --on-existing revise && blockdb export a a.parquet",
+        "blockdb import a a --key-field id --on-existing revise && blockdb export a a.parquet --all-revisions",
     );
     shell.run_ok("blockdb import b a.parquet");
     let records = |name: &str| {

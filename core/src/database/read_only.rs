@@ -302,8 +302,8 @@ fn may_come_from_writer(error: &Error) -> bool {
 
 fn running_node_error(database: &Database) -> Error {
     let detail = format!(
-        "a node of a cluster runs in {}, and its files lack the newest records; connect to its URL, or name its folder of \
-         `init`, with a token that may read them",
+        "a node of a cluster runs in {}, and its files lack the newest records; read them through the node, with a token \
+         that may read them",
         database.shard.env.dir.display()
     );
     Error::new(Code::NotLeader, detail)

@@ -88,7 +88,7 @@ pub(super) struct LedgerFiles {
     /// the appender.
     pub rewrite_lock: Mutex<()>,
     /// The file whose error has last made a read-only ledger load its segments again.
-    last_reloaded_file: Mutex<Option<FolderIdentity>>,
+    last_reloaded_file: Mutex<Option<Box<FolderIdentity>>>,
     /// The state of the archived segments in memory.
     archived_segment_state: StubState,
 }
@@ -416,10 +416,10 @@ impl LedgerFiles {
         let Some((path, _)) = error.file_and_offset() else { return };
         let Ok(identity) = self.pool.vfs().folder_identity(path) else { return };
         let mut last_reloaded_file = self.last_reloaded_file.lock();
-        if last_reloaded_file.as_ref() == Some(&identity) {
+        if last_reloaded_file.as_deref() == Some(&identity) {
             return;
         }
-        *last_reloaded_file = Some(identity);
+        *last_reloaded_file = Some(Box::new(identity));
         let mut appender = self.lock_appender();
         let view = self.current_view();
         (1..=view.end.segment_number).for_each(|it| self.pool.evict(&self.segment_path(it)));

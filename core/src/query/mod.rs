@@ -54,7 +54,6 @@ pub use cursor::{QueryCursor, query_hash};
 pub use event_time::EventTime;
 pub(crate) use event_time::starts_with_year_last_date;
 pub use filter::Filter;
-pub(crate) use filter::coercion::compare_coerced;
 pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
 pub use plan::{

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::value_order::SchemaNumber;
 use crate::document::Value;
-use crate::query::compare_coerced;
+use crate::document::fields::decimal::{self, NumberBuffer};
 
 /// A bound of a number: `minimum`, `maximum` or their exclusive forms.
 #[derive(Clone, Copy, Debug)]
@@ -64,9 +64,14 @@ impl NumberBound {
         self.order_of(value).is_some_and(|it| it.is_gt() || (self.is_exclusive && it.is_eq()))
     }
 
-    /// The side of the bound on which a filter finds `value`.
+    /// The side of the bound on which `value` is. `None` if it is neither a number nor a decimal text.
     fn order_of(self, value: &Value) -> Option<Ordering> {
-        compare_coerced(value, &self.number.to_value())
+        let Value::String(text) = value else {
+            return Some(SchemaNumber::from_value(value)?.compare(self.number));
+        };
+        let (bound, mut buffer) = (self.number.to_value(), NumberBuffer::default());
+        let bound = decimal::Decimal::from_value(&bound, &mut buffer)?;
+        Some(decimal::Decimal::parse(text)?.compare(&bound))
     }
 
     /// The keyword of a lower bound.

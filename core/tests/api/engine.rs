@@ -237,7 +237,7 @@ fn intervals_longer_than_the_clock_can_count_never_end() {
 }
 
 #[test]
-fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
+fn a_second_writer_is_refused_and_a_reader_sees_all_records() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let db = Db::open(&path).unwrap();
@@ -254,7 +254,7 @@ fn a_second_writer_is_refused_and_a_reader_sees_sealed_records() {
     let reader = Options::new().read_only(true).open(&path).unwrap();
     let reader_events = reader.collection("events");
     assert!(reader_events.get("a").unwrap().is_some());
-    assert!(reader_events.get("b").unwrap().is_none());
+    assert!(reader_events.get("b").unwrap().is_some());
     assert_eq!(reader_events.insert(("c", doc! {})).unwrap_err().code(), Code::ReadOnly);
 }
 

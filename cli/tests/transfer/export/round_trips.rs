@@ -139,13 +139,13 @@ fn generated_documents_are_unchanged_by_an_export_and_an_import_in_each_format()
         ("--documents", "--batch 7"),
         ("--extended-json", ""),
         ("--format csv", ""),
-        ("--format csv --newest", ""),
+        ("--format csv --all-revisions", ""),
         ("--format csv --as-of-seq 30", ""),
         ("--format csv --fields '$key,$revision,a,a.b,No.,\\$key'", ""),
         ("--format csv --fields 'b,$key,b.a,$id'", "--batch 7"),
         ("--format csv --fields '$key'", ""),
-        ("--format csv --documents", foreign_csv_options),
-        ("--format csv --fields 'id,a.b,Amount excl. VAT'", foreign_csv_options),
+        ("--format csv --documents --all-revisions", foreign_csv_options),
+        ("--format csv --all-revisions --fields 'id,a.b,Amount excl. VAT'", foreign_csv_options),
     ];
     let seed_count =
         std::env::var("BLOCKDB_SEEDS").map_or(2, |seed_count| seed_count.parse::<u64>().unwrap());
@@ -226,7 +226,9 @@ fn fields_without_a_column_are_kept() {
     for fields in ["$key,$revision,name", "$key,name", "id,name"] {
         let person = |name: &str| json!({ "id": "p", "name": name, "iban": "XX00" });
         let shell = shell_with_documents(&[person("Ann"), person("Anna")]);
-        shell.run_ok(&format!("blockdb export a a.csv --format csv --fields '{fields}'"));
+        shell.run_ok(&format!(
+            "blockdb export a a.csv --format csv --all-revisions --fields '{fields}'"
+        ));
         edit_file(&shell, "a.csv", &[("Anna", "Anne")]);
         assert_eq!(import_with_revise(&shell, "a.csv").0, [0, 1, 1, 0], "{fields}");
         assert_eq!(stored_document(&shell, "p"), person("Anne"));
@@ -273,7 +275,7 @@ fn a_repeated_key_is_reported_and_adds_nothing_the_second_time() {
 fn a_long_history_is_unchanged_by_the_import_of_its_documents() {
     let shell =
         shell_with_documents(&(0..50).map(|n| json!({ "id": "p", "n": n })).collect::<Vec<_>>());
-    shell.run_ok("blockdb export a documents --documents");
+    shell.run_ok("blockdb export a documents --documents --all-revisions");
     assert_eq!(import_with_revise(&shell, "documents").0, [0, 0, 50, 0]);
 }
 
@@ -288,7 +290,7 @@ fn a_table_gives_a_new_collection_the_same_names_numbers_and_revisions() {
     let shell = Shell::new();
     shell.write("bills", format!("{}\n{}\n", bill(1.0), bill(0.25)));
     import_with_revise(&shell, "bills --key-field No.");
-    shell.run_ok("blockdb export a a.csv --format csv && blockdb import b a.csv");
+    shell.run_ok("blockdb export a a.csv --format csv --all-revisions && blockdb import b a.csv");
     assert_eq!(
         parse_export(&shell.run_ok("blockdb export b")),
         parse_export(&shell.run_ok("blockdb export a"))

@@ -22,14 +22,16 @@ fn an_export_has_the_newest_state_an_earlier_one_a_period_or_the_matches_of_a_fi
         import_two_days(&shell);
         let seq = shell.run_json("get a 3", 0)[0]["seq"].take();
         for (options, expected) in [
-            ("", "Ann Bo Cy Anna Bo"),
+            ("", "Cy Anna"),
+            ("--all-revisions", "Ann Bo Cy Anna Bo"),
             ("--newest", "Cy Anna"),
             (&*format!("--as-of-seq {seq}"), "Ann Bo Cy"),
             (&*format!("--newest --until {seq}"), "Ann Bo Cy"),
             ("--as-of 2999-01-01T00:00:00Z", "Cy Anna"),
-            ("--filter '{\"id\":1}'", "Ann Anna"),
+            ("--filter '{\"id\":1}'", "Anna"),
+            ("--filter '{\"id\":1}' --all-revisions", "Ann Anna"),
             ("--filter '{\"id\":1}' --newest --since 1h", "Anna"),
-            ("--filter '{\"$revision\":2}' --since yesterday", "Anna Bo"),
+            ("--filter '{\"$revision\":2}' --since yesterday --all-revisions", "Anna Bo"),
             ("--until yesterday", ""),
             ("--since 2999-01-01 --newest", ""),
         ] {
@@ -78,7 +80,7 @@ fn a_table_has_the_revision_and_the_transaction_of_each_record() {
 
 #[test]
 fn a_copy_without_the_settings_gets_the_command_that_ends_its_records() {
-    for options in ["--format csv", "--since 1h"] {
+    for options in ["--format csv --all-revisions", "--since 1h"] {
         let shell = Shell::new();
         import_two_days(&shell);
         for command in [&*format!("export a file {options}"), "import b file"] {

@@ -220,7 +220,7 @@ fn no_proof_has_the_document_of_an_expired_record() {
         |events| events.prove("old"),
         |events| events.prove_find(doc! { "n": 1 }, &Default::default()),
         |events| {
-            let filter = r#"{"$time": {"$gte": "1970-01-01T00:00:00Z"}}"#;
+            let filter = r#"{"$time": {"$gte": {"$timestamp": "1970-01-01T00:00:00Z"}}}"#;
             let json = format!(r#"{{"collection": "events", "filter": {filter}, "period": true}}"#);
             let request: ProveFind = serde_json::from_str(&json).unwrap();
             Ok(operation::perform(&*events.db().engine, &request, &Default::default())?.answer.0)

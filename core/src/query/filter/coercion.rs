@@ -49,7 +49,7 @@ pub(super) fn to_stored_form(value: &Value) -> Value {
 
 /// The order of a value and the operand of a range. `None` if they cannot be compared.
 #[inline]
-pub(crate) fn compare_coerced(value: &Value, operand: &Value) -> Option<Ordering> {
+pub(in super::super) fn compare_coerced(value: &Value, operand: &Value) -> Option<Ordering> {
     let compare_same_type = || same_type(value, operand).then(|| compare(value, operand));
     match (value, operand) {
         (Value::Timestamp(timestamp), Value::Timestamp(time)) => Some(timestamp.cmp(time)),

@@ -189,7 +189,8 @@ fn old_records_may_share_a_unique_value_and_new_ones_may_not() -> Result<()> {
         db.wait_until_idle()?;
         assert!(check_nested_indexes(&db)?);
         let events = db.collection("events");
-        let insert = || events.insert(doc! { "contacts": [{ "mail": "both@x" }] }).map(drop);
+        let insert =
+            || events.insert(doc! { "id": "new", "contacts": [{ "mail": "both@x" }] }).map(drop);
         for key in ["e-02", "e-01"] {
             assert_eq!(insert().map_err(|error| error.code()), Err(Code::DuplicateKey));
             erase(&events, key)?;
