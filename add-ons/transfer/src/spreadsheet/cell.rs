@@ -25,7 +25,8 @@ mod tests {
             "int": -5,
             "float": -2.5,
             "whole": 12.0,
-            "text": "-5",
+            "text": "-5 or more",
+            "amount": "-20.50",
             "yes": true,
             "nothing": null,
             "list": ["=1", 2],
@@ -33,7 +34,11 @@ mod tests {
         };
         let shown = |name: &str| format_cell(&document.get(name).unwrap().unwrap());
         assert_eq!((&*shown("int"), &*shown("float"), &*shown("whole")), ("-5", "-2.5", "12.0"));
-        assert_eq!((&*shown("text"), &*shown("yes"), &*shown("nothing")), ("'-5", "true", ""));
+        assert_eq!(
+            (&*shown("text"), &*shown("yes"), &*shown("nothing")),
+            ("'-5 or more", "true", "")
+        );
+        assert_eq!(shown("amount"), "-20.50");
         assert_eq!((&*shown("list"), &*shown("empty")), ("[\"=1\",2]", "{}"));
         assert_eq!(format_cell(&Value::Binary(vec![0xFB, 0xEF, 0xBE])), "'++++");
         let time = "2026-01-31T12:00:00.000000Z";
