@@ -149,7 +149,7 @@ fn commands_reach_the_server_or_node_that_runs_in_their_folder() {
         "blockdb --db shop watch open --since 2020-01-01 --until {now} | grep -w k"
     ));
     server.retry_until_ok("blockdb --db shop export-tlog open tiles");
-    let report = shell.run_ok("blockdb --db two --json verify");
+    let report = shell.run_ok("blockdb --db two --output json verify");
     assert!(report.contains("the files of a running node lack them"), "{report}");
 
     // An invited node has only the token of the operator.

@@ -170,7 +170,8 @@ fn bounds_are_inclusive_and_compare_integers_and_floats_exactly() {
             ("2", &[]),
             ("2.5", &[]),
             ("3", &["maximum"]),
-            (r#""9""#, &[]),
+            (r#""9""#, &["maximum"]),
+            (r#""nine""#, &[]),
             ("null", &[]),
         ],
     );
