@@ -54,7 +54,7 @@ fn another_user_reaches_no_file_and_no_socket() {
     shell.run_ok(
         "umask 022; set -e; blockdb backup backups/nightly; blockdb --db trial restore backups/nightly; \
          blockdb --db trial archive --to $PWD/cold --after 1d; blockdb verifier-key > public.key; \
-         blockdb auditor init audit --verifier-key public.key --db $PWD/data",
+         blockdb auditor init --folder audit --verifier-key public.key --db $PWD/data",
     );
     let protected = ProtectedServer::run_init(shell, "");
     let shell = &protected.shell;
