@@ -60,7 +60,7 @@ fn another_user_reaches_no_file_and_no_socket() {
     let shell = &protected.shell;
     let _servers =
         [protected.serve("shop"), ServerProcess::start(&shell.path("."), ports::ANY_PORT_ADDRESS)];
-    protected.run_ok_as("admin", "backup --now");
+    protected.run_ok_as("operator", "backup --now");
 
     let reached = run_as_other_user(shell, "find . -mindepth 1 -readable -printf '%P\\n' | sort");
     let reached = String::from_utf8(reached.stdout).unwrap();
