@@ -19,6 +19,7 @@ use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, run_suspendable};
 use crate::host::{non_blocking, supervision};
+use crate::ledger::StoredLeaf;
 use crate::shard::entry::Actor;
 use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
 use crate::shard::metrics::CountedOp;
@@ -314,15 +315,25 @@ impl CollectionRef<'_> {
         let scope = ReadScope::Key(key.as_bytes());
         let stored_leaf =
             self.database.shard.prepared_txn_barrier().read_resolved(self.name, scope, |view| {
-                let get = |view: &CollectionView| {
-                    self.with_stats(view, CountedOp::Get, || view.get(key.as_bytes(), revision))
-                };
-                match view.descriptor.settings.retain_max_days {
-                    0 => get(view),
-                    _ => get(&self.database.shard.without_expired(view.clone())?),
-                }
+                self.with_stats(view, CountedOp::Get, || {
+                    match view.descriptor.settings.retain_max_days {
+                        0 => view.get_stored(key.as_bytes(), revision),
+                        _ => self.get_unless_expired(view, key, revision),
+                    }
+                })
             })?;
         stored_leaf.map_or(Ok(None), |leaf| Record::from_lookup(self.name, key, leaf))
+    }
+
+    /// This is not inlined, so that the copy of the view costs nothing in collections without a maximum age.
+    #[inline(never)]
+    fn get_unless_expired(
+        &self,
+        view: &CollectionView,
+        key: &str,
+        revision: Option<u64>,
+    ) -> Result<Option<StoredLeaf>> {
+        self.database.shard.without_expired(view.clone())?.get(key.as_bytes(), revision)
     }
 
     /// [`CollectionRef::get`] in the newest state or in an earlier one. Also returns the view that was read.

@@ -99,7 +99,12 @@ impl CollectionView {
             .filter(|leaf| !(self.collection.has_personal_keys && leaf.is_erased())))
     }
 
-    fn get_stored(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
+    /// Like [`CollectionView::get`], but also returns a record that has expired.
+    pub(crate) fn get_stored(
+        &self,
+        key: &[u8],
+        revision: Option<u64>,
+    ) -> Result<Option<StoredLeaf>> {
         let tables = self.collection.tables.load();
         self.check_not_dropped()?;
         let Some(revision) = revision else {
