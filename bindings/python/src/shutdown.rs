@@ -1,5 +1,5 @@
 //! Keeps native threads out of Python while the interpreter ends. Python then blocks each thread that asks for the
-//! interpreter for ever, also in the middle of a call. Such a thread keeps its locks, and whoever waits for it hangs.
+//! interpreter for ever, also in the middle of a call. Such a thread keeps its locks, so other threads can hang.
 //!
 //! The same happens to a daemon thread of Python, if native code has called Python code on it.
 //!
