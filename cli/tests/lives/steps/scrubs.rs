@@ -73,8 +73,21 @@ fn damage_random_file(life: &mut LifeSimulation) -> CheckResult<bool> {
         _ => machine.disk.unlink(&path)?,
     }
     // An encrypted file has unused bytes, and a checkpoint is optional.
-    Ok((damage_kind == "deleted" || machine.master_key_numbers.is_empty())
-        && !path.ends_with("checkpoint"))
+    let is_needed =
+        machine.master_key_numbers.is_empty() && !is_in_footer_of_purge(&bytes, offset);
+    Ok((damage_kind == "deleted" || is_needed) && !path.ends_with("checkpoint"))
+}
+
+/// Whether `offset` is in the footer that a purge has added to a segment. If the collection had no documents, its blocks end
+/// where they did before. A damaged footer then counts as bytes after the end, which no restore reads.
+fn is_in_footer_of_purge(segment: &[u8], offset: u64) -> bool {
+    const TRAILER_BYTES: usize = 96;
+    // The flag of a purge, and the magic number. The checksum follows.
+    const PURGED_MARK: &[u8] = b"\x01\0\0\0BDBLKIDX";
+    segment.last_chunk::<TRAILER_BYTES>().is_some_and(|trailer| {
+        let footer_offset = trailer.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
+        trailer[..TRAILER_BYTES - 4].ends_with(PURGED_MARK) && footer_offset <= Some(offset)
+    })
 }
 
 fn damage_and_repair(life: &mut LifeSimulation) -> CheckResult {
