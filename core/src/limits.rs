@@ -210,6 +210,8 @@ pub const SCHEMA_PATTERN_PROGRAM_BYTES_MAX: usize = 32 << 20;
 pub const SCHEMA_PATTERN_CACHE_BYTES_MAX: usize = 512 << 10;
 /// Defaults of a schema, including the defaults nested in them. Nesting multiplies their size.
 pub const SCHEMA_DEFAULT_BYTES_MAX: usize = 4 << 20;
+/// Fields whose defaults a collection adds to older records. Each read of such a record visits all of them.
+pub const ADDED_DEFAULTS_MAX: usize = 1000;
 /// Violations listed in one error. Further ones are only counted.
 pub const VIOLATIONS_MAX: usize = 100;
 /// Characters of the value in a violation. Enough to recognise it without repeating a whole

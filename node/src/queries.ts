@@ -32,8 +32,8 @@ type OwnPath<D, Depth extends 0[]> = string extends keyof D
             : K | `${K}.${Path<Objects<D[K]>, [...Depth, 0]>}`
       }[keyof D & string]
 
-/** A field that is read as an amount or as a time. */
-type Read<P> = P extends string ? `$${'number' | 'time'}(${P})` : never
+/** A field that is read as an amount, as a time or as characters. */
+type Read<P> = P extends string ? `$${'number' | 'time' | 'text'}(${P})` : never
 
 /** A field of the record itself. */
 type RecordField = '$key' | '$seq' | '$time' | '$actor' | '$revision' | '$transaction'
@@ -60,7 +60,7 @@ type At<D, P, Depth extends 0[] = []> = unknown extends D
         : never
 
 /** The type of the value of a field of a document or of the record itself. */
-type ValueOf<D, F> = F extends '$key' | '$actor' | '$transaction'
+type ValueOf<D, F> = F extends '$key' | '$actor' | '$transaction' | `$text(${string})`
   ? string
   : F extends '$seq' | '$revision' | `$number(${string})`
     ? number
@@ -158,6 +158,8 @@ export type Filter<D extends object = Document, S = string> = string extends key
   : { [F in Field<D>]?: Condition<ValueOf<D, F>, S> } & {
       /** Words that the document contains in any field; see `docs/guides/search.md`. */
       $words?: string | object
+      /** The time zone in which the days of the filter begin, such as `Europe/Zurich`. */
+      $zone?: string
       $and?: Filter<D, S>[]
       $or?: Filter<D, S>[]
       $not?: Filter<D, S>

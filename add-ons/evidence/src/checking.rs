@@ -70,6 +70,11 @@ pub fn assess(
     Ok(checked)
 }
 
+/// The encoded completeness proof of an evidence file, if it has one. It is not checked.
+pub fn completeness_proof(html: &[u8]) -> Result<Option<Vec<u8>>> {
+    Ok(EvidenceFile::read(html)?.answer)
+}
+
 fn assess_data(
     html: &[u8],
     reader: &Reader<'_>,

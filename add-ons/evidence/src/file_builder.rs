@@ -215,7 +215,8 @@ pub(crate) fn build_evidence(
     let findings =
         check_proofs(&receipts, included_answer, &keys, CheckOptions::default(), check_one)?;
     for (record, proven) in records.iter().zip(&findings.records) {
-        if record.seq != proven.record.seq || record.document != proven.record.document {
+        // The documents can differ, because a query adds the defaults of the schema.
+        if (record.seq, record.timestamp) != (proven.record.seq, proven.record.timestamp) {
             return Err(record_removed_error(record));
         }
     }

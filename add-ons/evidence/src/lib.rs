@@ -53,7 +53,9 @@ mod unread_times;
 use blockdb::unstable::text;
 use blockdb::{error, proof};
 
-pub use checking::{CheckedEvidence, ExpectedHistory, assess, check, expected_history};
+pub use checking::{
+    CheckedEvidence, ExpectedHistory, assess, check, completeness_proof, expected_history,
+};
 pub use completeness_request::UnprovenReason;
 pub use file_builder::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for_recipient};
 pub use period::{

@@ -100,7 +100,8 @@ fn parse_options(body: &str, format: FileFormat) -> Result<(ExportOptions, Reque
     }
     let position = LogBound::moment(as_of.as_deref(), as_of_seq)?;
     let position = Some(position).filter(|position| *position != LogBound::Open);
-    let options = ExportOptions { format, filter, fields, ..ExportOptions::default() };
+    let time_zone = period.time_zone.clone();
+    let options = ExportOptions { format, filter, fields, time_zone, ..ExportOptions::default() };
     let options = if all_revisions {
         let until =
             position.map(|position| PeriodBound::parse(&position.to_string())).transpose()?;

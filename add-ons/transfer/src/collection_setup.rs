@@ -24,6 +24,9 @@ pub struct CollectionSetup {
     /// The JSON Schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     schema: Option<Value>,
+    /// The schema whose defaults the records get that lack a field. Later versions can have other defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_defaults: Option<Value>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     indexes: Vec<IndexDefinition>,
 }
@@ -59,6 +62,7 @@ impl CollectionSetup {
         let setup = CollectionSetup {
             settings: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
             schema: info.schema.as_ref().map(|schema| schema.source.clone()),
+            first_defaults: info.schema.as_ref().and_then(|schema| schema.first_defaults.clone()),
             indexes: indexes
                 .map(|index| IndexDefinition {
                     name: index.name.clone(),
@@ -99,7 +103,7 @@ impl CollectionSetup {
         if !settings.is_empty() {
             collection.configure(&settings)?;
         }
-        if let Some(schema) = &self.schema {
+        for schema in self.first_defaults.iter().chain(&self.schema) {
             collection.set_schema(&Document::from_json(&schema.to_string())?)?;
         }
         for index in &self.indexes {

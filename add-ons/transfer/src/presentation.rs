@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::unstable::collections::{Coercion, EventTime, FieldPath, PathValues};
-use blockdb::{Code, Collection, Object, Record, Result, Value};
-use jiff::tz::{TimeZone, TimeZoneDatabase};
+use blockdb::unstable::collections::{Coercion, EventTime, FieldPath, PathValues, find_zone};
+use blockdb::{Code, Collection, Object, Record, Result, Timestamp, Value};
+use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use crate::event_time::TimeFieldCandidates;
@@ -26,6 +26,8 @@ const DECIMALS_MAX: usize = 17;
 pub struct RecordPresentation {
     event_time: Option<Arc<EventTime>>,
     zone: Option<TimeZone>,
+    /// The zone that the user has chosen for all times.
+    chosen_zone: Option<TimeZone>,
     /// Whether an import has set up the collection.
     is_imported: bool,
     field_order: Vec<String>,
@@ -51,7 +53,7 @@ impl RecordPresentation {
     /// Reads the settings and the import profile. Records can also be shown without a profile that this version can read.
     pub fn load(collection: &Collection) -> Result<Self> {
         let time = crate::period::event_time(collection)?;
-        let zone = time.as_ref().and_then(|it| TimeZoneDatabase::bundled().get(it.zone()?).ok());
+        let zone = time.as_ref().and_then(|it| it.zone()).map(find_zone).transpose()?;
         let Profile { was_collection_empty, field_order, decimals_by_column: mut decimals, .. } =
             match StoredProfile::read(collection) {
                 Err(error)
@@ -65,15 +67,66 @@ impl RecordPresentation {
         Ok(RecordPresentation {
             event_time: time,
             zone,
+            chosen_zone: None,
             is_imported: was_collection_empty,
             field_order,
             decimals,
         })
     }
 
+    /// Shows the times in the zone with this name, and not in that of the collection.
+    pub fn in_zone(self, name: Option<&str>) -> Result<Self> {
+        Ok(RecordPresentation { chosen_zone: name.map(find_zone).transpose()?, ..self })
+    }
+
+    /// A timestamp, or a time in UTC, with the offset of the chosen zone. `None` for other values, or without such a zone. A
+    /// text with another offset says where it was written, so it stays.
+    pub fn in_chosen_zone(&self, value: &Value) -> Option<String> {
+        let zone = self.chosen_zone.as_ref()?;
+        let moment = match value {
+            Value::Timestamp(time) => jiff::Timestamp::from_microsecond(time.micros()).ok()?,
+            Value::String(text) if text.ends_with('Z') || text.ends_with("+00:00") => {
+                Timestamp::nanos_of_text(text)
+                    .and_then(|it| jiff::Timestamp::from_nanosecond(it).ok())?
+            }
+            _ => return None,
+        };
+        let offset = zone.to_offset(moment);
+        // RFC 3339 has no seconds in an offset.
+        (!offset.is_zero() && offset.seconds() % 60 == 0)
+            .then(|| moment.display_with_offset(offset).to_string())
+    }
+
+    /// [`RecordPresentation::in_chosen_zone`] for a value of `field`. An event time without an offset is converted too, if the
+    /// collection has another zone.
+    pub fn field_in_chosen_zone(&self, field: &str, value: &Value) -> Option<String> {
+        let is_moved = |time: &&Arc<EventTime>| {
+            time.field().as_str() == field
+                && value.as_str().is_some()
+                && !time.is_date_only(value)
+                && self
+                    .chosen_zone
+                    .as_ref()
+                    .is_some_and(|zone| zone.iana_name() != Some(self.zone()))
+        };
+        match self.event_time.as_ref().filter(is_moved) {
+            Some(_) => self.format_time(field, value).map(|text| text.replace(' ', "T")),
+            None => self.in_chosen_zone(value),
+        }
+    }
+
     /// The presentation for CSV whose columns are not chosen. Programs may rely on the columns of a collection that no import has set up.
     pub(crate) fn for_unselected_columns(self) -> Self {
-        if self.is_imported { self } else { Self::default() }
+        if self.is_imported {
+            self
+        } else {
+            Self { field_order: Vec::new(), decimals: BTreeMap::new(), ..self }
+        }
+    }
+
+    /// Whether such CSV begins with the event time.
+    pub(crate) fn has_event_time_column(&self) -> bool {
+        self.is_imported && self.event_time.is_some()
     }
 
     /// The field with the event time.
@@ -86,7 +139,7 @@ impl RecordPresentation {
         self.event_time.as_ref().and_then(|time| time.zone()).unwrap_or("UTC")
     }
 
-    /// A value of `field` as a time in the collection's zone, such as `2026-03-04 09:30:00+01:00`. A day has no time of day.
+    /// A value of `field` as a time in the chosen zone or that of the collection, such as `2026-03-04 09:30:00+01:00`. A day has no time of day.
     pub fn format_time(&self, field: &str, value: &Value) -> Option<String> {
         let collection_event_time =
             self.event_time.clone().filter(|time| time.field().as_str() == field);
@@ -94,11 +147,11 @@ impl RecordPresentation {
             .or_else(|| EventTime::new(field, None, None).ok().map(Arc::new))?;
         let moment = jiff::Timestamp::from_microsecond(event_time.read(value)?.micros()).ok()?;
         let is_day = event_time.is_date_only(value);
-        let zone = self
-            .zone
-            .clone()
-            .filter(|_| !is_day || event_time.zone().is_some())
-            .unwrap_or(TimeZone::UTC);
+        let zone = match is_day {
+            true => self.zone.as_ref().filter(|_| event_time.zone().is_some()),
+            false => self.chosen_zone.as_ref().or(self.zone.as_ref()),
+        };
+        let zone = zone.cloned().unwrap_or(TimeZone::UTC);
         let local = zone.to_datetime(moment);
         Some(if is_day {
             local.date().to_string()

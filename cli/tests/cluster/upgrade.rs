@@ -12,8 +12,8 @@ use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
 
-use crate::shell::Shell;
 use crate::shell::cluster::ElectionTimeout;
+use crate::shell::{CommandOutput, Shell};
 use archive::ArchiveWorkload;
 
 /// Three nodes, of which some may run the earlier build.
@@ -192,6 +192,13 @@ impl MixedVersionCluster {
         assert_eq!(hold_lists.next(), hold_lists.next());
     }
 
+    /// Lets node 0 lead, and gives the records of `name` a default. Nodes of 0.3 cannot read such a schema.
+    fn add_default(&self, name: &str) -> CommandOutput {
+        self.run_old_binary(&format!("cluster transfer-leader {}", self.node_ids[0]));
+        self.shell.write("fee.json", r#"{"properties": {"fee": {"default": 5}}}"#);
+        self.shell.run(&format!("blockdb --db {} schema set {name} fee.json", self.url(0)))
+    }
+
     fn await_end_of_upgrade(&self) {
         wait::until("no node lists a problem", || {
             (0..3).all(|node_index| self.problems(node_index).is_empty())
@@ -244,11 +251,15 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
             ));
             cluster.await_health();
             cluster.check_holds_agree(&format!("held-{node_index}"));
+            let refusal = cluster.add_default("held-0");
+            assert!(refusal.status != 0 && refusal.stderr.contains("all nodes"), "{refusal:?}");
             archive_workload.add_segment();
         }
     }
     cluster.await_end_of_upgrade();
     wait::until("imports are remembered", || cluster.import().contains("was imported before"));
+    wait::until("a default is accepted", || cluster.add_default("held-0").status == 0);
+    assert_eq!(cluster.run_old_binary(r#"count held-0 '{"fee": 5}'"#).trim(), "4");
     SHOULD_STOP.store(true, Ordering::Relaxed);
     let acknowledged_keys = writer.join().unwrap();
     let db = Db::connect(&cluster.urls()).unwrap();

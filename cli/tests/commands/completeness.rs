@@ -188,7 +188,7 @@ fn check_names_the_types_that_a_filter_cannot_match() {
     put_payment(&shell, "p-2", r#""customer":17"#);
     assert!(!warnings().contains("type"));
     put_payment(&shell, "p-3", r#""customer":"17","day":"2026-01-06","amount":100"#);
-    put_payment(&shell, "p-4", r#""customer":17,"day":{"$timestamp":"2026-02-01T00:00:00Z"}"#);
+    put_payment(&shell, "p-4", r#""customer":17,"day":{"$timestamp":"2026-05-01T00:00:00Z"}"#);
     // These values are not next to the range.
     put_payment(&shell, "p-5", r#""customer":17,"day":"2026-07-01","amount":1"#);
     put_payment(&shell, "p-6", r#""customer":17,"day":"2025-07-01","amount":1"#);
@@ -203,6 +203,10 @@ fn check_names_the_types_that_a_filter_cannot_match() {
         output_text.contains(r#""day" also has values of the type timestamp"#),
         "{output_text}"
     );
+    // A query finds this time, but the map has it outside the range of texts.
+    put_payment(&shell, "p-8", r#""customer":17,"day":{"$timestamp":"2026-02-01T00:00:00Z"}"#);
+    let refusal = shell.run(&format!("blockdb prove pay {sum_query} -o a.answer"));
+    assert!(refusal.status == 1 && refusal.stderr.contains("would differ"), "{refusal:?}");
 }
 
 #[test]

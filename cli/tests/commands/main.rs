@@ -15,6 +15,7 @@ mod frozen_manual;
 mod golden;
 mod kill;
 mod months;
+mod one_answer;
 mod processes;
 mod readme;
 mod retention;

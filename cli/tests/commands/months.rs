@@ -1,7 +1,7 @@
 //! An auditor asks for a month, by the time of storing or by the time in a field, and reads next to the folder.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use blockdb::{Code, Options, doc};
+use blockdb::{Options, doc};
 
 use crate::shell::Shell;
 
@@ -84,7 +84,7 @@ fn a_month_of_local_days_outside_the_event_time_is_not_proven_empty() {
     let assert_is_refused = || {
         let refusal =
             shell.run(&format!("blockdb evidence bookings {MARCH} --time due -o m.period"));
-        assert!(refusal.status != 0 && refusal.stderr.contains("days as text"), "{refusal:?}");
+        assert!(refusal.status != 0 && refusal.stderr.contains("'due' --provable"), "{refusal:?}");
         assert!(refusal.stderr.contains("--time-zone Europe/Zurich"), "{refusal:?}");
     };
     assert_is_refused();
@@ -93,8 +93,10 @@ fn a_month_of_local_days_outside_the_event_time_is_not_proven_empty() {
 
     shell.run_ok("blockdb index create bookings by_days due --provable");
     let filter = r#"--filter '{"due": {"$gte": "2026-03-01", "$lt": "2026-04-01"}}'"#;
-    shell.run_ok(&format!("blockdb evidence bookings {filter} -o m.period"));
-    assert!(shell.run_ok(&format!("{CHECK} m.period {MARCH} --time due")).contains("count 1"));
+    for selection in [filter, &format!("{MARCH} --time due")] {
+        shell.run_ok(&format!("blockdb evidence bookings {selection} -o m.period"));
+        assert!(shell.run_ok(&format!("{CHECK} m.period {MARCH} --time due")).contains("count 1"));
+    }
 }
 
 #[test]
@@ -129,7 +131,7 @@ fn days_in_a_filter_mean_the_same_in_queries_proofs_checks_and_verified_reads() 
     shell.run_ok("blockdb index create bookings by_at '$time(at)' --provable");
     let filter = r#"--filter '{"$time(at)": {"$gte": "2026-03-01", "$lt": "2026-04-01"}}'"#;
     shell.run_ok(&format!("blockdb prove bookings {filter} -o m.answer"));
-    let output = shell.run_ok(&format!("{CHECK} m.answer {filter} --time-zone Europe/Zurich"));
+    let output = shell.run_ok(&format!("{CHECK} m.answer {filter}"));
     assert!(output.contains("count 1") && output.contains("b0"), "{output}");
 
     let key = String::from_utf8(shell.read("log.key")).unwrap();
@@ -140,8 +142,7 @@ fn days_in_a_filter_mean_the_same_in_queries_proofs_checks_and_verified_reads() 
     assert!(refusal.detail().contains(r#"use the filter {"$time(at)""#), "{refusal}");
     let count = |filter| db.collection("bookings").count_verified(filter, None).map(|it| it.count);
     assert_eq!(count(doc! { "$time(at)": "2026-03" }).unwrap(), 1);
-    // Only the server's word says that this text is a month.
-    assert_eq!(count(doc! { "at": "2026-03" }).unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(count(doc! { "at": "2026-03" }).unwrap(), 1);
 }
 
 #[test]

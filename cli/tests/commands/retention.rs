@@ -69,7 +69,7 @@ fn a_hold_protects_and_counts_the_records_that_it_cannot_compare() {
     let lines = r#"{"n":500,"at":{"$timestamp":"2026-03-05T04:00:00Z"}}{"n":"500","at":"2026-03-06T04:00:00Z"}{"n":7}"#;
     shell.write("lines", lines);
     shell.run_ok("blockdb import logs lines --time-field '$time'");
-    let filters = [r#"{"n":500}"#, r#"{"n":{"$in":["500"]}}"#, r#"{"at":{"$gte":"2026-03-01"}}"#];
+    let filters = [r#"{"n":500}"#, r#"{"n":{"$in":["500"]}}"#];
     for (number, filter) in filters.iter().enumerate() {
         let output = shell.run(&format!("blockdb hold set logs a{number} --filter '{filter}'"));
         assert!(output.stderr.contains("cannot compare 1 record,"), "{output:?}");

@@ -9,7 +9,7 @@ use crate::api::record::Record;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
 use crate::host::Host;
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, FoundRecord, Totals};
+use crate::proof::answer::{AnswerOptions, AnswerVerdict, Checker, FoundRecord, Totals};
 use crate::proof::{Assessment, Reader, Replacement, VerifierKeys};
 use crate::query::EventTime;
 
@@ -266,9 +266,27 @@ pub fn check_answer_of(
     let now_us = Some(Host::real().clock.wall_us());
     let complete_until_us = complete_until.map(|time| time.micros());
     let reader = Reader { now_us, collection, complete_until_us, ..Reader::new(keys) };
-    let filter = options.filter.map(|it| EventTime::resolve_filter(it.try_to_object()?, None));
-    let filter = filter.transpose()?.as_ref().map(Document::from_value).transpose()?;
+    let filter = options.filter.map(|it| expected_filter_of(answer, it)).transpose()?;
     let options = AnswerOptions { filter: filter.as_ref(), ..options };
     let (verdict, assessment) = reader.check_answer(answer, options)?;
     assessment.to_result().map(|()| CheckedAnswer::assessed(verdict, assessment))
+}
+
+/// The spelling of `filter` with which a completeness proof has to be compared. A proof has explicit moments where the filter
+/// has days. The event time and its zone are those that the log of the proof states.
+pub(crate) fn expected_filter(filter: &Document, checker: &Checker) -> Result<Document> {
+    let claim = &checker.claim;
+    let as_of_seq = claim.question.as_of_seq;
+    let as_written = AnswerOptions { filter: Some(filter), as_of_seq, ..AnswerOptions::default() };
+    if as_written.compare(checker).is_ok() && claim.question.check_time_operands().is_ok() {
+        return Ok(filter.clone());
+    }
+    let event_time = EventTime::from_settings(claim.facts.time_settings.each_ref())?;
+    Document::from_value(&EventTime::resolve_filter(filter.try_to_object()?, event_time.as_ref())?)
+}
+
+/// The spelling of `filter` with which the check of `answer` has to compare it. The check itself reports an unreadable answer.
+pub fn expected_filter_of(answer: &[u8], filter: &Document) -> Result<Document> {
+    Checker::unverified(answer)
+        .map_or_else(|_| Ok(filter.clone()), |it| expected_filter(filter, &it))
 }

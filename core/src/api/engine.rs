@@ -302,7 +302,7 @@ pub trait TransactionSession: Debug + Send + Sync {
         let mut fields = aggregation.fields();
         // Without any field, whole documents would be read.
         fields.push("$key".to_owned());
-        let query = FindQuery::new(request.filter.clone())?.fields(&fields)?;
+        let query = FindQuery::new(request.filter_with_zone())?.fields(&fields)?;
         group_records(&aggregation, || self.find(name, &query))
     }
     /// Commits all writes atomically. If `wants_info` is false, returns `None` instead of building a `CommitInfo`.

@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
+use crate::collection::{IndexState, added_defaults};
 use crate::database::archive::ArchiveInfo;
-use crate::database::schema_and_indexes::{IndexProgress, index_build_progress};
+use crate::database::definitions::indexes::{IndexProgress, index_build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
 use crate::proof::answer::MapDefinition;
@@ -128,6 +128,10 @@ pub struct SchemaInfo {
     /// The JSON Schema as it was set.
     #[schemars(with = "Object")]
     pub source: serde_json::Value,
+    /// A JSON Schema with only the defaults that older records are read with, if they lack any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Object>")]
+    pub first_defaults: Option<serde_json::Value>,
 }
 
 /// A secondary index.
@@ -174,6 +178,7 @@ impl SchemaInfo {
             version: schema.version,
             set_at: Timestamp::from_micros(schema.set_at_us).to_string(),
             source: serde_json::from_str(&source).ok()?,
+            first_defaults: added_defaults::to_schema(&schema.added_defaults),
         })
     }
 }
@@ -256,7 +261,7 @@ impl SettingsInfo {
         self.ended_field.as_deref() == Some(crate::proof::answer::followed::SOFT_DELETE_FIELD)
     }
 
-    /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::query::Filter).
+    /// How the collection reads the times of its events, for [`Filter::for_collection`](crate::query::Filter).
     pub fn event_time(&self) -> crate::Result<Option<std::sync::Arc<EventTime>>> {
         EventTime::from_settings([&self.time_field, &self.time_format, &self.time_zone])
     }

@@ -2,11 +2,13 @@
 //! `collection/<uuid>`. Each administrative operation appends the whole descriptor as the next
 //! revision.
 
+use crate::collection::added_defaults::{self, AddedDefault};
 use crate::collection::{CollectionId, CollectionSettings, IndexDescriptor};
 use crate::disk::fields::BinaryField;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::answer::MapDefinition;
+use crate::query::IndexFields;
 
 /// The lifecycle state of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +207,8 @@ pub struct SchemaVersion {
     pub set_at_us: i64,
     /// The original JSON Schema.
     pub source: Object,
+    /// The defaults of this version and of earlier ones that older records lack, oldest first.
+    pub added_defaults: Vec<AddedDefault>,
 }
 
 const KEY_PREFIX: &str = "collection/";
@@ -215,6 +219,13 @@ impl CollectionDescriptor {
     /// The key of the system record.
     pub fn key(&self) -> String {
         format!("{KEY_PREFIX}{}", self.id)
+    }
+
+    /// The defaults that the entries of older records must have in a new index on `fields`.
+    pub fn defaults_for_index(&self, fields: &[String]) -> Result<Vec<AddedDefault>> {
+        let fields = IndexFields::parse(fields)?;
+        let defaults = self.schema.iter().flat_map(|schema| &schema.added_defaults);
+        Ok(defaults.filter(|default| default.affects_index(&fields)).cloned().collect())
     }
 
     /// Whether a key of the system collection belongs to a descriptor.
@@ -440,6 +451,7 @@ impl SchemaVersion {
         object.insert("version", Value::Int(i64::from(self.version)));
         object.insert("set_at", Value::Timestamp(Timestamp::from_micros(self.set_at_us)));
         object.insert("source", Value::Object(self.source.clone()));
+        added_defaults::insert_list(&mut object, &self.added_defaults);
         object
     }
 
@@ -453,7 +465,13 @@ impl SchemaVersion {
             _ => return Err(malformed_field_error("source")),
         };
         let version = version.ok_or_else(|| malformed_field_error("version"))?;
-        Ok(SchemaVersion { version, set_at_us: time_field_us(object, "set_at")?, source })
+        let set_at_us = time_field_us(object, "set_at")?;
+        Ok(SchemaVersion {
+            version,
+            set_at_us,
+            source,
+            added_defaults: added_defaults::parse_list(object)?,
+        })
     }
 }
 

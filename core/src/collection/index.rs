@@ -2,6 +2,7 @@
 //! entries. After the first (`building`), new records are indexed when they are written. The second
 //! sets the state to `ready` or `failed`.
 
+use crate::collection::added_defaults::{self, AddedDefault};
 use crate::collection::descriptor::{malformed_field_error, time_field_us};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
@@ -44,7 +45,7 @@ impl IndexState {
 }
 
 /// One index of a collection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct IndexDescriptor {
     /// The number of the index within the collection. It is never reused.
     pub id: u32,
@@ -67,6 +68,8 @@ pub struct IndexDescriptor {
     pub provable: bool,
     /// The field that this map sums up.
     pub sum_field: Option<String>,
+    /// The defaults that the entries of older records have. If they change, another index replaces this one.
+    pub added_defaults: Vec<AddedDefault>,
 }
 
 impl IndexDescriptor {
@@ -99,6 +102,7 @@ impl IndexDescriptor {
         object.insert("created_at", Value::Timestamp(Timestamp::from_micros(self.created_us)));
         object.insert("since_seq", Value::Int(self.backfill_end_seq as i64));
         object.insert("state", Value::String(self.state.as_str().to_owned()));
+        added_defaults::insert_list(&mut object, &self.added_defaults);
         if self.provable {
             object.insert("provable", true);
             object.insert("sum", self.sum_field.clone());
@@ -153,6 +157,7 @@ impl IndexDescriptor {
             state,
             provable: object.contains("provable") && boolean("provable")?,
             sum_field: object.get("sum").and_then(Value::as_str).map(str::to_owned),
+            added_defaults: added_defaults::parse_list(object)?,
         })
     }
 }
@@ -184,6 +189,7 @@ fn text_field(object: &Object, field: &str) -> Result<String> {
 #[cfg(not(schedule_exploration))]
 mod tests {
     use super::*;
+    use crate::schema::PathStep;
 
     #[test]
     fn an_index_survives_its_written_form() {
@@ -198,6 +204,15 @@ mod tests {
             state: IndexState::Ready,
             provable: true,
             sum_field: Some("amount".to_owned()),
+            added_defaults: vec![AddedDefault {
+                since_seq: 7,
+                path: vec![
+                    PathStep::Field("lines".into()),
+                    PathStep::Items,
+                    PathStep::Field("unit".into()),
+                ],
+                value: "kg".into(),
+            }],
         };
         for state in [
             IndexState::Building,

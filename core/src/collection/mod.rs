@@ -11,6 +11,7 @@
 //! one key. The newest revision is the current state; earlier revisions are its history. Names are
 //! unique among live collections. Ids are never reused.
 
+pub mod added_defaults;
 pub mod column_policy;
 pub mod declaration;
 pub mod descriptor;

@@ -55,6 +55,7 @@ impl Database {
             version: 1,
             set_at_us: self.shard.env.commit_clock.now_us(),
             source,
+            added_defaults: Vec::new(),
         };
         let schema = options.schema.clone().map(first_version);
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;

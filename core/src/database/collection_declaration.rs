@@ -22,6 +22,7 @@ use crate::collection::declaration::IndexDeclaration;
 use crate::collection::index::{IndexDescriptor, IndexState};
 use crate::collection::{CollectionDescriptor, CollectionOptions};
 use crate::database::Database;
+use crate::database::definitions::schema::SchemaRequest;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Reason, Result};
 use crate::ledger::LedgerBodySlot;
@@ -80,7 +81,13 @@ impl Database {
         if let Some(schema) = self.find_additions(&current_view()?, options)?.schema {
             let is_new =
                 |view: &CollectionView| Ok(self.find_additions(view, options)?.schema.is_some());
-            self.set_schema_if(name, schema, actor, can_show_data, &is_new)?;
+            self.change_schema(
+                name,
+                schema,
+                actor,
+                can_show_data,
+                SchemaRequest::Declared(&is_new),
+            )?;
         }
         let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = current_view()?;

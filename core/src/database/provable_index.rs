@@ -5,7 +5,7 @@ use crate::collection::CollectionDescriptor;
 use crate::collection::index::IndexDescriptor;
 use crate::database::Database;
 use crate::database::admin::check_not_reserved;
-use crate::database::schema_and_indexes::{IndexProgress, index_not_found_error};
+use crate::database::definitions::indexes::{IndexProgress, index_not_found_error};
 use crate::document::{Document, DocumentRef};
 use crate::error::{Code, Error, Result, Violation};
 use crate::host::supervision;

@@ -83,7 +83,7 @@ fn check_event_time(current: &CollectionDescriptor, proposed: &CollectionSetting
     let (old, new) = (current.settings.event_time()?, proposed.event_time()?);
     for hold in current.holds.iter().filter(|_| old != new) {
         let Some(filter) = hold.filter.as_ref().map(Filter::parse).transpose()? else { continue };
-        if filter.clone().with_event_time(old.as_ref()) != filter.with_event_time(new.as_ref()) {
+        if filter.clone().for_collection(old.as_ref()) != filter.for_collection(new.as_ref()) {
             return Err(unconfirmed_error(&format!(
                 "the legal hold {:?} would read its times in another way, and could protect fewer records",
                 hold.name

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::schedule::ScheduledBackups;
 use crate::collection::name::is_reserved_name;
-use crate::database::schema_and_indexes::index_build_progress;
+use crate::database::definitions::indexes::index_build_progress;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;
 use crate::shard::metrics::{CountedOp, EffortStats, OperationStats};

@@ -93,7 +93,7 @@ pub fn watch(
         if after == LogBound::Open { last_commit_time(target.database).into() } else { after };
     let view = target.view()?;
     let event_time = view.descriptor.settings.event_time()?;
-    let filter = filter.map(|filter| filter.with_event_time(event_time.as_ref()));
+    let filter = filter.map(|filter| filter.for_collection(event_time.as_ref()));
     let scope = FeedScope::Collection { id: view.collection.id, name: target.name.to_owned() };
     let mut feed = EmbeddedFeed::new(handle, scope, filter)?;
     let from_seq = validated_first_seq_after(target.database, &view, after, view.end_seq)?;
@@ -280,7 +280,7 @@ impl EmbeddedFeed {
 
     fn matches_filter(&self, record: &Record) -> Result<bool> {
         let Some(filter) = &self.filter else { return Ok(true) };
-        filter.accepts_record(&record.encoded())
+        filter.accepts_unambiguously(&record.encoded())
     }
 
     fn wait_for_event(&mut self, timeout: Duration) -> Result<Option<Event>> {

@@ -8,6 +8,7 @@ use crate::api::position::{LogBound, LogPosition, LogSpan};
 use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
+use crate::collection::added_defaults::filled_document;
 use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionOptions, DEFAULT_COLLECTION_NAME};
 use crate::database::Database;
@@ -316,24 +317,25 @@ impl CollectionRef<'_> {
         let stored_leaf =
             self.database.shard.prepared_txn_barrier().read_resolved(self.name, scope, |view| {
                 self.with_stats(view, CountedOp::Get, || {
-                    match view.descriptor.settings.retain_max_days {
-                        0 => view.get_stored(key.as_bytes(), revision),
-                        _ => self.get_unless_expired(view, key, revision),
+                    match (view.descriptor.settings.retain_max_days, view.added_defaults()) {
+                        (0, []) => view.get_stored(key.as_bytes(), revision),
+                        _ => self.get_current(view, key, revision),
                     }
                 })
             })?;
         stored_leaf.map_or(Ok(None), |leaf| Record::from_lookup(self.name, key, leaf))
     }
 
-    /// This is not inlined, so that the copy of the view costs nothing in collections without a maximum age.
+    /// This is not inlined, so that the copy of the view costs nothing in collections without a maximum age or
+    /// added defaults.
     #[inline(never)]
-    fn get_unless_expired(
+    fn get_current(
         &self,
         view: &CollectionView,
         key: &str,
         revision: Option<u64>,
     ) -> Result<Option<StoredLeaf>> {
-        self.database.shard.without_expired(view.clone())?.get(key.as_bytes(), revision)
+        get_revision(&self.database.shard.without_expired(view.clone())?, key, revision)
     }
 
     /// [`CollectionRef::get`] in the newest state or in an earlier one. Also returns the view that was read.
@@ -345,7 +347,7 @@ impl CollectionRef<'_> {
     ) -> Result<(CollectionView, Option<Record>)> {
         let view = self.resolved_view_as_of(ReadScope::Key(key.as_bytes()), as_of)?;
         let stored_leaf =
-            self.with_stats(&view, CountedOp::Get, || view.get(key.as_bytes(), revision))?;
+            self.with_stats(&view, CountedOp::Get, || get_revision(&view, key, revision))?;
         let record = match stored_leaf {
             Some(leaf) => Record::from_leaf(self.name, leaf)?,
             None => None,
@@ -356,7 +358,7 @@ impl CollectionRef<'_> {
     /// Returns the newest revisions of several keys from one snapshot. Erased records are missing.
     pub fn get_many(&self, keys: &[&str]) -> Result<Vec<Option<Record>>> {
         let view = self.resolved_view(ReadScope::Keys(keys))?;
-        let get_one = |key: &&str| match view.get(key.as_bytes(), None)? {
+        let get_one = |key: &&str| match view.get_with_defaults(key.as_bytes())? {
             Some(leaf) if leaf.is_erased() => Ok(None),
             Some(leaf) => Record::from_leaf(self.name, leaf),
             None => Ok(None),
@@ -392,7 +394,10 @@ impl CollectionRef<'_> {
         let records = std::iter::from_fn(move || {
             leaves.next_mapped(|leaf| Record::from_borrowed(&name, leaf))
         });
-        Ok(soft_deletes.skip_deleted(records, limit))
+        if view.added_defaults().is_empty() {
+            return Ok(soft_deletes.skip_deleted(records, limit));
+        }
+        Ok(soft_deletes.skip_deleted(with_defaults(view.clone(), records), limit))
     }
 
     /// Calls `visit` for the records in a range of keys.
@@ -407,10 +412,15 @@ impl CollectionRef<'_> {
         view.collection.operation_counters.count_untimed(CountedOp::Scan);
         let mut leaves = view.scan(range).with_size_hint(limit);
         let soft_deletes = SoftDeleteFilter::for_view(&view)?;
+        let defaults = view.added_defaults();
         let mut remaining = limit.unwrap_or(u64::MAX);
         while remaining > 0 {
             let visited_count = leaves.next_mapped(|leaf| {
-                let record = RecordRef::from_leaf(self.name, leaf)?;
+                let mut record = RecordRef::from_leaf(self.name, leaf)?;
+                let filled = filled_document(defaults, leaf.seq, record.document)?;
+                if let Some(filled) = &filled {
+                    record.document = filled.borrowed();
+                }
                 match soft_deletes.is_deleted(record.document)? {
                     true => Ok(0),
                     false => visit(record).map(|()| 1),
@@ -521,6 +531,31 @@ impl Iterator for ChangeIter {
             }
         }
     }
+}
+
+/// A revision as it is stored, or the newest one with its defaults.
+fn get_revision(
+    view: &CollectionView,
+    key: &str,
+    revision: Option<u64>,
+) -> Result<Option<StoredLeaf>> {
+    match revision {
+        Some(_) => view.get(key.as_bytes(), revision),
+        None => view.get_with_defaults(key.as_bytes()),
+    }
+}
+
+/// Adds the defaults of `view` to committed records.
+pub(super) fn with_defaults(
+    view: CollectionView,
+    records: impl Iterator<Item = Result<Record>>,
+) -> impl Iterator<Item = Result<Record>> {
+    records.map(move |record| {
+        let record = record?;
+        // The own writes of a transaction have no sequence number yet.
+        let seq = if record.seq == 0 { u64::MAX } else { record.seq };
+        Ok(Record { document: view.document_with_defaults(seq, record.document)?, ..record })
+    })
 }
 
 /// Returns the key of a document: the given one, the one in the key field, or a new one.

@@ -94,7 +94,7 @@ impl Snapshot {
 
     /// Returns the newest revision of `key` in this state, unless it is erased.
     pub fn get(&self, key: &str) -> Result<Option<Record>> {
-        match self.view.get(key.as_bytes(), None)? {
+        match self.view.get_with_defaults(key.as_bytes())? {
             Some(leaf) if leaf.is_erased() => Ok(None),
             Some(leaf) => Record::from_leaf(&self.name, leaf),
             None => Ok(None),

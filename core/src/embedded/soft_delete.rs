@@ -11,7 +11,7 @@ use crate::api::record::Record;
 use crate::document::DocumentRef;
 use crate::error::Result;
 use crate::proof::answer::followed::{GAPS_FIELD, SOFT_DELETE_FIELD};
-use crate::query::{FieldPath, Filter, PathValues};
+use crate::query::{FieldPath, Filter, PathValues, Sort};
 use crate::shard::read::find::ShardQuery;
 use crate::shard::state::CollectionView;
 
@@ -67,11 +67,12 @@ impl SoftDeleteFilter {
     }
 
     /// Returns the query as the collection of `view` understands it: with its event time, and without soft-deleted
-    /// records.
+    /// records. Fails with `invalid_argument` if a bound is ambiguous.
     pub fn rewrite_query<'q>(
         view: &CollectionView,
         query: &'q ShardQuery,
     ) -> Result<Cow<'q, ShardQuery>> {
+        let query = SoftDeleteFilter::with_meaning_of_collection(view, query)?;
         // A followed collection can have a record that lists the gaps of its history.
         // Only that record has the field `GAPS_FIELD`, so it can be hidden like a soft-deleted one.
         let should_hide_gap_list =
@@ -82,22 +83,30 @@ impl SoftDeleteFilter {
             SoftDeleteFilter::for_query(view, view.shows_all_revisions)?
         };
         let query = soft_deletes.exclude_deleted(query);
-        let Some(event_time) = view.descriptor.settings.event_time()? else { return Ok(query) };
-        let ShardQuery { filter, sort, limit, after_seq } = query.into_owned();
-        let filter = filter.with_event_time(Some(&event_time));
-        let sort = sort.with_event_time(&event_time);
+        view.check_bounds(&query)?;
+        Ok(query)
+    }
+
+    fn with_meaning_of_collection<'q>(
+        view: &CollectionView,
+        query: &'q ShardQuery,
+    ) -> Result<Cow<'q, ShardQuery>> {
+        let event_time = view.descriptor.settings.event_time()?;
+        if event_time.is_none() && !query.filter.depends_on_collection() {
+            return Ok(Cow::Borrowed(query));
+        }
+        let ShardQuery { filter, sort, limit, after_seq } = query.clone();
+        let filter = filter.for_collection(event_time.as_ref());
+        let sort = event_time.iter().fold(sort, Sort::with_event_time);
         Ok(Cow::Owned(ShardQuery { filter, sort, limit, after_seq }))
     }
 
     /// Returns the query without soft-deleted records. A filter that names the field finds them, too.
-    pub fn exclude_deleted<'q>(&self, query: &'q ShardQuery) -> Cow<'q, ShardQuery> {
-        match &self.0 {
-            Some(field) if !query.filter.references_field(field) => {
-                let filter = query.filter.clone().and(Filter::not_soft_deleted(field));
-                Cow::Owned(ShardQuery { filter, ..query.clone() })
-            }
-            _ => Cow::Borrowed(query),
+    fn exclude_deleted<'q>(&self, mut query: Cow<'q, ShardQuery>) -> Cow<'q, ShardQuery> {
+        if let Some(field) = self.0.as_ref().filter(|it| !query.filter.references_field(it)) {
+            query.to_mut().filter = query.filter.clone().and(Filter::not_soft_deleted(field));
         }
+        query
     }
 
     /// Returns the number of keys whose records are not soft-deleted. An index on the field makes this fast.

@@ -11,7 +11,7 @@ use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
-use crate::embedded::collection::CollectionRef;
+use crate::embedded::collection::{CollectionRef, with_defaults};
 use crate::embedded::idempotency;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
@@ -167,13 +167,14 @@ impl engine::TransactionSession for EmbeddedSession {
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
-        let soft_deletes = SoftDeleteFilter::for_view(&self.view(name)?)?;
+        let view = self.view(name)?;
+        let soft_deletes = SoftDeleteFilter::for_view(&view)?;
         let scan_limit = soft_deletes.scan_limit(limit);
         let scan = |view: &CollectionView| self.session.scan(view, range, scan_limit);
         let merged = self.read(name, CountedOp::Scan, scan)?;
         let records =
             TransactionRecords { merged, name: name.to_owned(), projection: Projection::all() };
-        Ok(soft_deletes.skip_deleted(records, limit))
+        Ok(soft_deletes.skip_deleted(with_defaults(view, records), limit))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {

@@ -15,6 +15,7 @@ use crate::proof::LeafKind;
 use crate::query::{FieldPath, Filter};
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
+use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::retention::{ExpiryForecast, RetentionChecker};
 use crate::shard::state::CollectionView;
 
@@ -26,6 +27,10 @@ impl Eraser<'_> {
         }
         check_limit("the number of keys in a legal hold", hold.keys.len(), HOLD_KEYS_MAX)?;
         let filter = hold.filter.as_ref().map(Filter::parse).transpose()?;
+        if filter.as_ref().is_some_and(Filter::has_zone_or_text_function) {
+            let feature = "a legal hold with $zone or $text(…)";
+            self.shard.env.feature_levels.check_all_support(FeatureLevel::ONE_ORDER, feature)?;
+        }
         self.change_holds(
             collection_name,
             actor,

@@ -1,7 +1,6 @@
 //! The event time of a collection: the field that says when an event happened, and how its values are read.
 //! Filters, sorts, periods and legal holds all read them here. Documents stay as they were written.
 
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use jiff::civil::DateTime;
@@ -35,12 +34,14 @@ pub(super) const DAY_NANOS: i128 = 86_400_000_000_000;
 /// assert_eq!(time.read(&"14.03.2026".into()), "2026-03-13T23:00:00Z".parse().ok());
 /// # Ok::<(), blockdb::Error>(())
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventTime {
     field: FieldPath,
     format: Option<String>,
     zone_name: Option<String>,
     zone: TimeZone,
+    /// The zone of the query, in which its operands and all days are read. It is `zone` unless the filter has `$zone`.
+    query_zone: TimeZone,
 }
 
 impl EventTime {
@@ -49,12 +50,36 @@ impl EventTime {
     pub fn new(field: &str, format: Option<&str>, zone: Option<&str>) -> Result<Self> {
         let field = FieldPath::parse(field).map_err(|it| it.note("it was given as time_field"))?;
         format.map(check_format).transpose()?;
+        let time_zone = zone.map_or(Ok(TimeZone::UTC), find_zone)?;
         Ok(EventTime {
             field,
             format: format.map(str::to_owned),
             zone_name: zone.map(str::to_owned),
-            zone: zone.map_or(Ok(TimeZone::UTC), find_zone)?,
+            zone: time_zone.clone(),
+            query_zone: time_zone,
         })
+    }
+
+    /// How a query reads the times in the other fields of a collection: in its zone, and without its format.
+    pub(super) fn for_other_fields(time: Option<&Arc<Self>>, query_zone: Option<TimeZone>) -> Self {
+        let zone = time.map_or(TimeZone::UTC, |time| time.local_zone());
+        EventTime {
+            field: FieldPath::from_names([""]),
+            format: None,
+            zone_name: time.and_then(|time| time.zone_name.clone()),
+            query_zone: query_zone.unwrap_or_else(|| zone.clone()),
+            zone,
+        }
+    }
+
+    /// The same settings for a query whose days begin in `query_zone`.
+    pub(super) fn in_query_zone(&self, query_zone: TimeZone) -> Self {
+        EventTime { query_zone, ..self.clone() }
+    }
+
+    /// The zone of the stored times that have no offset.
+    pub(super) fn local_zone(&self) -> TimeZone {
+        self.zone.clone()
     }
 
     /// Like [`EventTime::new`]. Without a field, there is no event time.
@@ -96,8 +121,8 @@ impl EventTime {
         function_argument("$time", name).unwrap_or(name) == self.field.as_str()
     }
 
-    /// Whether sorts, minima and maxima of `target` compare times. The field itself keeps the order of its index,
-    /// unless it has a format.
+    /// Whether sorts, minima and maxima of `target` need these settings. Without a format, the field itself is ordered
+    /// like any other.
     pub(super) fn sorts_as_time(&self, target: &Target) -> bool {
         self.is_same_field_as(target)
             && (self.has_time_format() || target.field() != Some(&self.field))
@@ -112,21 +137,23 @@ impl EventTime {
     /// text cannot express.
     pub(super) fn to_local_text(&self, time: Timestamp) -> Value {
         let text = jiff::Timestamp::from_microsecond(time.micros())
-            .map(|it| it.display_with_offset(self.zone.to_offset(it)).to_string());
+            .map(|it| it.display_with_offset(self.query_zone.to_offset(it)).to_string());
         let text = text.ok().filter(|text| Timestamp::nanos_of_text(text) == Some(time.nanos()));
         text.map_or(Value::Timestamp(time), Value::from)
     }
 
     /// The time in nanoseconds since 1970. A day begins at midnight.
     pub(super) fn to_nanos(&self, value: &Value) -> Option<i128> {
-        self.to_nanos_with_date_zone(value, &self.zone)
+        self.to_nanos_with_date_zone(value, &self.query_zone)
     }
 
     /// The first and the last nanosecond of an operand. They differ for a day, a month such as `2026-03`, and a year.
     pub(super) fn operand_span_nanos(&self, operand: &Value) -> Option<(i128, i128)> {
+        let in_query_zone = |time| Some(self.query_zone.to_timestamp(time).ok()?.as_nanosecond());
         let (first_day, last_day) = match self.parse_value(operand) {
             Some(ParsedTime::Date(day)) => (day, day),
-            Some(_) => return self.to_nanos(operand).map(|nanos| (nanos, nanos)),
+            Some(ParsedTime::Local(time)) => return in_query_zone(time).map(|it| (it, it)),
+            Some(ParsedTime::Instant(nanos)) => return Some((nanos, nanos)),
             None => {
                 let text = operand.as_str()?;
                 match parse_local_time(&format!("{text}-01")) {
@@ -136,7 +163,7 @@ impl EventTime {
                 }
             }
         };
-        Some((self.local_to_nanos(first_day)?, self.local_to_nanos(last_day.tomorrow().ok()?)? - 1))
+        Some((in_query_zone(first_day)?, in_query_zone(last_day.tomorrow().ok()?)? - 1))
     }
 
     /// Whether a value is a day without a time of day.
@@ -168,13 +195,9 @@ impl EventTime {
     pub(super) fn to_nanos_with_date_zone(&self, value: &Value, zone: &TimeZone) -> Option<i128> {
         match self.parse_value(value)? {
             ParsedTime::Instant(nanos) => Some(nanos),
-            ParsedTime::Local(time) => self.local_to_nanos(time),
+            ParsedTime::Local(time) => Some(self.zone.to_timestamp(time).ok()?.as_nanosecond()),
             ParsedTime::Date(day) => Some(zone.to_timestamp(day).ok()?.as_nanosecond()),
         }
-    }
-
-    fn local_to_nanos(&self, time: DateTime) -> Option<i128> {
-        Some(self.zone.to_timestamp(time).ok()?.as_nanosecond())
     }
 
     fn parse_value(&self, value: &Value) -> Option<ParsedTime> {
@@ -195,24 +218,6 @@ impl EventTime {
                 ParsedTime::Local(time)
             })
         })
-    }
-
-    fn settings(&self) -> (&FieldPath, &Option<String>, &Option<String>) {
-        (&self.field, &self.format, &self.zone_name)
-    }
-}
-
-impl PartialEq for EventTime {
-    fn eq(&self, other: &Self) -> bool {
-        self.settings() == other.settings()
-    }
-}
-
-impl Eq for EventTime {}
-
-impl Hash for EventTime {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.settings().hash(state);
     }
 }
 
@@ -259,7 +264,7 @@ fn check_format(format: &str) -> Result<()> {
 }
 
 /// The zone with this name in the IANA database. The rules are compiled in, so results do not depend on the machine.
-pub(super) fn find_zone(name: &str) -> Result<TimeZone> {
+pub fn find_zone(name: &str) -> Result<TimeZone> {
     TimeZoneDatabase::bundled().get(name).map_err(|_| {
         let advice = "use a name of the IANA time zone database, such as Europe/Zurich or UTC";
         Error::invalid(format!("unknown time zone {name:?}; {advice}"))

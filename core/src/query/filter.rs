@@ -5,6 +5,8 @@
 //! inside a conjunction, constants folded. This keeps the planner simple. Matching fails only if
 //! reading a value fails, and its recursion is bounded by the nesting limit.
 
+mod ambiguity;
+pub(super) mod bounds;
 pub(super) mod coercion;
 mod columns;
 mod elem_match;
@@ -23,10 +25,13 @@ pub(super) mod type_mismatch;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use jiff::tz::TimeZone;
+
+pub(crate) use self::ambiguity::Ambiguity;
+use self::bounds::{PeriodList, RangeBound};
 use self::elem_match::ElemMatch;
 use self::matcher::TextMatcher;
 use self::type_mismatch::TypeMismatch;
-use super::decimal::NUMBER_AND_TIME_TEXT_BOUNDS;
 use super::order::compare;
 use super::source::{RecordSource, time_value, u64_to_int_value};
 use super::words::Phrase;
@@ -62,6 +67,8 @@ pub(super) enum FilterNode {
     Condition(Target, ValueTest),
     /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
     Words(Option<FieldPath>, Phrase),
+    /// `$zone`: the days of the whole filter begin in this zone. It accepts everything.
+    Zone(TimeZone),
 }
 
 /// A condition on one value.
@@ -74,6 +81,10 @@ pub(super) enum ValueTest {
     /// `$gt`, `$gte`, `$lt`, `$lte`: the value, or an element of it, can be compared with this one
     /// ([`coercion::compare_coerced`]) and is on the given side of it.
     Compare(CompareOp, Value),
+    /// A range whose operand can be an amount or a time, with the meaning that it has in one collection.
+    Bound(Box<RangeBound>),
+    /// `$eq` or `$in` with days or months, in one collection.
+    InPeriods(Box<PeriodList>),
     /// `$prefix`: the value, or an element of it, is a string with this prefix.
     Prefix(String),
     /// `$contains`: the value, or an element of it, is a string that contains this text.
@@ -87,9 +98,6 @@ pub(super) enum ValueTest {
     /// `$exists`: true if the value must exist and not be null, false for the opposite.
     Exists(bool),
     /// A comparison of the event time with an instant, in nanoseconds since 1970.
-    ///
-    /// The `Debug` text of this variant is part of a cursor's query hash. A new name in it invalidates open
-    /// cursors.
     Moment(CompareOp, i128, Arc<EventTime>),
     /// The value, or an element of it, cannot be used by a query. Users cannot write this test.
     Mismatch(TypeMismatch),
@@ -155,20 +163,14 @@ impl Filter {
         }
     }
 
-    /// The filter that accepts all records in which `field` may be decimal text or a time as text.
-    pub fn may_have_decimal_or_time_text(field: &FieldPath) -> Self {
-        let comparison = |op, text: &str| {
-            FilterNode::Condition(Target::Field(field.clone()), ValueTest::Compare(op, text.into()))
-        };
-        Filter(FilterNode::and([
-            comparison(CompareOp::AtLeast, NUMBER_AND_TIME_TEXT_BOUNDS.0),
-            comparison(CompareOp::LessThan, NUMBER_AND_TIME_TEXT_BOUNDS.1),
-        ]))
-    }
-
     /// The filter that accepts what both accept.
     pub fn and(self, other: Filter) -> Self {
         Filter(FilterNode::and([self.0, other.0]))
+    }
+
+    /// The filter that accepts what this one rejects.
+    pub(crate) fn negate(self) -> Self {
+        Filter(self.0.negate())
     }
 
     /// Whether a condition concerns `field` or a part of it.
@@ -335,6 +337,7 @@ impl FilterNode {
             }
             FilterNode::Not(node) => Ok(!node.matches(source, on_mismatch)?),
             FilterNode::Condition(target, test) => test.matches(target, source, on_mismatch),
+            FilterNode::Zone(_) => Ok(true),
             FilterNode::Words(Some(path), phrase) => {
                 Ok(phrase.matches_any_value(&source.field(path)?))
             }
@@ -359,7 +362,9 @@ impl FilterNode {
                 nodes.iter().any(|it| it.any_condition(predicate))
             }
             FilterNode::Not(node) => node.any_condition(predicate),
-            FilterNode::Condition(..) | FilterNode::Words(..) => predicate(self),
+            FilterNode::Condition(..) | FilterNode::Words(..) | FilterNode::Zone(_) => {
+                predicate(self)
+            }
         }
     }
 
@@ -374,6 +379,7 @@ impl FilterNode {
             FilterNode::Condition(target, test) => {
                 fields.contains(&target).then(|| test.accepts(&Value::Null))
             }
+            FilterNode::Zone(_) => Some(true),
             FilterNode::Words(path, _) => {
                 let path = path.as_ref()?;
                 fields.iter().any(|field| field.field() == Some(path)).then_some(false)
@@ -442,6 +448,7 @@ impl ValueTest {
         match self {
             ValueTest::Equals(operand) => std::slice::from_ref(operand),
             ValueTest::In(list) => list,
+            ValueTest::InPeriods(periods) => periods.exact.equality_operands(),
             _ => &[],
         }
     }
@@ -525,6 +532,10 @@ impl ValueTest {
             ValueTest::Compare(op, operand) => {
                 coercion::compare_coerced(value, operand).is_some_and(|order| op.accepts(order))
             }
+            ValueTest::Bound(bound) => bound.accepts(value),
+            ValueTest::InPeriods(periods) => {
+                periods.contains(value) || periods.exact.accepts_value_itself(value)
+            }
             ValueTest::Prefix(prefix) => {
                 value.as_str().is_some_and(|text| text.starts_with(prefix))
             }
@@ -556,7 +567,12 @@ impl ValueTest {
             ValueTest::ContainsFolded(part) => fold_case(text).contains(part.as_str()),
             ValueTest::Matches(matcher) => matcher.accepts(text),
             ValueTest::Exists(must_exist) => *must_exist,
-            ValueTest::ElemMatch(_) | ValueTest::Moment(..) | ValueTest::Mismatch(_) => false,
+            // Only fields of a document have these tests.
+            ValueTest::ElemMatch(_)
+            | ValueTest::Bound(_)
+            | ValueTest::InPeriods(_)
+            | ValueTest::Moment(..)
+            | ValueTest::Mismatch(_) => false,
         }
     }
 }

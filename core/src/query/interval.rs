@@ -225,6 +225,11 @@ pub(super) fn for_value_test(test: &ValueTest) -> Vec<Interval> {
             points.size_optimized_sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
             points
         }
+        ValueTest::InPeriods(periods) => for_value_test(&periods.exact),
+        ValueTest::Bound(bound) => match &bound.time {
+            Some((nanos, _)) if !bound.is_amount => vec![for_time_comparison(bound.op, *nanos)],
+            _ => vec![for_comparison(bound.op, &bound.operand)],
+        },
         ValueTest::Compare(_, Value::Object(_)) | ValueTest::Mismatch(_) => Vec::new(),
         ValueTest::Moment(op, nanos, _) => vec![for_time_comparison(*op, *nanos)],
         ValueTest::Compare(op, operand) => {

@@ -20,8 +20,8 @@
 //! - **A plan returns exactly the matching records.** Executing it gives the same records as
 //!   evaluating the filter for each one, whatever the statistics are. Conditions that an access
 //!   does not guarantee remain in `residual`, also in case of doubt.
-//! - **One order.** [`order::compare`] orders all values, and the bytes of [`order::encode`] have
-//!   the same order. So indexes, sorts and ranges always agree.
+//! - **One order.** [`ValueOrder`] orders all values. An index or a column provides this order only
+//!   if [`Notations`] shows that its stored order agrees.
 //! - **Null means missing.** Operators, sorts and indexes do not distinguish a null field from a
 //!   missing one. The only exception is equality of whole objects and arrays.
 //! - **Limits.** Nesting, conditions, lists, ranges and positions have limits in `limits.rs`.
@@ -44,6 +44,7 @@ pub mod projection;
 pub(crate) mod skipped_values;
 pub mod sort;
 pub mod source;
+mod value_order;
 mod warning;
 pub mod words;
 
@@ -51,8 +52,8 @@ use crate::document::fields::decimal;
 pub use crate::document::fields::{order, path, reached, reading};
 pub use aggregate::{Aggregate, Aggregation, Aggregator, GroupWriter, Period};
 pub use cursor::{QueryCursor, query_hash};
-pub use event_time::EventTime;
 pub(crate) use event_time::starts_with_year_last_date;
+pub use event_time::{EventTime, find_zone};
 pub use filter::Filter;
 pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
@@ -65,4 +66,14 @@ pub use reached::PathValues;
 pub use reading::Coercion;
 pub use sort::{Sort, SortField};
 pub use source::{EncodedRecord, IndexEntry, Provenance, RecordSource, TransactionId};
+pub use value_order::{Notations, ValueOrder};
 pub use warning::{LeftOut, QueryWarnings, Warning};
+
+/// The name in a filter whose value is the time zone of its days.
+pub const ZONE_OPERATOR: &str = "$zone";
+
+/// Parses a name of a filter or a sort. Also returns whether it is written as `$text(…)`, which compares characters.
+fn split_text_function(name: &str) -> crate::Result<(Target, bool)> {
+    let argument = path::function_argument("$text", name);
+    Ok((Target::parse(argument.unwrap_or(name))?, argument.is_some()))
+}

@@ -31,7 +31,7 @@ use std::ops::Bound;
 
 pub use super::interval::ByteRange;
 use super::words::WordLookup;
-use super::{Filter, IndexFields, Sort};
+use super::{Filter, IndexFields, Notations, Sort};
 use crate::document::Object;
 
 use cost::QueryGoal;
@@ -71,6 +71,9 @@ pub trait PlannerStatistics {
 
     /// Whether a range of keys has an index entry. Unlike the estimates, false must be certain.
     fn has_entries(&self, index_id: usize, from: &[u8], to: &[u8]) -> bool;
+
+    /// The notations of the values in one field of an index. They must include those of all entries.
+    fn notations(&self, index_id: usize, field_index: usize) -> Notations;
 
     /// The number of record keys in a range.
     fn estimate_key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64;

@@ -10,13 +10,11 @@ pub(crate) mod misspelled_fields;
 use std::sync::Arc;
 
 pub(super) use self::advice::short_json;
-use super::decimal::Decimal;
 use super::filter::type_mismatch::{self, TypeMismatch};
 use super::filter::{FilterNode, ValueTest};
 use super::{
-    EventTime, FieldPath, Filter, IndexFields, RecordSource, Sort, Target, Warning, event_time,
+    EventTime, FieldPath, Filter, IndexFields, RecordSource, Sort, Target, ValueOrder, Warning,
 };
-use crate::document::Value;
 use crate::error::Result;
 use crate::limits::{MISMATCH_FIELDS_MAX, SORT_FIELDS_MAX};
 
@@ -29,8 +27,6 @@ pub(crate) struct WarningProbe {
     mismatch: TypeMismatch,
     /// The records to count.
     pub filter: Filter,
-    /// Whether the field is sorted in descending order. The advice in the warning keeps this direction.
-    is_descending: bool,
     /// Whether the query has met no value of the field. If its name is wrong, the warning counts exactly 0 records.
     pub is_field_absent: bool,
 }
@@ -38,13 +34,7 @@ pub(crate) struct WarningProbe {
 impl WarningProbe {
     fn new(path: &FieldPath, mismatch: TypeMismatch, scope_filter: FilterNode) -> Self {
         let filter = Filter(FilterNode::and([mismatch.clone().condition_on(path), scope_filter]));
-        WarningProbe {
-            path: path.clone(),
-            mismatch,
-            filter,
-            is_descending: false,
-            is_field_absent: false,
-        }
+        WarningProbe { path: path.clone(), mismatch, filter, is_field_absent: false }
     }
 
     /// The values for which `target` is null, if it is a conversion such as `$number(size)`.
@@ -102,9 +92,9 @@ impl WarningProbe {
         WarningProbe::new(time.field(), TypeMismatch::DateOnly(time.clone()), scope.0.clone())
     }
 
-    /// The texts that a minimum or a maximum cannot compare by their meaning.
-    pub fn for_min_max(path: &FieldPath, scope: &Filter) -> Self {
-        WarningProbe::new(path, TypeMismatch::NonAmountNonTimeTexts, scope.0.clone())
+    /// The texts that a sort, a minimum or a maximum cannot compare by their meaning.
+    pub fn for_unreadable_texts(path: &FieldPath, scope: &Filter) -> Self {
+        WarningProbe::new(path, TypeMismatch::UnreadableTexts, scope.0.clone())
     }
 
     /// The fields of the conditions.
@@ -176,46 +166,24 @@ impl WarningProbe {
     }
 }
 
-/// Detects sort fields whose texts are amounts or times, but whose characters sort in another order.
+/// What some records of a sort have in its fields.
 #[derive(Debug, Default)]
-pub(crate) struct SortNotationTracker {
-    /// The first notation of each class of values in each sort field.
-    first_seen: Vec<SeenNotation>,
-    /// The sort fields, by position, and the classes whose values may be sorted wrongly.
-    mixed_notations: Vec<(usize, TypeMismatch)>,
+pub(crate) struct SortSamples {
     /// For each sort field, whether a record had a value.
     has_value: [bool; SORT_FIELDS_MAX],
+    /// For each sort field, whether a value was one of the [`TypeMismatch::UnreadableTexts`].
+    has_unreadable_text: [bool; SORT_FIELDS_MAX],
 }
 
-/// The notation of the first value of one class in a sort field.
-#[derive(Debug)]
-struct SeenNotation {
-    /// The position of the field in the sort.
-    sort_field: usize,
-    class: TypeMismatch,
-    notation: Option<String>,
-}
-
-impl SortNotationTracker {
+impl SortSamples {
     /// Looks at the sort fields of one record.
     pub fn add(&mut self, sort: &Sort, source: &impl RecordSource) -> Result<()> {
-        for (sort_field, key) in sort.fields().iter().enumerate() {
-            let path = key.target.field().filter(|_| sort.event_time_for(key).is_none());
-            let Some(path) = path else { continue };
+        for (position, key) in sort.fields().iter().enumerate() {
+            let Some(path) = key.target.field() else { continue };
             let value = source.field(path)?.into_value();
-            self.has_value[sort_field] |= !value.is_null();
-            let Some((class, value_notation)) = classify_notation(&value) else { continue };
-            let first = self
-                .first_seen
-                .iter()
-                .find(|first| first.sort_field == sort_field && first.class == class);
-            let is_mixed = value_notation.is_none()
-                || first.is_some_and(|first| first.notation != value_notation);
-            if is_mixed && !self.mixed_notations.contains(&(sort_field, class.clone())) {
-                self.mixed_notations.push((sort_field, class));
-            } else if first.is_none() {
-                self.first_seen.push(SeenNotation { sort_field, class, notation: value_notation });
-            }
+            self.has_value[position] |= !value.is_null();
+            self.has_unreadable_text[position] |= matches!(key.order, ValueOrder::Meaning(_))
+                && TypeMismatch::UnreadableTexts.matches_value(&value);
         }
         Ok(())
     }
@@ -223,47 +191,17 @@ impl SortNotationTracker {
     /// The probes for the sort fields that can have type mismatches among the matches of `filter`.
     pub fn probes(&self, sort: &Sort, filter: &Filter) -> Vec<WarningProbe> {
         let mut probes = Vec::new();
-        for (sort_field, key) in sort.fields().iter().enumerate() {
-            probes.extend(
-                sort.event_time_for(key).map(|time| WarningProbe::for_invalid_times(time, filter)),
-            );
+        for (position, key) in sort.fields().iter().enumerate() {
+            let Some(path) = key.target.field() else { continue };
             probes.extend(WarningProbe::for_conversion(&key.target, filter));
-            let field = key.target.field().filter(|_| sort.event_time_for(key).is_none());
-            probes.extend(
-                field.filter(|_| !self.has_value[sort_field]).map(WarningProbe::for_absent_field),
-            );
-            let classes =
-                self.mixed_notations.iter().filter(|(field_index, _)| *field_index == sort_field);
-            probes.extend(classes.filter_map(|(_, class)| {
-                let probe = WarningProbe::new(key.target.field()?, class.clone(), filter.0.clone());
-                Some(WarningProbe { is_descending: key.descending, ..probe })
-            }));
+            if let Some(time) = key.event_time() {
+                probes.push(WarningProbe::for_invalid_times(time, filter));
+            } else if !self.has_value[position] {
+                probes.push(WarningProbe::for_absent_field(path));
+            } else if self.has_unreadable_text[position] {
+                probes.push(WarningProbe::for_unreadable_texts(path, filter));
+            }
         }
         probes
-    }
-}
-
-/// The class of an amount or a time, and a name for its notation. Values in one notation are sorted correctly. It
-/// is `None` if even those are not, or if other lengths are likely.
-fn classify_notation(value: &Value) -> Option<(TypeMismatch, Option<String>)> {
-    let text = match value {
-        Value::Int(_) | Value::Float(_) => {
-            return Some((TypeMismatch::DecimalTexts, Some(String::new())));
-        }
-        Value::Timestamp(_) => return Some((TypeMismatch::TimeTexts, Some(String::new()))),
-        value => value.as_str()?,
-    };
-    if Decimal::parse(text).is_some() {
-        let is_all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-        return Some((TypeMismatch::DecimalTexts, is_all_digits.then(|| text.len().to_string())));
-    }
-    match event_time::split_local_time(text) {
-        Some((_, offset)) => {
-            let separator = if text.get(10..11) == Some(" ") { ' ' } else { 'T' };
-            Some((TypeMismatch::TimeTexts, Some(format!("{separator}{offset}"))))
-        }
-        None => {
-            event_time::starts_with_year_last_date(text).then_some((TypeMismatch::TimeTexts, None))
-        }
     }
 }

@@ -5,31 +5,37 @@ mod columns;
 
 use std::sync::Arc;
 
-use super::index_key::{IndexField, split_direction};
+use super::index_key::split_direction;
 use super::source::{RecordSource, time_value};
-use super::{EventTime, FieldPath, IndexFields, Target, order};
-use crate::document::Value;
+use super::{EventTime, FieldPath, IndexFields, Target, ValueOrder, order, split_text_function};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::SORT_FIELDS_MAX;
 
 /// One field of a sort.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortField {
     /// The value to compare.
     pub target: Target,
     /// Whether the greatest value comes first.
     pub descending: bool,
+    /// How its values are compared.
+    pub order: ValueOrder,
 }
 
 /// The order of results. Without fields, the plan determines the order.
 ///
 /// Arrays are compared as a whole, and missing fields as null. Records that are equal in all fields
 /// are ordered by ascending sequence number, unless `-$seq` was given.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sort {
     fields: Vec<SortField>,
-    /// Present if one of the fields is compared as the event time.
-    event_time: Option<Arc<EventTime>>,
+}
+
+impl SortField {
+    /// The event time, if this field is read as it. No index and no column has this order.
+    pub(super) fn event_time(&self) -> Option<&Arc<EventTime>> {
+        if let ValueOrder::EventTime(time) = &self.order { Some(time) } else { None }
+    }
 }
 
 impl Sort {
@@ -40,12 +46,13 @@ impl Sort {
         for text in fields {
             let (name, descending) = split_direction(text);
             reject_sql_direction(name)?;
-            let target =
-                Target::parse(name).map_err(|error| error.note("it was given as a sort field"))?;
+            let (target, is_text) = split_text_function(name)
+                .map_err(|error| error.note("it was given as a sort field"))?;
             if sort_fields.iter().any(|sort_field| sort_field.target == target) {
                 return Err(Error::invalid(format!("the sort field {name} is given twice")));
             }
-            sort_fields.push(SortField { target, descending });
+            let order = if is_text { ValueOrder::Stored } else { ValueOrder::of(&target, None) };
+            sort_fields.push(SortField { target, descending, order });
         }
         // Sequence numbers are unique, so fields after `$seq` have no effect.
         if let Some(seq_position) =
@@ -53,37 +60,27 @@ impl Sort {
         {
             sort_fields.truncate(seq_position + 1);
         }
-        Ok(Sort { fields: sort_fields, event_time: None })
+        Ok(Sort { fields: sort_fields })
     }
 
     /// The order in which an index is read.
     pub(super) fn from_index(fields: &IndexFields) -> Self {
-        let to_sort_field = |field: &IndexField| SortField {
-            target: field.target.clone(),
-            descending: field.descending,
-        };
-        let newest_first = SortField { target: Target::Seq, descending: true };
-        let fields = fields.fields().iter().map(to_sort_field).chain([newest_first]).collect();
-        Sort { fields, event_time: None }
+        let directions =
+            fields.fields().iter().map(|field| (field.target.clone(), field.descending));
+        let to_sort_field =
+            |(target, descending)| SortField { target, descending, order: ValueOrder::Stored };
+        Sort { fields: directions.chain([(Target::Seq, true)]).map(to_sort_field).collect() }
     }
 
     /// The order that these fields have in a collection with this event time.
     pub(crate) fn with_event_time(mut self, event_time: &Arc<EventTime>) -> Self {
-        for key in self.fields.iter_mut().filter(|key| event_time.sorts_as_time(&key.target)) {
-            key.target = Target::Field(event_time.field().clone());
-            self.event_time = Some(event_time.clone());
+        for key in self.fields.iter_mut().filter(|key| key.order != ValueOrder::Stored) {
+            key.order = ValueOrder::of(&key.target, Some(event_time));
+            if key.event_time().is_some() {
+                key.target = Target::Field(event_time.field().clone());
+            }
         }
         self
-    }
-
-    /// Whether a field is read as the event time. No index and no column has this order.
-    pub(crate) fn uses_event_time(&self) -> bool {
-        self.event_time.is_some()
-    }
-
-    /// The event time, if this sort field is read as it.
-    pub(super) fn event_time_for(&self, sort_field: &SortField) -> Option<&Arc<EventTime>> {
-        self.event_time.as_ref().filter(|time| sort_field.target.field() == Some(time.field()))
     }
 
     /// Whether no order is requested.
@@ -98,11 +95,14 @@ impl Sort {
 
     /// The fields as users write them.
     pub fn to_strings(&self) -> Vec<String> {
-        let sign = |sort_field: &SortField| if sort_field.descending { "-" } else { "" };
-        self.fields
-            .iter()
-            .map(|sort_field| format!("{}{}", sign(sort_field), sort_field.target.as_str()))
-            .collect()
+        let to_string = |SortField { target, descending, order }: &SortField| {
+            let sign = if *descending { "-" } else { "" };
+            match (target, order) {
+                (Target::Field(path), ValueOrder::Stored) => format!("{sign}$text({path})"),
+                _ => format!("{sign}{target}"),
+            }
+        };
+        self.fields.iter().map(to_string).collect()
     }
 
     /// The document fields that are compared.
@@ -112,7 +112,7 @@ impl Sort {
 
     /// The sort key of a record. Its bytes have the requested order. Fails only if reading from the source fails.
     pub fn sort_key(&self, source: &impl RecordSource) -> Result<Vec<u8>> {
-        let mut out = Vec::with_capacity(self.fields.len() * 12 + 8);
+        let mut out = Vec::with_capacity(self.fields.len() * 24 + 8);
         for sort_field in &self.fields {
             match &sort_field.target {
                 Target::Key => order::encode_text(source.key()?, sort_field.descending, &mut out),
@@ -129,16 +129,7 @@ impl Sort {
                 }
                 Target::Field(path) => {
                     let value = source.field(path)?.into_value();
-                    let mut encode =
-                        |value: &Value| order::encode(value, sort_field.descending, &mut out);
-                    match self.event_time_for(sort_field).map(|time| time.to_nanos(&value)) {
-                        None => encode(&value),
-                        Some(None) => encode(&Value::Null),
-                        Some(Some(nanos)) => {
-                            encode(&Value::Int(nanos.div_euclid(1000) as i64));
-                            encode(&Value::Int(nanos.rem_euclid(1000) as i64));
-                        }
-                    }
+                    sort_field.order.encode(&value, sort_field.descending, &mut out);
                 }
             }
         }

@@ -572,7 +572,8 @@ fn add_part_to_indexes(
             let (_, keys) = keys_of(slot_index)?.iter().find(|(id, _)| *id == index.id)?;
             Some((keys, seq))
         });
-        SecondaryIndex::insert_all(memtable, part.record_slots.len(), keys);
+        SecondaryIndex::insert_all(memtable, part.record_slots.len(), keys.clone());
+        index.add_notations(keys.flat_map(|(keys, _)| &keys.keys).map(Vec::as_slice));
     }
     Ok(())
 }

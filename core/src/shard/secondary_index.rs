@@ -6,10 +6,14 @@
 //! directly to tables. `backfilled_end_seq` is its progress. The index is complete when `backfilled_end_seq` reaches
 //! `backfill_end_seq`, because newer records went to the memtable when they were applied.
 
+mod notations;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
+use self::notations::IndexNotations;
 use crate::collection::CollectionId;
+use crate::collection::added_defaults::{AddedDefault, fill_object};
 use crate::collection::index::IndexDescriptor;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
@@ -62,6 +66,9 @@ pub struct SecondaryIndex {
     /// Whether it also accepts a document whose values exceed its limits, because no source row may stop change data
     /// capture.
     pub accepts_oversized_values: AtomicBool,
+    /// The defaults that the entries of older records have.
+    pub added_defaults: Vec<AddedDefault>,
+    notations: IndexNotations,
     /// Whether the array marker was found.
     has_seen_arrays: AtomicBool,
     /// Number of queries that used the index since the database was opened.
@@ -126,6 +133,8 @@ impl SecondaryIndex {
             build_lock: Mutex::new(()),
             map_definition: ArcSwapOption::empty(),
             accepts_oversized_values: AtomicBool::new(false),
+            added_defaults: descriptor.added_defaults.clone(),
+            notations: IndexNotations::default(),
             has_seen_arrays: AtomicBool::new(false),
             query_count: AtomicU64::new(0),
         })
@@ -160,10 +169,15 @@ impl SecondaryIndex {
     /// fields. With `accepts_oversized_values`, a document that does not fit gets [`OVERSIZED_VALUES_KEY`].
     fn keys(
         &self,
+        seq: u64,
         object: &Object,
         actor: Option<&str>,
         accepts_oversized_values: bool,
     ) -> Result<IndexKeys> {
+        let mut filled =
+            self.added_defaults.last().filter(|it| seq < it.since_seq).map(|_| object.clone());
+        filled.iter_mut().for_each(|object| _ = fill_object(&self.added_defaults, seq, object));
+        let object = filled.as_ref().unwrap_or(object);
         let mut keys = match self.fields.keys_with_actor(object, actor) {
             Err(_) if accepts_oversized_values && !self.is_unique => IndexKeys {
                 keys: vec![OVERSIZED_VALUES_KEY.to_vec()],
@@ -280,10 +294,14 @@ impl SecondaryIndex {
     }
 }
 
-/// Returns the keys of a document that `actor` wrote, in each of `indexes`. If an index rejects the document, the
+/// The sequence number of a record that is about to be written. It is newer than all defaults.
+pub const NEW_RECORD_SEQ: u64 = u64::MAX;
+
+/// Returns the keys of the document that `actor` wrote at `seq`, in each of `indexes`. If an index rejects the document, the
 /// error names the index.
 pub fn index_keys_of_record(
     indexes: &[Arc<SecondaryIndex>],
+    seq: u64,
     document: &Document,
     actor: Option<&str>,
 ) -> Result<RecordKeys> {
@@ -295,7 +313,7 @@ pub fn index_keys_of_record(
     let mut keys = Vec::with_capacity(indexes.len());
     for index in indexes {
         let index_keys = index
-            .keys(&object, actor, index.accepts_oversized_values.load(Ordering::Acquire))
+            .keys(seq, &object, actor, index.accepts_oversized_values.load(Ordering::Acquire))
             .map_err(|error| with_index_name(&index.name, error))?;
         keys.push((index.id, index_keys));
     }
@@ -355,8 +373,9 @@ pub fn index_recovered_record(
             Some(object) => object,
             unparsed => unparsed.insert(Document::from_trusted(body.clone()).try_to_object()?),
         };
-        if let Ok(keys) = index.keys(object, actor, true) {
+        if let Ok(keys) = index.keys(seq, object, actor, true) {
             SecondaryIndex::insert(memtable, &keys, seq);
+            index.add_notations(keys.keys.iter().map(Vec::as_slice));
         }
     }
     Ok(())

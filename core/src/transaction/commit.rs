@@ -264,9 +264,13 @@ impl TransactionSession {
         part: &'p CollectionWrites,
     ) -> Result<Vec<(&'p [u8], Document)>> {
         let mut replaced_documents = Vec::new();
+        let state = self.shard.snapshot();
+        let view = state.live_view(part.collection.id);
         for staged in &part.writes {
             let Some(seq) = staged.prev_seq else { continue };
-            if let LedgerBodySlot::Live { body, .. } = part.collection.read(seq)?.body_slot {
+            let mut leaf = part.collection.read(seq)?;
+            view.map_or(Ok(()), |view| view.fill_defaults(&mut leaf))?;
+            if let LedgerBodySlot::Live { body, .. } = leaf.body_slot {
                 replaced_documents.push((staged.item.key.as_bytes(), Document::from_trusted(body)));
             }
         }

@@ -198,7 +198,7 @@ fn newest_documents<'k>(
     let Some(view) = state.live_view(collection.id) else { return Ok(Vec::new()) };
     let mut documents = Vec::with_capacity(keys.len());
     for key in keys {
-        if let Some(leaf) = view.get(key.as_bytes(), None)?
+        if let Some(leaf) = view.get_with_defaults(key.as_bytes())?
             && let LedgerBodySlot::Live { body, .. } = leaf.body_slot
         {
             documents.push((*key, Document::from_trusted(body)));

@@ -246,7 +246,9 @@ impl<'a> WriteAdmission<'a> {
         for key in items.iter().map(|item| item.key.as_bytes()) {
             let Some(hit) = collection.newest_revision(key, view.end_seq)? else { continue };
             if let LedgerBodySlot::Live { body, .. } = collection.read(hit.seq)?.body_slot {
-                replaced_documents.push((key, Document::from_trusted(body)));
+                let document =
+                    view.document_with_defaults(hit.seq, Document::from_trusted(body))?;
+                replaced_documents.push((key, document));
             }
         }
         Ok(replaced_documents)

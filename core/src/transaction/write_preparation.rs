@@ -149,20 +149,25 @@ pub(super) fn prepare_record(
         })?;
         schema_version = schema.version;
     }
-    let index_keys = index_keys_of_record(&schema_snapshot.indexes, &item.document, actor)
-        .and_then(|index_keys| {
-            secondary_index::check_fits_provable_indexes(
-                &schema_snapshot.indexes,
-                &item.document,
-                actor,
-            )?;
-            secondary_index::check_unique_values_comparable(
-                &schema_snapshot.indexes,
-                &item.document,
-                &index_keys,
-            )
-            .map(|()| index_keys)
-        });
+    let index_keys = index_keys_of_record(
+        &schema_snapshot.indexes,
+        secondary_index::NEW_RECORD_SEQ,
+        &item.document,
+        actor,
+    )
+    .and_then(|index_keys| {
+        secondary_index::check_fits_provable_indexes(
+            &schema_snapshot.indexes,
+            &item.document,
+            actor,
+        )?;
+        secondary_index::check_unique_values_comparable(
+            &schema_snapshot.indexes,
+            &item.document,
+            &index_keys,
+        )
+        .map(|()| index_keys)
+    });
     let index_keys = index_keys.map_err(|error| with_key_context(&item.key, error))?;
     Ok(PreparedRecord { keys_by_index: index_keys, schema_version, salt })
 }

@@ -63,6 +63,7 @@ pub mod backups {
 
 /// Names, settings and schemas of collections, and the parts of queries. None of them reads a database.
 pub mod collections {
+    pub use crate::api::answers::expected_filter_of;
     pub use crate::collection::descriptor::{ImportProfile, LEGAL_HOLDS_FIELD, LegalHold};
     pub use crate::collection::name::{is_reserved_name, validate_collection_name};
     pub use crate::collection::settings::{
@@ -75,7 +76,7 @@ pub mod collections {
     pub use crate::query::words::{Phrase, QUOTES, WORDS_OPERATOR};
     pub use crate::query::{
         Coercion, EncodedRecord, EventTime, FieldPath, Filter, PathValues, QueryCursor,
-        RecordSource, Sort, Target, query_hash,
+        RecordSource, Sort, Target, ZONE_OPERATOR, find_zone, query_hash,
     };
     pub use crate::schema::similar_names::is_similar_name;
     pub use crate::schema::{DataSubjectMarks, Schema};

@@ -100,6 +100,7 @@ fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntrie
     for (check, entries) in checks.iter().zip(sums).filter(|(check, _)| check.covers(leaf.seq)) {
         match index_keys_of_record(
             std::slice::from_ref(&check.index),
+            leaf.seq,
             &document,
             leaf.actor.as_deref(),
         ) {
@@ -184,6 +185,7 @@ impl TableEntryCheck for IndexCheck {
         // A record without valid keys has no entries.
         let index_keys = index_keys_of_record(
             std::slice::from_ref(&self.index),
+            entry.seq,
             &Document::from_trusted(body),
             actor.as_deref(),
         );

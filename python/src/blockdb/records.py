@@ -25,7 +25,7 @@ from blockdb._unfinished import TransactionQuery
 from blockdb._warnings import FeedWarning, warn
 from blockdb.errors import Error, InvalidArgument, Timeout
 from blockdb.filters import Filter
-from blockdb.models.naming import sort_key
+from blockdb.models.naming import check_sort_key
 from blockdb.parquet import CHUNK_ROWS, ParquetFile
 from blockdb.tables import ArrowStream
 
@@ -63,7 +63,9 @@ def names(name: str, given: str | Iterable[str]) -> list[str]:
 def order(model: type[Any] | None, sort: str | Iterable[str]) -> list[str]:
     """Like `names`, for the argument `sort` of a collection with this model."""
     keys = names("sort", sort)
-    return [sort_key(model, key) for key in keys] if isinstance(keys, list) else keys
+    for key in keys if isinstance(keys, list) else []:
+        check_sort_key(model, key)
+    return keys
 
 
 class _Loop:

@@ -4,12 +4,13 @@
 
 use std::sync::{Arc, OnceLock};
 
-use blockdb::unstable::collections::{EventTime, Filter};
+use blockdb::proof::answer::followed;
+use blockdb::unstable::collections::{EventTime, Filter, ZONE_OPERATOR, find_zone};
 use blockdb::unstable::system::Host;
 use blockdb::unstable::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
 use blockdb::{Code, Collection, Error, LogBound, LogPosition, Object, Result, Timestamp, Value};
 use jiff::civil::{Date, DateTime};
-use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::tz::TimeZone;
 
 const TIME_FORMS_HINT: &str = "use today, yesterday, a time ago such as 30s, 15m, 2h, 7d or 4w, a month such as \
                      2026-03, a day such as 2026-03-03, or a time such as 2026-03-03T12:00:00Z";
@@ -26,6 +27,8 @@ pub struct Period {
     since: Option<PeriodBound>,
     until: Option<PeriodBound>,
     time_zone: Option<String>,
+    /// The zone of the collection, in which a filter without `$zone` is read.
+    collection_zone: Option<String>,
     /// The field with the times. `None` means the commit time.
     field: Option<String>,
     /// The present, in microseconds since the epoch. It is read once, so that all uses of the period agree.
@@ -125,6 +128,7 @@ impl Period {
             since,
             until,
             time_zone,
+            collection_zone: None,
             field: None,
             now_us: OnceLock::new(),
             option_prefix: "--",
@@ -163,10 +167,9 @@ impl Period {
     pub fn for_collection(&self, collection: &Collection, field: Option<&str>) -> Result<Period> {
         let time = if self.is_unbounded() { None } else { event_time(collection)? };
         let field = field.or(time.as_ref().map(|time| time.field().as_str()));
-        let zone = self.time_zone.as_deref().or(time.as_ref().and_then(|time| time.zone()));
         Ok(Period {
             field: field.filter(|field| *field != COMMIT_TIME_FIELD).map(str::to_owned),
-            time_zone: zone.map(str::to_owned),
+            collection_zone: time.as_ref().and_then(|time| time.zone()).map(str::to_owned),
             option_prefix: "--",
             ..self.clone()
         })
@@ -210,7 +213,7 @@ impl Period {
 
     /// The zone in which days begin. `None` means UTC.
     pub fn time_zone(&self) -> Option<&str> {
-        self.time_zone.as_deref()
+        self.time_zone.as_deref().or(self.collection_zone.as_deref())
     }
 
     /// Whether neither `since` nor `until` is given.
@@ -223,15 +226,40 @@ impl Period {
         matches!(self.until, Some(PeriodBound(TimeSpec::Record(_))))
     }
 
-    /// Adds the period to a filter, as conditions on its field or on `$time`.
+    /// Adds the period to a filter, as conditions on its field or on `$time`. A chosen zone holds for each day in the filter.
     pub fn add_to_filter(&self, filter: Object) -> Result<Object> {
         let (first, last) = self.bounds()?;
+        let filter = self.add_zone_to_filter(filter);
         Ok(with_time_bounds(filter, self.field().unwrap_or(COMMIT_TIME_FIELD), first, last))
     }
 
     /// Adds only `since` to a filter, for a query that reads the state at the end of [`Period::log_range`].
     pub fn add_since_to_filter(&self, filter: Object) -> Result<Object> {
+        let filter = self.add_zone_to_filter(filter);
         Ok(with_time_bounds(filter, COMMIT_TIME_FIELD, self.start_time()?, None))
+    }
+
+    /// Lets the days of `filter`, and those in the field of the period, begin in the chosen zone. A `$zone` of the filter stays.
+    pub fn add_zone_to_filter(&self, mut filter: Object) -> Object {
+        let is_commit_time = |name: &str| {
+            let field = name.strip_prefix("$time(").and_then(|rest| rest.strip_suffix(')'));
+            name == COMMIT_TIME_FIELD || field.unwrap_or(name) == followed::COMMIT_TIME_FIELD
+        };
+        let has_only_moments =
+            |range: &Object| range.iter().all(|it| it.1.as_timestamp().is_some());
+        let can_have_days =
+            self.field().is_some_and(|it| !is_commit_time(it) && !self.is_unbounded())
+                || filter.iter().any(|(name, condition)| {
+                    !is_commit_time(name) || !condition.as_object().is_some_and(has_only_moments)
+                });
+        if let Some(zone) = self.time_zone.as_deref()
+            && can_have_days
+            && self.time_zone != self.collection_zone
+            && !filter.contains(ZONE_OPERATOR)
+        {
+            filter.insert(ZONE_OPERATOR, zone);
+        }
+        filter
     }
 
     /// The period as a range of a log: the exclusive start and the inclusive end. `after` is the option `after`. Here
@@ -284,11 +312,7 @@ impl Period {
     }
 
     fn zone(&self) -> Result<TimeZone> {
-        let Some(name) = &self.time_zone else { return Ok(TimeZone::UTC) };
-        TimeZoneDatabase::bundled().get(name).map_err(|_| {
-            let advice = "use a name of the IANA time zone database, such as Europe/Zurich or UTC";
-            Error::invalid(format!("unknown time zone {name:?}; {advice}"))
-        })
+        self.time_zone().map_or(Ok(TimeZone::UTC), find_zone)
     }
 
     /// The moment that `option` names. Of a day or a month, it is the last one if `is_end` is true.
@@ -342,7 +366,7 @@ pub fn event_time(collection: &Collection) -> Result<Option<Arc<EventTime>>> {
 pub fn parse_filter_for(collection: &Collection, filter: &Object) -> Result<Filter> {
     let filter = Filter::parse(filter)?;
     let time = if filter.needs_document() { event_time(collection)? } else { None };
-    Ok(filter.with_event_time(time.as_ref()))
+    Ok(filter.for_collection(time.as_ref()))
 }
 
 /// The filter with limits for the times in `field`.
@@ -378,6 +402,7 @@ mod tests {
 
     fn period(since: &str, until: &str, zone: Option<&str>) -> Result<Period> {
         Ok(Period {
+            collection_zone: None,
             since: Some(PeriodBound::parse(since)?),
             until: Some(PeriodBound::parse(until)?),
             time_zone: zone.map(str::to_owned),

@@ -8,6 +8,7 @@
 mod amounts;
 mod arrays;
 mod as_of;
+mod defaults;
 mod field_names;
 mod groups;
 mod provenance;

@@ -213,6 +213,13 @@ impl TableColumn {
             kind => (kind == ColumnType::Timestamp || !is_event_time_field).then_some(path),
         }
     }
+
+    /// The name in a range or a sort. SQL orders texts by their characters, also those that are amounts or times.
+    pub fn ordering_path(&self) -> Option<String> {
+        let path = self.pushdown_path()?;
+        let is_text = self.source == ColumnSource::Field && self.column_type == ColumnType::Text;
+        Some(if is_text { format!("$text({path})") } else { path })
+    }
 }
 
 /// The Arrow schema of these columns.

@@ -43,11 +43,7 @@ pub fn translate_condition(condition: &Expr, columns: &[TableColumn]) -> Option<
                 Operator::GtEq => "$gte",
                 _ => return None,
             };
-            let operand = literal_value(operand, column)?;
-            // SQL compares such a text by its characters, but the range of a filter compares moments.
-            let is_time_text = operand.as_str().and_then(Timestamp::parse_loosely).is_some();
-            comparison_filter(column, name, operand)
-                .filter(|_| !is_time_text || matches!(name, "$eq" | "$ne"))
+            comparison_filter(column, name, literal_value(operand, column)?)
         }
         Expr::InList(list) => {
             let column = column(&list.expr)?;
@@ -131,11 +127,13 @@ pub fn null_filter(column: &TableColumn, is_null: bool) -> Option<Object> {
 }
 
 fn comparison_filter(column: &TableColumn, operator: &str, operand: Value) -> Option<Object> {
+    let is_range = matches!(operator, "$lt" | "$lte" | "$gt" | "$gte");
+    let path = if is_range { column.ordering_path()? } else { column.pushdown_path()? };
     let mut operators = single_field_object(operator, operand);
     if matches!(operator, "$ne" | "$nin") && column.is_nullable() {
         operators.insert("$exists", true);
     }
-    Some(single_field_object(&column.pushdown_path()?, Value::Object(operators)))
+    Some(single_field_object(&path, Value::Object(operators)))
 }
 
 /// The value of a literal of the column's type. Null is left to DataFusion, because it equals nothing in SQL.

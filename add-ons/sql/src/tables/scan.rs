@@ -172,7 +172,7 @@ impl CollectionScan {
     fn sort_fields(&self) -> Vec<String> {
         let name = |key: &PhysicalSortExpr| {
             let sign = if key.options.descending { "-" } else { "" };
-            Some(format!("{sign}{}", self.sort_column(key)?.query_path()?))
+            Some(format!("{sign}{}", self.sort_column(key)?.ordering_path()?))
         };
         self.order.iter().filter_map(name).collect()
     }

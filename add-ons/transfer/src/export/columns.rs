@@ -68,7 +68,8 @@ impl FieldCollector {
             let plain = plain.filter(|plain| counts.get(plain) == Some(&1));
             plain.unwrap_or_else(|| headings::exact_heading(names))
         };
-        let event_time_column = self.presentation.time_field().map(|_| EVENT_TIME_COLUMN);
+        let event_time_column =
+            self.presentation.has_event_time_column().then_some(EVENT_TIME_COLUMN);
         let attributes = event_time_column
             .into_iter()
             .chain(ATTRIBUTE_COLUMNS)
@@ -214,6 +215,10 @@ impl ExportColumns {
                 EVENT_TIME_COLUMN => {
                     self.presentation.format_event_time(&document).unwrap_or_default()
                 }
+                "$time" => {
+                    let time = Value::Timestamp(record.timestamp);
+                    self.presentation.in_chosen_zone(&time).unwrap_or_else(|| format_cell(&time))
+                }
                 name => attribute_cell(name, record),
             };
         }
@@ -233,6 +238,9 @@ impl ExportColumns {
                 cells[*column] = self
                     .presentation
                     .format_amount(&self.headings[*column], value)
+                    .or_else(|| {
+                        self.presentation.field_in_chosen_zone(&self.headings[*column], value)
+                    })
                     .unwrap_or_else(|| format_cell(value));
                 written_count += 1;
             }
@@ -264,14 +272,13 @@ impl ExportColumns {
     }
 }
 
-/// The cell in the column `name`, which is one of [`ATTRIBUTE_COLUMNS`].
+/// The cell in the column `name`, which is one of [`ATTRIBUTE_COLUMNS`] and no time.
 fn attribute_cell(name: &str, record: &Record) -> String {
     let text = |text: Option<&str>| escape_formula(text.unwrap_or_default()).into_owned();
     match name {
         KEY_COLUMN => text(Some(&record.key)),
         "$seq" => record.seq.to_string(),
         REVISION_COLUMN => record.revision.to_string(),
-        "$time" => record.timestamp.to_string(),
         "$actor" => text(record.actor.as_deref()),
         _ => text(record.transaction.as_deref()),
     }

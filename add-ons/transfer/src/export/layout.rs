@@ -42,6 +42,7 @@ impl Layout {
         } else {
             RecordPresentation::default()
         };
+        let presentation = presentation.in_zone(options.time_zone.as_deref())?;
         Ok(match (options.format, selected_columns) {
             (FileFormat::Csv, Some(selected_columns)) => {
                 Layout::Csv(Box::new(selected_columns.with_presentation(presentation)))

@@ -44,6 +44,7 @@ impl RecordSelection {
         if period.field().is_some() {
             filter = std::mem::take(&mut period).add_to_filter(filter)?;
         }
+        filter = period.add_zone_to_filter(filter);
         let (after, until) = period.log_range(options.after)?;
         let (until, snapshot_filter) = match options.as_of.unwrap_or_default() {
             _ if options.reads_log() => (until, None),
@@ -141,8 +142,8 @@ impl RecordSelection {
                 if observer.is_cancelled() {
                     return Err(interrupted_error());
                 }
-                let is_match =
-                    filter.matches_everything() || filter.accepts_record(&record.encoded())?;
+                let is_match = filter.matches_everything()
+                    || filter.accepts_unambiguously(&record.encoded())?;
                 Ok(is_match.then_some(record))
             };
             record.and_then(check_record).transpose()

@@ -57,9 +57,12 @@ pub(super) fn condition_filter(field: &str, operator: &str, word: &str) -> Resul
         ("$in", _) if is_unquoted && is_network(text) => {
             either(field_filter("$cidr", text.into()), equality_filter())
         }
-        // With `$eq`, the query counts the timestamps that it cannot compare with a day.
+        // A time belongs to the day of the query's zone, whichever day its text names.
         (WORDS_OPERATOR | "$in", _) if is_unconverted_field && is_iso_date(text) => {
-            either(equality_filter(), words_filter(text))
+            let day = Object::from_iter([("$gte", text), ("$lte", text)]);
+            let mut other_texts = words_filter(text);
+            other_texts.insert(format!("$time({field})"), Value::Null);
+            either(single_field_object(field, day), other_texts)
         }
         ("$in", _) => field_filter("$in", Value::Array(operands)),
         (WORDS_OPERATOR, _) if !is_unconverted_field || Phrase::parse_all(word).is_empty() => {

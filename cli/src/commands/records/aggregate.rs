@@ -109,8 +109,8 @@ impl AggregateCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let filter = self.filter.as_deref().or(self.filter_argument.as_deref());
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
-        // Without `--per` and without a period, the engine refuses the field of the time and the zone.
-        let should_pass_time_options = self.per.is_some() || self.period.period.is_unbounded();
+        // Without `--per` and without a period, the engine refuses the field of the time.
+        let should_pass_time = self.per.is_some() || self.period.period.is_unbounded();
         let db = cli.open_for_reading()?;
         let collection = db.collection(&self.name);
         let parsed_query = self.query.combine_with(filter, &collection)?;
@@ -119,8 +119,8 @@ impl AggregateCommand {
             by: rejoin_field_paths(&self.by),
             per: self.per.and_then(TimeBucket::to_period),
             per_minute: self.per == Some(TimeBucket::Minute),
-            time: self.period.time.clone().filter(|_| should_pass_time_options),
-            time_zone: self.period.period.time_zone.clone().filter(|_| should_pass_time_options),
+            time: self.period.time.clone().filter(|_| should_pass_time),
+            time_zone: self.period.period.time_zone.clone(),
             sum: rejoin_field_paths(&self.sum),
             min: rejoin_field_paths(&self.min),
             max: rejoin_field_paths(&self.max),

@@ -32,9 +32,9 @@ matches an array that contains it. $key, $seq, $time, $actor, $revision and $tra
 the record itself. Without --sort, the order is unspecified. --explain prints the query plan and the
 number of records it reads, instead of the records.
 
-A range with a number also matches amounts that are stored as text, and so does {\"$decimal\": \"12.50\"}.
-{\"$timestamp\": \"2026-03-04T00:00:00Z\"} also matches times that are stored as text or as a number
-since 1970. To sort such values, use '$number(FIELD)' or '$time(FIELD)'.")]
+Ranges and sorts compare amounts such as \"12.50\" by their value, and times by their moment. A day such
+as \"2026-03-04\" covers the times within it. $text(FIELD) compares characters instead, and
+$time(FIELD) reads numbers as times since 1970.")]
 pub struct FindCommand {
     /// Name of the collection
     name: String,
@@ -90,7 +90,9 @@ impl FindCommand {
         if self.explain {
             return Ok(output.write_object(&find.explain()?)?);
         }
-        let count = self.listing.write(&collection, &find, self.all_revisions, None, output)?;
+        let zone = self.period.period.time_zone.as_deref();
+        let count =
+            self.listing.write(&collection, &find, self.all_revisions, zone, None, output)?;
         output.flush()?;
         let has_no_matches = count == 0 && self.limit != Some(0);
         if has_no_matches && output.is_terminal() {

@@ -60,25 +60,22 @@ impl ListingArgs {
         collection: &Collection,
         find: &Find,
         all_revisions: bool,
+        time_zone: Option<&str>,
         search_phrases: Option<&SearchPhrases>,
         output: &mut Output,
     ) -> CommandResult<u64> {
         let fields = rejoin_field_paths(&self.fields);
         let records = || find.clone().into_iter();
+        let load_presentation = || RecordPresentation::load(collection)?.in_zone(time_zone);
         if self.format.is_some() {
-            return Ok(write_table(
-                find,
-                &fields,
-                RecordPresentation::load(collection)?,
-                output.writer(),
-            )?);
+            return Ok(write_table(find, &fields, load_presentation()?, output.writer())?);
         }
         if output.is_json() || !output.is_terminal() {
             let columns =
                 if all_revisions { RecordColumns::WithActor } else { RecordColumns::Standard };
             return output.write_records_with(columns, records());
         }
-        let presentation = RecordPresentation::load(collection)?;
+        let presentation = load_presentation()?;
         if fields.is_empty() && search_phrases.is_none() {
             return overview::write(records(), &presentation, all_revisions, output);
         }

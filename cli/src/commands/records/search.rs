@@ -88,6 +88,7 @@ impl SearchCommand {
             &collection,
             &find,
             self.all_revisions,
+            self.period.period.time_zone.as_deref(),
             Some(&search_phrases),
             output,
         )?;

@@ -63,6 +63,7 @@ impl WatchCommand {
             filter =
                 Some(self.period.resolve(&collection)?.add_to_filter(filter.unwrap_or_default())?);
         }
+        let filter = filter.map(|filter| self.period.add_zone_to_filter(filter));
         let mut watch = match &filter {
             Some(filter) => collection.watch_matching(after, filter.clone())?,
             None => collection.watch(after)?,
@@ -99,7 +100,7 @@ impl WatchCommand {
             blockdb_transfer::period::parse_filter_for(&collection, &filter.unwrap_or_default())?;
         for record in collection.changes(after, until)? {
             let record = record?;
-            if filter.accepts_record(&record.encoded())? {
+            if filter.accepts_unambiguously(&record.encoded())? {
                 print_record(&record)?;
             }
         }

@@ -15,6 +15,8 @@ pub const STEPS: &[Step] = &[
     Step::new("create or drop an index", 2, change_index)
         .possible_if(LifeSimulation::has_collection),
     Step::new("set a schema", 1, set_schema).possible_if(LifeSimulation::has_collection),
+    Step::new("give the stored records a default", 1, add_default)
+        .possible_if(LifeSimulation::has_live_record),
     Step::new("find the records of a person", 1, find_records_of_person)
         .possible_if(LifeSimulation::has_live_record),
     Step::new("drop a collection", 2, drop_collection).possible_if(LifeSimulation::has_collection),
@@ -48,6 +50,23 @@ fn set_schema(life: &mut LifeSimulation) -> CheckResult {
     life.log_detail(&name);
     life.db().collection(&name).set_schema(&schema())?;
     life.model.collection_mut(&name).has_data_subject_field = true;
+    Ok(())
+}
+
+/// Queries then find the default in all stored records. The second schema keeps it out of new ones, whose documents the
+/// model knows.
+fn add_default(life: &mut LifeSimulation) -> CheckResult {
+    let (name, _) = life.pick_record();
+    life.log_detail(&name);
+    let collection = life.db().collection(&name);
+    let person = doc! { "type": "string", "x-subject": true }.to_object();
+    for fee in [doc! { "default": 5 }, doc! {}] {
+        let fields = doc! { "person": person.clone(), "fee": fee.to_object() }.to_object();
+        collection.set_schema(&doc! { "type": "object", "properties": fields })?;
+    }
+    life.model.collection_mut(&name).has_data_subject_field = true;
+    let without_default = collection.find(doc! { "fee": { "$ne": 5 } })?.count()?;
+    ensure!(without_default == 0, "{name}: {without_default} records lack the default");
     Ok(())
 }
 

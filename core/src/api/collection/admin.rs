@@ -6,7 +6,7 @@ use crate::api::operation::collections::{
     ConfigureCollection, DescribeCollection, GetCollectionStats,
 };
 use crate::api::operation::schemas::{CreateIndex, DropIndex, ListIndexes, SetSchema};
-use crate::database::schema_and_indexes::IndexOptions;
+use crate::database::definitions::indexes::IndexOptions;
 use crate::database::stats::CollectionStats;
 use crate::document::{Document, Value};
 use crate::error::Result;

@@ -3,7 +3,7 @@
 
 use super::Collection;
 use crate::api::answers::{
-    FindVerifiedOptions, ProveFindOptions, VerifiedCount, convert_found_record,
+    FindVerifiedOptions, ProveFindOptions, VerifiedCount, convert_found_record, expected_filter,
 };
 use crate::api::engine::Records;
 use crate::api::find::IntoFilter;
@@ -122,34 +122,6 @@ impl Collection {
         })
     }
 
-    /// Refuses the proof of another query. The database converts conditions on the event time by its settings, which
-    /// no proof has. So this is only accepted for `$time(FIELD)`, whose operands can mean nothing but times.
-    fn compare_query(&self, expected: AnswerOptions<'_>, checker: &Checker) -> Result<()> {
-        let Err(error) = expected.compare(checker) else { return Ok(()) };
-        let event_time = suspension::run_blocking(|| self.describe())?.settings.event_time()?;
-        let (Some(event_time), Some(filter)) = (event_time, expected.filter) else {
-            return Err(error);
-        };
-        let field = event_time.field().as_str();
-        let converted_field = format!("$time({field})");
-        let mut filter = filter.try_to_object()?;
-        let condition = filter.get(&converted_field).or(filter.get(field));
-        let Some(range) = condition.and_then(|it| event_time.resolve_condition(it)) else {
-            return Err(error);
-        };
-        let is_declared_as_time = filter.remove(&converted_field).is_some();
-        filter.insert(field, range);
-        let filter = Document::from_value(&filter)?;
-        AnswerOptions { filter: Some(&filter), ..expected }.compare(checker)?;
-        if is_declared_as_time {
-            Ok(())
-        } else {
-            Err(Error::invalid(format!(
-                "no proof shows that the field {field:?} holds times; write {converted_field} in the filter"
-            )))
-        }
-    }
-
     /// Returns the next chunk of the proof, and advances the cursor of `request`.
     fn fetch_proof_chunk(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
         loop {
@@ -181,7 +153,6 @@ impl VerifiedRecords {
         let query = request.proven_query()?;
         trust.require_key()?;
         let expected = AnswerOptions {
-            filter: Some(&query.filter),
             // The form says whether the answer has records, the history of a key, or totals.
             form: Some(query.form),
             as_of_seq: query.as_of_seq,
@@ -203,10 +174,9 @@ impl VerifiedRecords {
                     .checkpoint;
             let checker = Checker::new(&head, verified_checkpoint.checkpoint())?;
             // This refuses an answer to another query than the requested one.
-            collection.compare_query(
-                AnswerOptions { sum: request.sum.as_deref(), ..expected },
-                &checker,
-            )?;
+            let filter = expected_filter(&query.filter, &checker)?;
+            AnswerOptions { filter: Some(&filter), sum: request.sum.as_deref(), ..expected }
+                .compare(&checker)?;
             // If the answer is older than the trusted checkpoint, request it once more before refusing it.
             if checker.claim.covered < trusted_size && trusted_size_before.is_none() {
                 trusted_size_before = Some(trusted_size);

@@ -6,7 +6,7 @@ use crate::api::db::Db;
 use crate::api::info::{DeclaredCollection, IndexInfo};
 use crate::api::operation::collections::{CreateCollection, IndexDeclaration};
 use crate::collection::CollectionOptions;
-use crate::database::schema_and_indexes::failed_build_error;
+use crate::database::definitions::indexes::failed_build_error;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
 use crate::query::Warning;

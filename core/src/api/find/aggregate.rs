@@ -165,11 +165,7 @@ mod tests {
             || -> Result<u64> { Ok(parts.stats()?.indexes.iter().map(|index| index.uses).sum()) };
         let uses_before = index_use_count()?;
         run_queries(Some(&from_records))?;
-        assert_eq!(
-            index_use_count()? - uses_before,
-            6,
-            "one per grouping; each extreme also looks for texts"
-        );
+        assert_eq!(index_use_count()? - uses_before, 4, "one per grouping and per extreme");
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::access::{AccessGuard, Permission};
 use crate::api::info::IndexInfo;
-use crate::database::schema_and_indexes::IndexOptions;
+use crate::database::definitions::indexes::IndexOptions;
 use crate::document::Document;
 use crate::error::{Code, Result};
 

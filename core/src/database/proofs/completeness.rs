@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use super::stored_values::{refuse_added_defaults, refuse_other_order};
 use super::time_query::TimeQuery;
 use super::{LeafInclusion, Prover, parse_caller_checkpoint, signing_disabled_error};
 use crate::collection::CollectionDescriptor;
@@ -125,7 +126,13 @@ impl Prover<'_> {
             commitment.proof_metadata.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
         request.refuse_soft_deleted(&view.descriptor.name, soft_delete_field)?;
         let (view, note) = self.checkpoint_covering(view, commitment.seq)?;
-        time_query.map_or(Ok(()), |it| it.check_provable(&view, &commitment.content))?;
+        let proven_end_seq = request.query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
+        let proven_view = view.clone().truncated_to(proven_end_seq.min(commitment.content.end));
+        refuse_added_defaults(&proven_view, request)?;
+        match time_query {
+            Some(time_query) => time_query.check_provable(&proven_view, &commitment.content)?,
+            None => refuse_other_order(&proven_view, request)?,
+        }
         let inclusion =
             LeafInclusion::new(view.clone(), view.collection.read(commitment.seq)?, note)?;
         let note = self.with_replaced_log_note(self.prefer_cosigned(inclusion)?)?.checkpoint;
@@ -201,11 +208,13 @@ impl Prover<'_> {
         // The coverage states how far the history of a followed table is complete.
         let coverage = self.handle.coverage(&view.descriptor.name)?;
         let current = view.current_commitment()?;
-        // The follower of a quiet table advances without a new leaf.
-        if let Some(current) = &current
-            && current.proof_metadata.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
-                != coverage.as_ref()
-        {
+        // The follower of a quiet table advances without a new leaf, and so does a change of the event time.
+        let has_same_facts = |commitment: &LiveCommitment| {
+            let facts = commitment.proof_metadata.clone().map(|it| it.1).unwrap_or_default();
+            facts.coverage == coverage
+                && facts.time_settings.each_ref() == view.descriptor.settings.time_settings()
+        };
+        if let Some(current) = current.as_ref().filter(|it| !has_same_facts(it)) {
             time_us_min = time_us_min.max(current.time_us + 1);
         }
         match current {

@@ -18,6 +18,7 @@ mod period;
 pub mod period_file;
 mod period_range;
 pub mod range;
+mod stored_values;
 pub mod time_query;
 pub mod timestamps;
 

@@ -7,8 +7,6 @@
 //! A proof always has the filter of its request, because clients of 0.3 refuse any other. So the database refuses a
 //! filter that needs another spelling, and the client asks again with the filter in that error.
 
-use std::sync::Arc;
-
 use super::completeness::CompletenessProofRequest;
 use crate::collection::CollectionDescriptor;
 use crate::document::{Document, Object, Value};
@@ -16,7 +14,7 @@ use crate::error::{Code, Error, Result, Violation};
 use crate::proof::answer::{Bound, MapCommitment, MapDefinition, ProvenQuery, ValueKinds};
 use crate::query::path::function_argument;
 use crate::query::{
-    EncodedRecord, EventTime, Filter, PathValues, Sort, starts_with_year_last_date,
+    EventTime, FieldPath, Filter, PathValues, Sort, ZONE_OPERATOR, starts_with_year_last_date,
 };
 use crate::shard::read::find::{ShardQuery, to_encoded_record};
 use crate::shard::state::CollectionView;
@@ -36,37 +34,7 @@ pub(super) struct TimeQuery<'a> {
     /// The conditions that select no times.
     other_conditions: Object,
     /// The other fields than the event time whose conditions select times.
-    plain_time_fields: Vec<PlainTimeField>,
-}
-
-/// A field in which a query reads only times with an offset. It warns of others, but the reader of a proof would not
-/// see this warning.
-struct PlainTimeField {
-    as_event_time: Arc<EventTime>,
-    /// The filter with the meaning that it would have if this field were the event time.
-    filter: Filter,
-}
-
-impl PlainTimeField {
-    /// The error for a record that the query leaves out, although its time can be in the period.
-    fn refuse_unread_time(&self, record: &EncodedRecord<'_>) -> Result<Option<Error>> {
-        let field = self.as_event_time.field();
-        let seq = record.seq;
-        let value = PathValues::in_document(record.document.borrowed(), field)?.into_value();
-        if value.as_str().is_some_and(starts_with_year_last_date) {
-            return Ok(Some(misread_error(seq)));
-        }
-        if !self.filter.accepts_record(record)? {
-            return Ok(None);
-        }
-        let field = field.as_str();
-        let detail = format!(
-            "the field {field:?} has local times, such as that of the record with seq {seq}, and a period reads these only \
-             in the event time; ask for its days as text instead, with a provable index on {field} and a filter such as \
-             {{{field:?}: {{\"$gte\": \"2026-03-01\", \"$lt\": \"2026-04-01\"}}}}"
-        );
-        Ok(Some(Error::new(Code::PreconditionFailed, detail)))
-    }
+    plain_time_fields: Vec<FieldPath>,
 }
 
 impl<'a> TimeQuery<'a> {
@@ -80,36 +48,35 @@ impl<'a> TimeQuery<'a> {
         // The validation of the request names the fault of a malformed filter.
         let Ok(plain_filter) = Filter::parse(&filter) else { return Ok(None) };
         let event_time = descriptor.settings.event_time()?;
-        let query_filter = plain_filter.clone().with_event_time(event_time.as_ref());
-        let reads_event_time = query_filter != plain_filter;
-        let mut time_fields = request.query.time_fields();
         let event_field = event_time.as_ref().map(|it| it.field().as_str());
-        let mut plain_time_fields = Vec::new();
-        for name in &time_fields {
-            let field = function_argument("$time", name).unwrap_or(name);
-            // Metadata such as `$key` is not a field.
-            if Some(field) != event_field
-                && let Ok(as_event_time) = EventTime::new(field, None, None).map(Arc::new)
-            {
-                let filter = query_filter.clone().with_event_time(Some(&as_event_time));
-                plain_time_fields.push(PlainTimeField { as_event_time, filter });
-            }
-        }
-        if let Some(event_time) = event_time.filter(|_| reads_event_time) {
-            let field = event_time.field().as_str();
-            let names = [field.to_owned(), format!("$time({field})")];
-            if let [name] = names.iter().filter(|it| filter.contains(it)).collect::<Vec<_>>()[..]
-                && let Some(range) =
-                    filter.get(name).and_then(|it| event_time.resolve_condition(it))
-            {
-                filter.remove(name);
-                filter.insert(field, range);
-            }
-            time_fields.extend(names);
+        let mut time_fields = request.query.time_fields();
+        let is_converted = |name: &&str| function_argument("$time", name).is_some();
+        let has_time = |name: &&str| filter.get(name).is_some_and(|it| !it.is_null());
+        let names = filter.iter().map(|(name, _)| name);
+        time_fields.extend(names.filter(is_converted).filter(has_time).map(str::to_owned));
+        if plain_filter.clone().with_event_time(event_time.as_ref()) != plain_filter {
+            time_fields.extend(event_field.map(str::to_owned));
         }
         if time_fields.is_empty() || filter.contains("$time") || filter.contains("$key") {
+            if filter.contains(ZONE_OPERATOR) {
+                filter = EventTime::resolve_filter(filter, event_time.as_ref())?;
+                if !filter.contains(ZONE_OPERATOR) {
+                    return Err(other_spelling_error(&Document::from_value(&filter)?));
+                }
+            }
             return Ok(None);
         }
+        let stored_fields =
+            time_fields.iter().map(|it| function_argument("$time", it).unwrap_or(it));
+        let plain_time_fields = stored_fields.filter(|field| Some(*field) != event_field);
+        let plain_time_fields = plain_time_fields.map(FieldPath::parse).collect::<Result<_>>()?;
+        let query_filter = plain_filter.for_collection(event_time.as_ref());
+        filter = EventTime::resolve_filter(filter, event_time.as_ref())?;
+        time_fields.extend(
+            event_field
+                .map(str::to_owned)
+                .filter(|it| time_fields.contains(&format!("$time({it})"))),
+        );
         let resolved = ProvenQuery { filter: Document::from_value(&filter)?, ..request.query };
         for field in &time_fields {
             filter.remove(field);
@@ -138,8 +105,6 @@ impl<'a> TimeQuery<'a> {
         view: &CollectionView,
         commitment: &MapCommitment,
     ) -> Result<()> {
-        let end_seq = self.request.query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
-        let view = &view.clone().truncated_to(end_seq.min(commitment.end));
         let detail = "no provable index of the last statement can prove this range of times";
         let mut refusal = Error::new(Code::PreconditionFailed, detail);
         let mut tried_filters = Vec::new();
@@ -190,7 +155,8 @@ impl<'a> TimeQuery<'a> {
         kinds: &[ValueKinds],
     ) -> Result<Option<Error>> {
         let window = spelled.window(definition, kinds)?;
-        let filter = Filter::parse(&self.other_conditions)?;
+        let event_time = view.descriptor.settings.event_time()?;
+        let filter = Filter::parse(&self.other_conditions)?.for_collection(event_time.as_ref());
         let candidates = ShardQuery { filter, sort: Sort::default(), limit: None, after_seq: None };
         for leaf in view.find(&candidates)? {
             let leaf = leaf?;
@@ -202,12 +168,13 @@ impl<'a> TimeQuery<'a> {
                 .encode_value(document.borrowed(), record.provenance.actor, &mut entry.bytes)
                 .is_ok_and(|()| window.contains(&entry));
             let is_found = self.query_filter.accepts_record(&record)?;
+            // The query warns of a date that it cannot read, but the reader of a proof would not see this warning.
+            let mut has_unread_date = false;
             for field in self.plain_time_fields.iter().filter(|_| !is_found) {
-                if let Some(error) = field.refuse_unread_time(&record)? {
-                    return Ok(Some(error));
-                }
+                let value = PathValues::in_document(document.borrowed(), field)?.into_value();
+                has_unread_date |= value.as_str().is_some_and(starts_with_year_last_date);
             }
-            if is_proven != is_found {
+            if is_proven != is_found || has_unread_date {
                 return Ok(Some(misread_error(leaf.seq)));
             }
         }

@@ -185,21 +185,22 @@ impl<'a> Aggregator<'a> {
         let absent_targets = absent_targets.filter(|(target_index, _)| {
             rows.iter().all(|row| self.lacks_value(row, *target_index))
         });
-        for probe in
-            (self.aggregation.targets().filter_map(|it| WarningProbe::for_conversion(it, filter)))
-                .chain(event_times.map(|time| WarningProbe::for_invalid_times(time, filter)))
-                .chain(
-                    date_only_candidate
-                        .filter(|_| !rows.is_empty())
-                        .map(|time| WarningProbe::for_date_only(time, filter)),
-                )
-                .chain(text_ordered_fields.map(|path| WarningProbe::for_min_max(path, filter)))
-                .chain(
-                    absent_targets
-                        .filter_map(|(_, target)| target.field())
-                        .map(WarningProbe::for_absent_field),
-                )
-        {
+        for probe in (self
+            .aggregation
+            .targets()
+            .filter_map(|it| WarningProbe::for_conversion(it, filter)))
+        .chain(event_times.map(|time| WarningProbe::for_invalid_times(time, filter)))
+        .chain(
+            date_only_candidate
+                .filter(|_| !rows.is_empty())
+                .map(|time| WarningProbe::for_date_only(time, filter)),
+        )
+        .chain(text_ordered_fields.map(|path| WarningProbe::for_unreadable_texts(path, filter)))
+        .chain(
+            absent_targets
+                .filter_map(|(_, target)| target.field())
+                .map(WarningProbe::for_absent_field),
+        ) {
             if !probes.contains(&probe) {
                 probes.push(probe);
             }
@@ -300,8 +301,11 @@ fn encode_period(start: Option<PeriodStart>, key: &mut Vec<u8>) {
 
 /// Decodes the next value. The bytes were encoded by this module.
 fn decode_next(bytes: &mut &[u8]) -> Result<Value> {
-    order::decode(bytes, false)
-        .ok_or_else(|| Error::new(Code::Internal, "a value of a group cannot be decoded"))
+    order::decode(bytes, false).ok_or_else(undecodable_error)
+}
+
+fn undecodable_error() -> Error {
+    Error::new(Code::Internal, "a value of a group cannot be decoded")
 }
 
 /// The encodings of the distinct elements other than null. A value that is not an array is its own element. Without

@@ -29,13 +29,12 @@ use schemars::JsonSchema;
 use self::period::{Calendar, PeriodUnit};
 use self::sort::GroupOrder;
 use super::path::function_argument;
-use super::{EventTime, Filter, IndexFields, Target};
-use crate::document::{Object, Timestamp, Value};
+use super::{EventTime, Filter, IndexFields, Target, ValueOrder, ZONE_OPERATOR};
+use crate::document::{Object, Timestamp};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{AGGREGATE_VALUES_MAX, GROUP_FIELDS_MAX};
 
 pub use groups::{Aggregator, GroupWriter};
-pub(crate) use min_max::MinMaxKind;
 pub use period::Period;
 
 /// What to compute from the records of a collection: the groups, and the values of each group. The number of records is
@@ -130,6 +129,14 @@ impl Aggregate {
         Aggregate { per: None, per_minute: true, ..self }
     }
 
+    /// The filter, with days that begin in `time_zone`.
+    pub(crate) fn filter_with_zone(&self) -> Object {
+        let mut filter = self.filter.clone();
+        let zone = self.time_zone.as_deref().filter(|_| !filter.contains(ZONE_OPERATOR));
+        filter.extend(zone.map(|zone| (ZONE_OPERATOR, zone)));
+        filter
+    }
+
     fn period_unit(&self) -> Option<PeriodUnit> {
         if self.per_minute { Some(PeriodUnit::Minute) } else { self.per.map(PeriodUnit::from) }
     }
@@ -214,6 +221,8 @@ struct Measure {
     requested_target: Target,
     /// Reads the values of a minimum or a maximum, if they are compared as the event time.
     event_time: Option<Arc<EventTime>>,
+    /// How its values and its results are compared.
+    order: ValueOrder,
 }
 
 impl Measure {
@@ -223,37 +232,27 @@ impl Measure {
         event_time: Option<&Arc<EventTime>>,
     ) -> Self {
         let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        let order = plain_order(&requested_target, event_time);
         let event_time = event_time
             .filter(|event_time| is_extreme && event_time.sorts_as_time(&requested_target))
             .cloned();
         let target = event_time.as_ref().map_or(requested_target.clone(), |event_time| {
             Target::Field(event_time.field().clone())
         });
-        Measure { function, input_field: target, requested_target, event_time }
-    }
-
-    /// How `min` and `max` compare a value. Metadata of the record, such as its key, is never parsed as a number or
-    /// a time.
-    fn min_max_kind_of(&self, value: &Value) -> MinMaxKind {
-        if self.input_field.field().is_some() {
-            MinMaxKind::from_value(value)
-        } else {
-            MinMaxKind::Other
-        }
+        Measure { function, input_field: target, requested_target, event_time, order }
     }
 
     /// The order of a minimum or a maximum to the other values.
     fn min_max_ordering(&self) -> Ordering {
         if self.function == AggregateFunction::Min { Ordering::Less } else { Ordering::Greater }
     }
+}
 
-    /// The value by which a result is sorted among those of other groups.
-    fn sort_value(&self, value: &Value) -> Value {
-        if self.min_max_kind_of(value) == MinMaxKind::Other {
-            value.clone()
-        } else {
-            min_max::sort_value(value)
-        }
+/// The order of values that the event time has read already, or that are no times of it, such as counts.
+fn plain_order(target: &Target, event_time: Option<&Arc<EventTime>>) -> ValueOrder {
+    match ValueOrder::of(target, event_time) {
+        ValueOrder::EventTime(_) => ValueOrder::of(target, None),
+        order => order,
     }
 }
 
@@ -270,6 +269,8 @@ pub struct Aggregation {
     /// The condition that records must match.
     pub filter: Filter,
     group_by: Vec<Target>,
+    /// How the values of each field in `group_by` are compared.
+    group_orders: Vec<ValueOrder>,
     /// The position of the field in `group_by` that has a group for each of its elements.
     unnest_index: Option<usize>,
     time_grouping: Option<TimeGrouping>,
@@ -328,18 +329,19 @@ impl Aggregation {
                 }
                 Some(TimeGrouping { calendar, target })
             }
-            None if request.time.is_some() || request.time_zone.is_some() => {
+            None if request.time.is_some() => {
                 return Err(Error::invalid(
-                    "`time` and `time_zone` need `per`: minute, hour, day, week, month or year",
+                    "`time` needs `per`: minute, hour, day, week, month or year",
                 ));
             }
             None => None,
         };
         let order =
             GroupOrder::parse(&request.sort, &request.by, time_grouping.is_some(), &measures)?;
-        let filter = Filter::parse(&request.filter)?;
+        let filter = Filter::parse(&request.filter_with_zone())?;
         Ok(Aggregation {
             filter,
+            group_orders: group_by.iter().map(|it| ValueOrder::of(it, event_time)).collect(),
             group_by,
             unnest_index,
             time_grouping,

@@ -230,7 +230,7 @@ fn an_invalid_part_is_named() {
         (Aggregate::new().min("$id"), "a field of `min`"),
         (Aggregate::new().by("a").sort("a"), "use by.a, count"),
         (Aggregate::new().sort("count").sort("-count"), "count is given twice"),
-        (Aggregate::new().time_zone("UTC"), "need `per`"),
+        (Aggregate::new().time("at"), "needs `per`"),
         (Aggregate::new().filter(doc! { "a": { "$near": 1 } }.to_object()), "$near"),
     ] {
         let error = Aggregation::parse(&request).unwrap_err();

@@ -34,9 +34,8 @@ use bytes::Bytes;
 use self::elements::ElementColumn;
 use self::numbers::NumberScale;
 use self::packed_codes::PackedCodes;
-use super::PathValues;
-use super::decimal::NUMBER_AND_TIME_TEXT_BOUNDS;
 use super::order::{self, tag};
+use super::{Notations, PathValues, ValueOrder};
 use crate::disk::fields::BinaryField;
 use crate::document::Value;
 use crate::error::{Code, Error, Result};
@@ -361,11 +360,6 @@ impl Column {
         Ok(Some(start..end))
     }
 
-    /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it.
-    pub(super) fn order_preserving_prefix_len(&self) -> Option<usize> {
-        self.number_range()?.order_preserving_prefix_len()
-    }
-
     /// The first of `codes` whose value `predicate` accepts, or their end. It must accept those of all higher
     /// codes, too.
     pub(super) fn first_matching_value(
@@ -384,22 +378,27 @@ impl Column {
             || accepts_code(FIRST_VALUE_CODE)? && accepts_code(self.max_code)?)
     }
 
-    /// Whether minima and maxima compare all values in the order of their codes. They read some texts as amounts or
-    /// times.
-    pub(super) fn is_ordered_for_min_max(&self) -> bool {
-        let lower_bound = |text| {
-            let prefix = order::encode_prefix(text);
-            first_matching_code(FIRST_VALUE_CODE..self.max_code + 1, |code| {
-                self.dictionary_entry(code) >= &prefix[..]
-            })
-        };
-        let is_text = |code| self.dictionary_entry(code).first() == Some(&tag::STRING);
-        self.number_range().is_some()
-            || self.max_code < FIRST_VALUE_CODE
-            || is_text(FIRST_VALUE_CODE)
-                && is_text(self.max_code)
-                && lower_bound(NUMBER_AND_TIME_TEXT_BOUNDS.0)
-                    == lower_bound(NUMBER_AND_TIME_TEXT_BOUNDS.1)
+    /// Whether the codes have this order.
+    pub(super) fn has_order(&self, order: &ValueOrder) -> bool {
+        if let Some(numbers) = self.number_range() {
+            return numbers.has_order(order);
+        }
+        let end_code = self.max_code + 1;
+        let mut notations = Notations::default();
+        let mut code = FIRST_VALUE_CODE;
+        while code < end_code && matches!(order, ValueOrder::Meaning(_)) {
+            let entry = self.dictionary_entry(code);
+            code = match notations.add_encoded(entry) {
+                Some(length) => first_matching_code(code..end_code, |other| {
+                    !self.dictionary_entry(other).starts_with(&entry[..length])
+                }),
+                None => code + 1,
+            };
+            if !notations.keeps_order() || entry.first() == Some(&tag::ARRAY) {
+                return false;
+            }
+        }
+        !matches!(order, ValueOrder::EventTime(_))
     }
 
     /// Whether different codes are different groups, and no value is an array.

@@ -2,14 +2,13 @@
 //! steps that all distances share. So times in whole seconds need fewer bits than those in microseconds.
 
 use super::FIRST_VALUE_CODE;
-use super::numeric_text::{
-    self, AMOUNT_DECIMALS_MAX, DATE_TIME_BYTES, MILLIONTHS_PER_UNIT, TimeNotation,
-};
+use super::numeric_text::{self, AMOUNT_DECIMALS_MAX, MILLIONTHS_PER_UNIT, TimeNotation};
 use super::packed_codes::CODE_MAX;
 use crate::disk::fields::BinaryField;
 use crate::document::{Timestamp, Value};
-use crate::query::EventTime;
+use crate::query::filter::bounds::RangeBound;
 use crate::query::reading::{NANOS_PER_SECOND, to_unix_nanos};
+use crate::query::{EventTime, ValueOrder};
 
 /// Amounts are below this. With six decimals they have at most 15 digits, which a float keeps.
 const AMOUNT_LIMIT: f64 = 1e9;
@@ -212,17 +211,39 @@ impl NumberRange {
             .max(numeric_text::decimal_places((self.step % MILLIONTHS_PER_UNIT as u64) as i64))
     }
 
-    /// How many leading bytes of the encoded values have the order of the codes. `None` if all bytes have it. As
-    /// texts, `"9.00"` is after `"10.00"`, and `"…:00.5Z"` after `"…:00.55Z"`.
-    pub(in super::super) fn order_preserving_prefix_len(&self) -> Option<usize> {
+    /// Whether the encoded values have the order of the codes. As texts, `"9.00"` is after `"10.00"`, and `"…:00.5Z"`
+    /// after `"…:00.55Z"`.
+    pub(in super::super) fn has_stored_order(&self) -> bool {
         match self.scale {
-            NumberScale::DecimalTexts { .. } => Some(1),
+            NumberScale::DecimalTexts { .. } => false,
             NumberScale::TimeTexts(notation) if notation.has_zone() => {
                 let magnitudes = [self.lowest.unsigned_abs(), self.step * self.step_count.min(1)];
-                let has_fixed_width = magnitudes.iter().all(|it| notation.fits_min_digits(*it));
-                (!has_fixed_width).then_some(1 + DATE_TIME_BYTES)
+                magnitudes.iter().all(|it| notation.fits_min_digits(*it))
             }
-            _ => None,
+            _ => true,
+        }
+    }
+
+    /// Whether the codes have this order.
+    pub(in super::super) fn has_order(&self, order: &ValueOrder) -> bool {
+        match order {
+            ValueOrder::Stored => self.has_stored_order(),
+            ValueOrder::Meaning(_) => true,
+            ValueOrder::EventTime(_) => false,
+        }
+    }
+
+    /// Whether the values that `bound` accepts have consecutive codes.
+    pub(in super::super) fn is_ordered_for_bound(&self, bound: &RangeBound) -> bool {
+        match (self.scale, &bound.text_order, &bound.time) {
+            (_, Some(order), _) => self.has_order(order),
+            (NumberScale::Timestamps | NumberScale::TimeTexts(_), _, Some((_, times))) => {
+                self.is_ordered_as_event_time(times)
+            }
+            (NumberScale::TimeTexts(_), ..) => self.has_stored_order(),
+            _ if bound.is_amount => true,
+            (NumberScale::DecimalTexts { .. }, ..) => bound.operand.as_str().is_none(),
+            (.., time) => time.is_none() || self.unit_nanos().is_some(),
         }
     }
 
@@ -232,7 +253,7 @@ impl NumberRange {
         match (self.scale, operand) {
             (NumberScale::DecimalTexts { .. }, Value::String(_)) => false,
             (NumberScale::TimeTexts(_), Value::String(_)) => {
-                self.order_preserving_prefix_len().is_none() || to_unix_nanos(operand).is_some()
+                self.has_stored_order() || to_unix_nanos(operand).is_some()
             }
             (NumberScale::TimeTexts(_) | NumberScale::DecimalTexts { .. }, _) => true,
             (_, Value::Timestamp(_) | Value::String(_)) => self.unit_nanos().is_some(),

@@ -13,7 +13,7 @@ pub(super) const AMOUNT_DECIMALS_MAX: u8 = 6;
 const NANO_DIGITS: u8 = 9;
 const DATE_BYTES: usize = "2026-01-31".len();
 /// The length of a time without a fraction and a zone.
-pub(super) const DATE_TIME_BYTES: usize = "2026-01-31T12:00:00".len();
+const DATE_TIME_BYTES: usize = "2026-01-31T12:00:00".len();
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// The decimals that so many millionths need.

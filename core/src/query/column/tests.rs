@@ -202,13 +202,10 @@ proptest! {
         let mut stored_codes: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
         stored_codes.retain(|(code, _)| *code != UNSTORED_CODE);
         stored_codes.sort_by_key(|(code, _)| *code);
-        let ordered_prefix = |(_, value): &(u64, &Value)| {
-            let mut encoded = Vec::new();
-            order::encode(value, false, &mut encoded);
-            encoded.truncate(column.order_preserving_prefix_len().unwrap_or(usize::MAX));
-            encoded
-        };
-        prop_assert!(stored_codes.iter().map(ordered_prefix).is_sorted());
+        for order in [ValueOrder::Stored, ValueOrder::Meaning(jiff::tz::TimeZone::UTC)] {
+            let is_sorted = stored_codes.is_sorted_by(|a, b| order.compare(a.1, b.1).is_le());
+            prop_assert!(is_sorted || !column.has_order(&order));
+        }
     }
 
     #[test]

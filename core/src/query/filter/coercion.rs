@@ -65,7 +65,8 @@ pub(in super::super) fn compare_coerced(value: &Value, operand: &Value) -> Optio
     }
 }
 
-fn compare_amounts(value: &Value, operand: &Value) -> Option<Ordering> {
+/// The order of a value and an operand, if both are numbers or decimal text.
+pub(super) fn compare_amounts(value: &Value, operand: &Value) -> Option<Ordering> {
     let mut value_buffer = NumberBuffer::default();
     let mut operand_buffer = NumberBuffer::default();
     // An index entry has such a float as an integer, and both must give the same result.

@@ -46,7 +46,7 @@ impl Filter {
         self.0.conjuncts().iter().any(|node| match node {
             FilterNode::Condition(
                 target,
-                test @ (ValueTest::Compare(..) | ValueTest::Moment(..)),
+                test @ (ValueTest::Compare(..) | ValueTest::Bound(_) | ValueTest::Moment(..)),
             ) => {
                 // A stripe with type mismatches is read, so that the query reports them.
                 let numbers = number_range_of(target)
@@ -155,7 +155,7 @@ impl FilterNode {
                     targets.extend((!targets.contains(&target)).then_some(target));
                 }
             }
-            FilterNode::Words(..) => {}
+            FilterNode::Words(..) | FilterNode::Zone(_) => {}
         }
     }
 
@@ -183,6 +183,7 @@ impl FilterNode {
                 Ok(node.evaluate_rows(count, evaluate_test)?.into_iter().map(|it| !it).collect())
             }
             FilterNode::Condition(target, test) => evaluate_test(target, test),
+            FilterNode::Zone(_) => Ok(vec![true; count]),
             FilterNode::Words(..) => {
                 Err(Error::new(Code::Internal, "words were searched in columns"))
             }
@@ -244,7 +245,10 @@ impl ValueTest {
                 ValueTest::Compare(_, Value::String(_)),
                 NumberScale::TimeTexts(_) | NumberScale::DecimalTexts { .. },
             ) => interval.is_none(),
-            (ValueTest::Moment(..), NumberScale::TimeTexts(notation)) => {
+            (ValueTest::Bound(bound), NumberScale::TimeTexts(_)) if bound.time.is_none() => {
+                interval.is_none()
+            }
+            (ValueTest::Bound(_) | ValueTest::Moment(..), NumberScale::TimeTexts(notation)) => {
                 notation.is_date_only() && interval.is_none()
             }
             (_, NumberScale::TimeTexts(it)) if !it.has_zone() => {
@@ -281,11 +285,15 @@ impl ValueTest {
         let ends = [column.value(FIRST_VALUE_CODE)?, column.value(column.max_code())?];
         let has_column_type = |operand: &Value| ends.iter().all(|end| same_type(end, operand));
         let is_uniform = match self {
-            ValueTest::Equals(_) | ValueTest::In(_) => {
+            ValueTest::Equals(_) | ValueTest::In(_) | ValueTest::InPeriods(_) => {
                 self.equality_operands().iter().all(has_column_type)
             }
             ValueTest::Compare(_, operand) => {
                 has_column_type(operand) && !operand.as_str().is_some_and(starts_like_number)
+            }
+            ValueTest::Bound(bound) => {
+                has_column_type(&bound.operand)
+                    && (bound.text_order.is_some() || bound.operand.as_str().is_none())
             }
             ValueTest::Moment(..) | ValueTest::ElemMatch(_) => false,
             _ => has_column_type(&"".into()),
@@ -362,6 +370,11 @@ impl ValueTest {
             (ValueTest::Equals(_) | ValueTest::In(_), _) => {
                 return equal_codes(self.equality_operands(), column, row_count);
             }
+            (ValueTest::InPeriods(periods), _)
+                if column.has_only_type(|value| value.as_str().is_some())? =>
+            {
+                return periods.exact.accepted_code_ranges(column, row_count);
+            }
             (_, Some(numbers)) => self.accepted_code_range(numbers),
             (ValueTest::Prefix(prefix), None) => column.codes_with_prefix(prefix)?,
             // Other operands also read the values as amounts or times.
@@ -371,28 +384,44 @@ impl ValueTest {
                     operand @ (Value::Int(_) | Value::Float(_) | Value::String(_)),
                 ),
                 _,
-            ) if (operand.as_str().is_none() || to_unix_nanos(operand).is_none())
-                && column.has_only_type(|value| same_type(value, operand))? =>
-            {
-                let is_lower_bound = matches!(op, CompareOp::GreaterThan | CompareOp::AtLeast);
-                let boundary_code = column.first_matching_value(all_codes.clone(), |it| {
-                    self.accepts(it) == is_lower_bound
-                })?;
-                Some(if is_lower_bound {
-                    boundary_code..all_codes.end
-                } else {
-                    FIRST_VALUE_CODE..boundary_code
-                })
+            ) if operand.as_str().is_none() || to_unix_nanos(operand).is_none() => {
+                self.codes_on_one_side(column, *op, operand)?
+            }
+            (ValueTest::Bound(bound), _) if bound.compares_characters() => {
+                self.codes_on_one_side(column, bound.op, &bound.operand)?
             }
             _ => None,
         };
         Ok(interval.map(|codes| Vec::from([codes; 1])))
     }
 
+    /// The codes of a dictionary that a range accepts, if all its values have the type of the operand.
+    fn codes_on_one_side(
+        &self,
+        column: &Column,
+        op: CompareOp,
+        operand: &Value,
+    ) -> Result<Option<Range<u64>>> {
+        if !column.has_only_type(|value| same_type(value, operand))? {
+            return Ok(None);
+        }
+        let end_code = column.max_code() + 1;
+        let is_lower_bound = matches!(op, CompareOp::GreaterThan | CompareOp::AtLeast);
+        let boundary_code = column.first_matching_value(FIRST_VALUE_CODE..end_code, |value| {
+            self.accepts(value) == is_lower_bound
+        })?;
+        Ok(Some(if is_lower_bound {
+            boundary_code..end_code
+        } else {
+            FIRST_VALUE_CODE..boundary_code
+        }))
+    }
+
     /// The codes that are accepted, if they are consecutive. Null is never among them.
     fn accepted_code_range(&self, numbers: &NumberRange) -> Option<Range<u64>> {
         let (op, is_ordered) = match self {
             ValueTest::Compare(op, operand) => (op, numbers.is_ordered_for_operand(operand)),
+            ValueTest::Bound(bound) => (&bound.op, numbers.is_ordered_for_bound(bound)),
             ValueTest::Moment(op, _, event_time) => {
                 (op, numbers.is_ordered_as_event_time(event_time))
             }
@@ -426,7 +455,7 @@ fn equal_codes(
 ) -> Result<Option<Vec<Range<u64>>>> {
     let is_scalar = |it: &Value| !matches!(it, Value::Array(_) | Value::Object(_));
     if operands.len() > (row_count / ROWS_PER_OPERAND).min(column.max_code() as usize).max(1)
-        || column.order_preserving_prefix_len().is_some()
+        || column.number_range().is_some_and(|numbers| !numbers.has_stored_order())
         || !operands.last().is_some_and(|last| is_scalar(last) && last.as_timestamp().is_none())
         || !column.has_only_type(is_scalar)?
     {

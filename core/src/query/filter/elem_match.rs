@@ -46,6 +46,7 @@ impl ElemMatch {
                 })
             }
             FilterNode::Words(_, phrase) => phrase.matches_value(element),
+            FilterNode::Zone(_) => true,
         }
     }
 
@@ -59,7 +60,7 @@ impl ElemMatch {
                 FilterNode::And(inner) | FilterNode::Or(inner) => nodes.extend(inner.iter().rev()),
                 FilterNode::Not(inner) => nodes.push(inner),
                 FilterNode::Condition(field, test) => tests.push((join_path(array, field)?, test)),
-                FilterNode::Words(..) => return None,
+                FilterNode::Words(..) | FilterNode::Zone(_) => return None,
             }
         }
         (!self.tests_whole_element && !tests.is_empty()).then_some(tests)

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use jiff::tz::TimeZone;
+
 use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::{Timestamp, Value};
 use crate::query::path::function_argument;
@@ -24,7 +26,7 @@ pub struct TimeBounds {
 impl Filter {
     /// Whether each match must satisfy a condition on `field`, or on `$time(field)`.
     pub(crate) fn constrains_time_field(&self, field: &str) -> bool {
-        required_nodes(&self.0).iter().any(|node| {
+        self.0.conjuncts().iter().any(|node| {
             let FilterNode::Condition(target, _) = node else { return false };
             function_argument("$time", target.as_str()).unwrap_or(target.as_str()) == field
         })
@@ -34,7 +36,7 @@ impl Filter {
     pub(crate) fn time_bounds(&self, event_time: &Arc<EventTime>) -> Option<TimeBounds> {
         let filter = self.clone().with_event_time(Some(event_time));
         let mut bounds = TimeBounds::default();
-        for node in required_nodes(&filter.0) {
+        for node in filter.0.conjuncts() {
             let FilterNode::Condition(_, ValueTest::Moment(op, nanos, _)) = node else { continue };
             let included_nanos = match op {
                 CompareOp::GreaterThan => nanos + 1,
@@ -54,20 +56,19 @@ impl Filter {
         Some(bounds).filter(|bounds| *bounds != TimeBounds::default())
     }
 
-    /// The filter with the meaning that it has in a collection with this event time.
-    pub fn with_event_time(self, event_time: Option<&Arc<EventTime>>) -> Self {
-        match event_time {
-            Some(event_time) => Filter(apply_event_time(self.0, event_time)),
-            None => self,
-        }
+    /// The filter whose conditions on the event time compare moments. [`Filter::for_collection`] converts the others too.
+    pub(crate) fn with_event_time(self, event_time: Option<&Arc<EventTime>>) -> Self {
+        let Some(event_time) = event_time else { return self };
+        let in_query_zone = self.zone().map(|zone| Arc::new(event_time.in_query_zone(zone)));
+        Filter(apply_event_time(self.0, in_query_zone.as_ref().unwrap_or(event_time)))
     }
-}
 
-/// The nodes that each match of `node` must satisfy.
-pub(super) fn required_nodes(node: &FilterNode) -> &[FilterNode] {
-    match node {
-        FilterNode::And(nodes) => nodes,
-        single => std::slice::from_ref(single),
+    /// The zone of `$zone`.
+    pub(super) fn zone(&self) -> Option<TimeZone> {
+        self.0.conjuncts().iter().find_map(|node| match node {
+            FilterNode::Zone(zone) => Some(zone.clone()),
+            _ => None,
+        })
     }
 }
 

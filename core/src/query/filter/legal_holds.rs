@@ -33,7 +33,7 @@ impl FilterNode {
                     ValueTest::ElemMatch(Box::new(ElemMatch { node, tests_whole_element })),
                 )
             }
-            FilterNode::Condition(..) => self.clone(),
+            FilterNode::Condition(..) | FilterNode::Zone(_) => self.clone(),
             FilterNode::Words(path, phrase) => FilterNode::Words(path.clone(), phrase.to_legacy()),
         }
     }

@@ -2,6 +2,9 @@
 //! position, the operator, the expected and the found value. Only an exceeded limit stops parsing
 //! immediately.
 
+use jiff::tz::TimeZone;
+
+use super::bounds::RangeBound;
 use super::elem_match::ElemMatch;
 use super::{CompareOp, Filter, FilterNode, TextMatcher, ValueTest, coercion, fold_case};
 use crate::document::{Object, Value};
@@ -10,8 +13,9 @@ use crate::limits::{
     DOCUMENT_DEPTH_MAX, FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_NETWORKS_MAX,
     FILTER_VALUES_MAX, FILTER_VIOLATIONS_MAX, FILTER_WORDS_MAX, WORD_SEARCH_BYTES_MAX,
 };
+use crate::query::event_time::find_zone;
 use crate::query::words::{Phrase, WORDS_OPERATOR};
-use crate::query::{FieldPath, Target};
+use crate::query::{FieldPath, Target, ZONE_OPERATOR, split_text_function};
 use crate::schema::pattern::PatternCompiler;
 
 const EXPECTED_OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
@@ -66,6 +70,7 @@ struct FilterParser {
     word_count: usize,
     network_count: usize,
     pattern_compiler: Option<PatternCompiler<'static>>,
+    zone: Option<TimeZone>,
 }
 
 impl FilterParser {
@@ -99,8 +104,12 @@ impl FilterParser {
                     ),
                 },
                 WORDS_OPERATOR => self.parse_words(None, value, location)?,
-                _ => match Target::parse(name) {
-                    Ok(target) => self.parse_field(&target, value, &child_location, depth)?,
+                ZONE_OPERATOR => self.parse_zone(value, location),
+                _ => match split_text_function(name) {
+                    Ok((target, is_text)) => {
+                        let node = self.parse_field(&target, value, &child_location, depth)?;
+                        if is_text { node.map_tests(&comparing_characters) } else { node }
+                    }
                     Err(error) => {
                         let rule =
                             "a field path, $key or another value of the record, $and, $or or $not";
@@ -110,6 +119,20 @@ impl FilterParser {
             });
         }
         Ok(FilterNode::and(nodes))
+    }
+
+    /// Parses `$zone`. It holds for the whole filter, so only `$and` can be around it.
+    fn parse_zone(&mut self, name: &Value, location: &str) -> FilterNode {
+        let is_at_top = location.replace("$and", "").chars().all(|it| it == '.' || it.is_numeric());
+        let rule = match name.as_str().map(find_zone) {
+            _ if !is_at_top => "$zone belongs at the top of a filter",
+            Some(Ok(zone)) if *self.zone.get_or_insert_with(|| zone.clone()) == zone => {
+                return FilterNode::Zone(zone);
+            }
+            Some(Ok(_)) => "$zone takes one time zone for the whole filter",
+            _ => "$zone takes the name of a time zone, such as Europe/Zurich",
+        };
+        self.add_violation(location, rule, describe_value(name))
     }
 
     /// Parses the filters of `$and` and `$or`.
@@ -226,7 +249,7 @@ impl FilterParser {
         let is_operator = |name: &str| {
             name.starts_with('$')
                 && !matches!(name, "$and" | "$or" | "$not")
-                && FieldPath::parse(name).is_err()
+                && !split_text_function(name).is_ok_and(|(target, _)| target.field().is_some())
         };
         let tests_whole_element =
             conditions.iter().any(|(name, _)| is_operator(name) && !is_metadata(name));
@@ -544,6 +567,15 @@ impl FilterParser {
         }
         FilterNode::reject_all()
     }
+}
+
+/// The test of `$text(…)`, if it differs from that of the field.
+fn comparing_characters(target: &Target, test: &ValueTest) -> Option<ValueTest> {
+    let (Target::Field(_), ValueTest::Compare(op, operand @ Value::String(_))) = (target, test)
+    else {
+        return None;
+    };
+    Some(ValueTest::Bound(Box::new(RangeBound::for_characters(*op, operand.clone()))))
 }
 
 /// Whether the name is metadata of the record, such as `$key`. Elements have no metadata.

@@ -4,7 +4,7 @@
 use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::{Object, Timestamp, Value};
 use crate::query::words::WORDS_OPERATOR;
-use crate::query::{FieldPath, Target, order};
+use crate::query::{FieldPath, Target, ZONE_OPERATOR, order};
 
 /// Limits for array items, characters and levels. The rest is replaced by an ellipsis.
 const SHOWN_ITEMS_MAX: usize = 10;
@@ -39,7 +39,8 @@ fn render(node: &FilterNode) -> Object {
         FilterNode::Or(nodes) => Object::from_iter([("$or", render_branches(nodes))]),
         FilterNode::Not(node) => match node.as_ref() {
             FilterNode::Condition(target, test) => {
-                let negated = match test {
+                let written = if let ValueTest::InPeriods(it) = test { &it.exact } else { test };
+                let negated = match written {
                     ValueTest::Equals(value) => ("$ne", shorten(value, 0)),
                     ValueTest::In(values) => ("$nin", shorten_all(values, 0)),
                     test => ("$not", Value::Object(render_test(test))),
@@ -51,6 +52,7 @@ fn render(node: &FilterNode) -> Object {
         FilterNode::Condition(target, test) => {
             Object::from_iter([(target.as_str(), render_test(test))])
         }
+        FilterNode::Zone(zone) => Object::from_iter([(ZONE_OPERATOR, zone.iana_name())]),
         FilterNode::Words(path, phrase) => {
             let operator = Object::from_iter([(WORDS_OPERATOR, shorten_text(&phrase.to_string()))]);
             match path {
@@ -108,6 +110,10 @@ fn render_test(test: &ValueTest) -> Object {
             ("$elemMatch", operators.unwrap_or(Value::Object(rendered)))
         }
         ValueTest::Exists(must_exist) => ("$exists", Value::Bool(*must_exist)),
+        ValueTest::Bound(bound) => {
+            return render_test(&ValueTest::Compare(bound.op, bound.operand.clone()));
+        }
+        ValueTest::InPeriods(periods) => return render_test(&periods.exact),
         // A comparison of the event time with an instant is shown as a range of timestamps.
         ValueTest::Moment(op, nanos, _) => {
             return render_test(&ValueTest::Compare(*op, Timestamp::from_nanos(*nanos).into()));
@@ -179,6 +185,10 @@ fn write_canonical(node: &FilterNode, out: &mut Vec<u8>) {
             out.push(b'?');
             write_condition(target, test, out);
         }
+        FilterNode::Zone(zone) => {
+            out.push(b'z');
+            order::encode_text(zone.iana_name().unwrap_or_default(), false, out);
+        }
         FilterNode::Words(path, phrase) => {
             out.push(b'w');
             order::encode_text(path.as_ref().map_or("", FieldPath::as_str), false, out);
@@ -225,8 +235,12 @@ fn write_condition(target: &Target, test: &ValueTest, out: &mut Vec<u8>) {
             out.push(if elem_match.tests_whole_element { b'a' } else { b'A' });
             write_canonical(&elem_match.node, out);
         }
-        // Cursors contain the hash of this text, so a change of the `Debug` output invalidates them.
-        ValueTest::Moment(..) | ValueTest::Mismatch(_) => {
+        ValueTest::Bound(bound) => {
+            out.push(b't');
+            write_condition(target, &ValueTest::Compare(bound.op, bound.operand.clone()), out);
+        }
+        // Cursors are bound to the filter as it was written, which has none of these.
+        ValueTest::InPeriods(_) | ValueTest::Moment(..) | ValueTest::Mismatch(_) => {
             order::encode_text(&format!("{test:?}"), false, out)
         }
         ValueTest::Exists(must_exist) => out.push(if *must_exist { b'e' } else { b'm' }),

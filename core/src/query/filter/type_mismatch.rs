@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
+use super::bounds::RangeBound;
 use super::elem_match::ElemMatch;
 use super::{CompareOp, Filter, FilterNode, ValueTest, coercion};
 use crate::document::{Timestamp, Value};
-use crate::query::aggregate::MinMaxKind;
 use crate::query::decimal::Decimal;
 use crate::query::event_time::{self, DAY_NANOS};
 use crate::query::order::{compare, same_type};
@@ -36,18 +36,13 @@ pub(in super::super) enum TypeMismatch {
     InvalidTime(Arc<EventTime>),
     /// Event times without a time of day.
     DateOnly(Arc<EventTime>),
-    /// Decimal texts.
-    DecimalTexts,
-    /// Times as text, in any notation.
-    TimeTexts,
-    /// Texts that are neither amounts nor times with an offset.
-    NonAmountNonTimeTexts,
+    /// Dates and amounts in a notation that only their characters can order.
+    UnreadableTexts,
 }
 
 impl TypeMismatch {
     /// Whether a value that is not an array is in this class.
     pub fn matches_value(&self, value: &Value) -> bool {
-        let is_text = |predicate: fn(&str) -> bool| value.as_str().is_some_and(predicate);
         match self {
             TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) => {
                 tests.iter().any(|test| test.find_mismatch(value).is_some())
@@ -56,14 +51,7 @@ impl TypeMismatch {
             TypeMismatch::AllValues | TypeMismatch::InvalidOperand(_) => true,
             TypeMismatch::InvalidTime(time) => time.to_nanos(value).is_none(),
             TypeMismatch::DateOnly(time) => time.is_date_only(value),
-            TypeMismatch::DecimalTexts => is_text(|text| Decimal::parse(text).is_some()),
-            TypeMismatch::TimeTexts => is_text(|it| {
-                event_time::split_local_time(it).is_some()
-                    || event_time::starts_with_year_last_date(it)
-            }),
-            TypeMismatch::NonAmountNonTimeTexts => {
-                is_text(|_| true) && MinMaxKind::from_value(value) == MinMaxKind::Other
-            }
+            TypeMismatch::UnreadableTexts => value.as_str().is_some_and(is_unreadable_text),
         }
     }
 
@@ -71,6 +59,13 @@ impl TypeMismatch {
     pub fn condition_on(self, field: &FieldPath) -> FilterNode {
         FilterNode::Condition(Target::Field(field.clone()), ValueTest::Mismatch(self))
     }
+}
+
+/// Whether a text is like `14.03.2026` or `1,200.00`.
+fn is_unreadable_text(text: &str) -> bool {
+    let is_amount_character = |it: char| it.is_ascii_digit() || "+-.,".contains(it);
+    event_time::starts_with_year_last_date(text)
+        || starts_like_number(text) && text.contains(',') && text.chars().all(is_amount_character)
 }
 
 /// Whether a value is missing. An array is not a value of its own.
@@ -100,7 +95,7 @@ impl ValueTest {
             _ => true,
         };
         match self {
-            ValueTest::Equals(_) | ValueTest::In(_) => {
+            ValueTest::Equals(_) | ValueTest::In(_) | ValueTest::InPeriods(_) => {
                 self.equality_operands().iter().any(has_other_form)
             }
             ValueTest::Exists(_) | ValueTest::Mismatch(_) => false,
@@ -141,10 +136,34 @@ impl ValueTest {
                     && equals_in_other_type(value, operands)
                     && !self.accepts_value_itself(value)
             }
+            ValueTest::InPeriods(periods) => {
+                value.as_timestamp().is_none() && periods.exact.cannot_compare(value)
+                    || periods.contains_time_text(value)
+            }
             ValueTest::Compare(op, operand) => is_undecided(*op, value, operand),
+            ValueTest::Bound(bound) => bound.cannot_compare(value),
             ValueTest::Moment(_, bound_nanos, time) => time.cannot_compare(value, *bound_nanos),
             // The other tests search texts.
             _ => !matches!(value, Value::String(_) | Value::Object(_)),
+        }
+    }
+}
+
+impl RangeBound {
+    fn cannot_compare(&self, value: &Value) -> bool {
+        let is_day = |value: &Value| value.as_str().is_some_and(is_plain_date);
+        match value {
+            Value::String(_) if self.text_order.is_some() => false,
+            _ if is_day(value) && is_day(&self.operand) => false,
+            Value::String(text) if self.compare_meaning(value).is_none() => {
+                self.is_amount && is_unreadable_text(text)
+                    || is_undecided(self.op, value, &self.operand)
+            }
+            // A day can be on both sides of the bound.
+            Value::String(_) => self.time.as_ref().is_some_and(|(nanos, times)| {
+                times.is_date_only(value) && times.cannot_compare(value, *nanos)
+            }),
+            _ => self.compare_meaning(value).is_none(),
         }
     }
 }
@@ -228,7 +247,7 @@ fn is_undecided(op: CompareOp, value: &Value, operand: &Value) -> bool {
 }
 
 /// Whether a text is surely a day such as `2026-01-28`. This is faster than parsing it.
-fn is_plain_date(text: &str) -> bool {
+pub(super) fn is_plain_date(text: &str) -> bool {
     let [year @ .., b'-', m1, m2, b'-', d1, d2] = text.as_bytes() else { return false };
     year.len() == 4
         && year.iter().all(u8::is_ascii_digit)
@@ -342,12 +361,13 @@ impl FilterNode {
 }
 
 impl Filter {
-    /// The filter of a legal hold. It also accepts the records for which this one is undecided. It accepts at least
-    /// the same records with an event time as this one does without.
+    /// The filter of a legal hold. It also accepts the records for which this one is undecided. It keeps what the filter
+    /// protects by the characters of its operands, so neither a setting nor an upgrade removes protection.
     pub fn including_undecided(self, time: Option<&Arc<EventTime>>) -> Self {
         let possible_matches =
-            self.clone().with_event_time(time).0.with_mismatches_as(true, time.map(|it| &**it));
-        Filter(FilterNode::or([self.0, possible_matches]))
+            [self.clone().with_event_time(time), self.clone().for_collection(time)]
+                .map(|filter| filter.0.with_mismatches_as(true, time.map(|it| &**it)));
+        Filter(FilterNode::or([self.0].into_iter().chain(possible_matches)))
     }
 
     /// The condition that this filter is undecided.

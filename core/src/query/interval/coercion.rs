@@ -1,7 +1,7 @@
 //! The ranges of an index that can contain values which match only after a conversion to another type
 //! (`filter/coercion.rs`). Their entries are not in the order of the converted values, so each one must be checked.
 
-use super::{Interval, IntervalBound, for_comparison};
+use super::{Interval, IntervalBound, for_comparison, for_time_comparison};
 use crate::document::{Timestamp, Value};
 use crate::query::decimal::{Decimal, NUMBER_AND_TIME_TEXT_BOUNDS};
 use crate::query::event_time::{DAY_NANOS, split_local_time};
@@ -30,6 +30,25 @@ pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
                 IntervalBound::after(numbers),
             ));
             intervals.push(decimal_texts());
+        }
+        ValueTest::Bound(bound) if bound.compares_characters() => {}
+        ValueTest::Bound(bound) => {
+            if bound.operand.as_str().is_some() {
+                intervals.push(for_comparison(bound.op, &bound.operand));
+            }
+            if bound.is_amount || bound.text_order.is_some() {
+                intervals.extend([type_range(tag::NUMBER, tag::NUMBER), decimal_texts()]);
+            }
+            if let Some((nanos, _)) = bound.time {
+                intervals.extend(one_sided_time_intervals(bound.op, nanos));
+                intervals.extend(bound.is_amount.then(|| for_time_comparison(bound.op, nanos)));
+            }
+        }
+        ValueTest::InPeriods(periods) => {
+            let time = |nanos: i128| Timestamp::from_micros(nanos.div_euclid(1000) as i64).into();
+            let timestamps = |(first, last): &(i128, i128)| between(&time(*first), &time(last + 1));
+            intervals = recheck_intervals(&periods.exact);
+            intervals.extend(periods.spans.iter().map(timestamps));
         }
         ValueTest::Moment(_, _, time) if time.has_time_format() => {
             intervals.push(type_range(tag::NUMBER, tag::STRING))
@@ -97,33 +116,36 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
     invalid_times.extend(texts_outside(ISO_TIME_TEXT_BOUNDS));
     match test {
         ValueTest::Moment(_, _, time) if time.has_time_format() => {}
-        ValueTest::Moment(..) | ValueTest::Compare(_, Value::Timestamp(_)) => return invalid_times,
-        ValueTest::Compare(_, Value::String(text)) if Timestamp::nanos_of_text(text).is_some() => {
-            return invalid_times;
+        ValueTest::Bound(bound) if bound.is_amount => {
+            intervals.extend(bound.time.is_none().then_some(timestamps))
         }
+        ValueTest::Bound(bound) if bound.time.is_some() => return invalid_times,
+        ValueTest::Bound(bound) if bound.text_order.is_none() => {
+            // A bound such as `2026/03/01` is not in the order of times.
+            let (first, end) = ISO_TIME_TEXT_BOUNDS;
+            let is_like_day = bound.operand.as_str().is_some_and(starts_with_year);
+            intervals.extend([numbers, timestamps]);
+            intervals.extend(is_like_day.then(|| between(&first.into(), &end.into())));
+        }
+        ValueTest::Moment(..) => return invalid_times,
         _ if is_range_of_numbers(test) => intervals
             .extend(texts_outside(NUMBER_AND_TIME_TEXT_BOUNDS).into_iter().chain([timestamps])),
-        ValueTest::Compare(_, Value::String(text)) if split_local_time(text).is_some() => {
-            intervals.extend(
-                texts_outside(ISO_TIME_TEXT_BOUNDS).into_iter().chain([numbers, timestamps]),
-            );
-            // A date alone, or a time with another separator, sorts differently among the texts of this day.
-            intervals.push(between(&text[..10].into(), &format!("{}U", &text[..10]).into()));
-        }
         ValueTest::Compare(_, Value::String(text)) if starts_like_number(text) => {
             return vec![type_range(tag::FALSE, tag::OBJECT)];
         }
         ValueTest::Compare(_, Value::Bool(_) | Value::Binary(_)) => {
             return vec![type_range(tag::NUMBER, tag::STRING)];
         }
-        ValueTest::Equals(_) | ValueTest::In(_) => {
+        ValueTest::Equals(_) | ValueTest::In(_) | ValueTest::InPeriods(_) => {
             let other_type = |operand: &Value| match operand {
                 Value::Int(int) => super::point_interval(&int.to_string().into()),
                 Value::Float(_) => Some(between(
                     &NUMBER_AND_TIME_TEXT_BOUNDS.0.into(),
                     &NUMBER_AND_TIME_TEXT_BOUNDS.1.into(),
                 )),
-                Value::String(text) if split_local_time(text).is_some() => Some(timestamps.clone()),
+                Value::String(text) if text.contains(':') && split_local_time(text).is_some() => {
+                    Some(timestamps.clone())
+                }
                 Value::String(text) => super::point_interval(
                     &parse_bool(text).or_else(|| Decimal::parse(text)?.to_exact_number())?,
                 ),
@@ -142,6 +164,11 @@ fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
         _ => intervals.extend([numbers, timestamps]),
     }
     intervals
+}
+
+/// Whether a text begins with four digits and a separator.
+fn starts_with_year(text: &str) -> bool {
+    text.find(|it: char| !it.is_alphanumeric()) == Some(4)
 }
 
 /// Sorts intervals, and merges those that overlap.

@@ -43,7 +43,7 @@ impl<'a> Conjunction<'a> {
     /// The approximate work of looking at all tests once.
     pub(super) fn operand_count(&self) -> usize {
         let operand_counts = self.0.iter().map(|node| match node {
-            FilterNode::Condition(_, ValueTest::In(values)) => values.len(),
+            FilterNode::Condition(_, test) => test.equality_operands().len().max(1),
             _ => 1,
         });
         operand_counts.sum()

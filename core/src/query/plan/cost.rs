@@ -208,14 +208,17 @@ fn selectivity(node: &FilterNode) -> f64 {
         FilterNode::Or(nodes) => nodes.iter().map(selectivity).sum::<f64>().min(1.0),
         FilterNode::Not(node) => (1.0 - selectivity(node)).max(0.001),
         FilterNode::Words(..) => 0.1,
+        FilterNode::Zone(_) => 1.0,
         FilterNode::Condition(_, test) => match test {
             ValueTest::Equals(_) | ValueTest::Prefix(_) | ValueTest::Exists(false) => 0.1,
             ValueTest::Contains(_)
             | ValueTest::ContainsFolded(_)
             | ValueTest::Matches(_)
             | ValueTest::ElemMatch(_) => 0.1,
-            ValueTest::In(values) => (0.1 * values.len() as f64).min(0.5),
-            ValueTest::Compare(..) | ValueTest::Moment(..) => 0.3,
+            ValueTest::In(_) | ValueTest::InPeriods(_) => {
+                (0.1 * test.equality_operands().len() as f64).min(0.5)
+            }
+            ValueTest::Compare(..) | ValueTest::Bound(_) | ValueTest::Moment(..) => 0.3,
             ValueTest::Mismatch(_) => 0.1,
             ValueTest::Exists(true) => 0.9,
         },

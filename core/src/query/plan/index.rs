@@ -15,7 +15,7 @@
 use super::super::filter::{FilterNode, ValueTest};
 use super::super::index_key::OVERSIZED_VALUES_KEY;
 use super::super::interval::{self, ByteRange, Interval};
-use super::super::{FieldPath, Filter, Sort, Target};
+use super::super::{FieldPath, Filter, Notations, Sort, Target};
 use super::conjunction::Conjunction;
 use super::order::{self, IndexScanInfo, OrderMatch, ScanOrder};
 use super::{
@@ -98,7 +98,7 @@ fn index_bounds(
 ) -> Vec<IndexBounds> {
     let fields = index.fields.fields();
     let per_field: Vec<Vec<FieldBounds>> =
-        fields.iter().map(|field| field_bounds(index, conditions, &field.target)).collect();
+        (0..fields.len()).map(|field| field_bounds(index, conditions, field, statistics)).collect();
     let mut bounds = IndexBounds {
         ranges: Vec::new(),
         bounded_field_count: 0,
@@ -206,9 +206,12 @@ struct CoercedValues {
 
 impl CoercedValues {
     /// `None` if no value of another type can pass all tests.
-    fn for_tests(tests: &[&ValueTest]) -> Option<CoercedValues> {
-        let to_recheck: Vec<Vec<Interval>> =
-            tests.iter().map(|it| interval::recheck_intervals(it)).collect();
+    fn for_tests(tests: &[&ValueTest], notations: &dyn Fn() -> Notations) -> Option<CoercedValues> {
+        let recheck_intervals = |test: &&ValueTest| match test {
+            ValueTest::Bound(bound) if bound.agrees_with_characters(notations) => Vec::new(),
+            test => interval::recheck_intervals(test),
+        };
+        let to_recheck: Vec<Vec<Interval>> = tests.iter().map(recheck_intervals).collect();
         let recheck_union = Some(interval::merge_overlapping(to_recheck.concat()))
             .filter(|recheck_union| !recheck_union.is_empty())?;
         let mut possible = vec![Interval::everything()];
@@ -229,8 +232,11 @@ impl CoercedValues {
 fn field_bounds(
     index: &PlannerIndex<'_>,
     conditions: &Conjunction<'_>,
-    target: &Target,
+    field_index: usize,
+    statistics: &dyn PlannerStatistics,
 ) -> Vec<FieldBounds> {
+    let target = &index.fields.fields()[field_index].target;
+    let notations = || statistics.notations(index.id, field_index);
     let mut tests = conditions.interval_tests(target);
     if index.sparse && index.has_arrays && target.field().is_some_and(FieldPath::is_nested) {
         // A sparse index has no entry for an element without the field, even if other elements have it.
@@ -244,7 +250,7 @@ fn field_bounds(
             // An array that contains null has an entry for null, although the field exists.
             let guaranteed =
                 if matches!(test, ValueTest::Exists(false)) { vec![] } else { vec![*position] };
-            FieldBounds::new(&[*test], vec![*position], guaranteed)
+            FieldBounds::new(&[*test], vec![*position], guaranteed, &notations)
         };
         let mut alternatives: Vec<FieldBounds> = tests.iter().map(bounds_for_test).collect();
         alternatives.size_optimized_sort_by_key(|alternative| {
@@ -253,11 +259,16 @@ fn field_bounds(
         return alternatives;
     }
     let (positions, tests): (Vec<usize>, Vec<&ValueTest>) = tests.into_iter().unzip();
-    vec![FieldBounds::new(&tests, positions.clone(), positions)]
+    vec![FieldBounds::new(&tests, positions.clone(), positions, &notations)]
 }
 
 impl FieldBounds {
-    fn new(tests: &[&ValueTest], used: Vec<usize>, guaranteed: Vec<usize>) -> Self {
+    fn new(
+        tests: &[&ValueTest],
+        used: Vec<usize>,
+        guaranteed: Vec<usize>,
+        notations: &dyn Fn() -> Notations,
+    ) -> Self {
         let intervals_per_test = tests.iter().map(|test| interval::for_value_test(test));
         let intervals =
             intervals_per_test.reduce(|a, b| interval::intersect(&a, &b)).unwrap_or_default();
@@ -267,7 +278,7 @@ impl FieldBounds {
             is_all_points,
             used_conditions: used,
             guaranteed_conditions: guaranteed,
-            coerced: CoercedValues::for_tests(tests),
+            coerced: CoercedValues::for_tests(tests, notations),
             is_widened: false,
         }
     }
@@ -348,6 +359,7 @@ fn candidate_plan(
         // Earlier versions did not reach all values of a nested path, so old records may share one.
         unique: index.unique && !index.fields.has_nested_paths(),
         has_arrays: index.has_arrays,
+        keeps_order: &|field_index| statistics.notations(index.id, field_index).keeps_order(),
     };
     let ScanOrder { order, reverse } = order::for_index_scan(&scan_info, sort);
     let in_order = matches!(

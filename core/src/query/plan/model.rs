@@ -121,6 +121,18 @@ impl PlannerStatistics for RandomStatistics<'_> {
         self.indexes[index].entries.iter().any(|(key, _)| (from..to).contains(&key.as_slice()))
     }
 
+    fn notations(&self, index: usize, field_index: usize) -> Notations {
+        let index = &self.indexes[index];
+        let mut notations = Notations::default();
+        for (key, _) in &index.entries {
+            let Some(values) = index.fields.decode(key) else { return Notations::UNKNOWN };
+            let mut encoded = Vec::new();
+            crate::query::order::encode(&values[field_index], false, &mut encoded);
+            notations.add_encoded(&encoded);
+        }
+        notations
+    }
+
     fn record_count(&self) -> u64 {
         self.seed % 5000
     }
@@ -346,7 +358,7 @@ proptest! {
         let planner_indexes: Vec<PlannerIndex<'_>> =
             model.indexes.iter().zip(&names).enumerate().map(|(id, (index, name))| index.planner_index(name, id)).collect();
         for (filter, sort) in &case.queries {
-            let (filter, sort) = (Filter::parse(filter).unwrap(), Sort::parse(sort).unwrap());
+            let (filter, sort) = (Filter::parse(filter).unwrap().for_collection(None), Sort::parse(sort).unwrap());
             let expected = model.matching_seqs(&filter);
             let statistics = RandomStatistics { seed: case.seed, indexes: &model.indexes };
             let candidates = candidate_plans(&filter, &sort, &planner_indexes, &statistics);

@@ -5,7 +5,7 @@
 //! index provides the exact order in at most one of its two directions. In the other direction,
 //! records with equal fields have the wrong order; they form runs.
 
-use super::super::{IndexFields, Sort, SortField, Target};
+use super::super::{IndexFields, Sort, SortField, Target, ValueOrder};
 use super::{PartialSort, RunGrouping};
 
 /// The relation between the order of an access and the requested one.
@@ -110,6 +110,8 @@ pub(super) struct IndexScanInfo<'a> {
     /// Whether records may have several entries. Their sort values then differ from those in the
     /// entry.
     pub(super) has_arrays: bool,
+    /// Whether the stored order of a field is that of the meaning of its values. The first call can be slow.
+    pub(super) keeps_order: &'a dyn Fn(usize) -> bool,
 }
 
 /// The order of an index scan.
@@ -123,7 +125,7 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
     let mut reverse = None;
     let mut sort_fields = sort.fields();
     while let [
-        SortField { target: target @ (Target::Field(_) | Target::Actor), descending },
+        SortField { target: target @ (Target::Field(_) | Target::Actor), descending, order },
         rest @ ..,
     ] = sort_fields
     {
@@ -147,6 +149,14 @@ pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder
         };
         let needs_reverse = field.descending != *descending;
         if field.target != *target || reverse.is_some_and(|reverse| reverse != needs_reverse) {
+            return ScanOrder::unsorted();
+        }
+        let has_order = match order {
+            ValueOrder::Stored => true,
+            ValueOrder::Meaning(_) => (scan.keeps_order)(field_index),
+            ValueOrder::EventTime(_) => false,
+        };
+        if !has_order {
             return ScanOrder::unsorted();
         }
         reverse = Some(needs_reverse);

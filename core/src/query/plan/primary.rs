@@ -267,8 +267,10 @@ impl IntegerBounds {
                         (CompareOp::LessThan | CompareOp::AtMost, _) => (min, integer, true),
                     }
                 }
-                // The event time is a field of the document, so it cannot bound `$seq` or `$time`.
+                // Only fields of the document have the first three tests.
                 ValueTest::Moment(..)
+                | ValueTest::Bound(_)
+                | ValueTest::InPeriods(_)
                 | ValueTest::Mismatch(_)
                 | ValueTest::Prefix(_)
                 | ValueTest::Exists(_)

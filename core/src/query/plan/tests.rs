@@ -23,6 +23,10 @@ impl PlannerStatistics for FixedStatistics {
             .map_or(self.record_count / 10, |(_, n)| *n)
     }
 
+    fn notations(&self, _: usize, _: usize) -> Notations {
+        Notations::default()
+    }
+
     fn has_entries(&self, _: usize, _: &[u8], _: &[u8]) -> bool {
         false
     }

@@ -13,8 +13,7 @@ const AMOUNTS_ADVICE: &str =
     "store amounts as numbers, or as texts with a decimal point and no comma";
 const TIME_FORMAT_ADVICE: &str = "check the setting time_format of the collection";
 const TIME_OPERAND_ADVICE: &str = "write the operand like \"2026-03-14T09:30:00Z\"";
-const WHOLE_DAYS_ADVICE: &str =
-    "they have no time of day, so ask for whole days in the time_zone of the collection";
+const WHOLE_DAYS_ADVICE: &str = "they have no time of day, so ask for whole days";
 
 /// The message for `probe`, the query that has counted the skipped values of one field. `record_count_text`
 /// says in how many records they occur, and `value` is one of them.
@@ -29,11 +28,6 @@ pub(super) fn warning_message(
     let items = value.as_array().unwrap_or(std::slice::from_ref(value));
     let example = items.iter().find(|item| probe.mismatch.matches_value(item)).unwrap_or(value);
     let example_text = short_json(example);
-    let sign = if probe.is_descending { "-" } else { "" };
-    let sort_problem = format!(
-        "{field:?} is sorted by its characters in {record_count_text}, such as {example_text}"
-    );
-    let is_time = !Coercion::Time.coerce(example).is_null();
     match &probe.mismatch {
         TypeMismatch::IncomparableBy(tests) | TypeMismatch::OutsideTestRanges(tests) => {
             let mismatch = tests.iter().find_map(|test| test.find_mismatch(value));
@@ -69,28 +63,23 @@ pub(super) fn warning_message(
         TypeMismatch::DateOnly(_) => {
             format!("{field:?} has no time of day in {record_count_text}, so midnight is used")
         }
-        TypeMismatch::DecimalTexts => {
-            format!("{sort_problem}; to sort them as numbers, sort by '{sign}$number({field})'")
-        }
-        TypeMismatch::TimeTexts if is_time => {
-            format!("{sort_problem}; to sort them as times, sort by '{sign}$time({field})'")
-        }
-        TypeMismatch::TimeTexts => {
-            format!(
-                "{sort_problem}; {}, and sort by '{sign}$time({field})'",
-                time_field_advice(field, example)
-            )
-        }
-        TypeMismatch::NonAmountNonTimeTexts => {
-            let advice = match TypeMismatch::TimeTexts.matches_value(example) {
-                true => format!("{}, and use '$time({field})'", time_field_advice(field, example)),
-                false => format!("to leave them out, use '$number({field})' or '$time({field})'"),
+        TypeMismatch::UnreadableTexts => {
+            let advice = match is_time_text(example) {
+                true => time_field_advice(field, example),
+                false => AMOUNTS_ADVICE.to_owned(),
             };
             format!(
-                "min and max compare {field:?} by its characters in {record_count_text}, such as {example_text}; {advice}"
+                "{field:?} is ordered by its characters in {record_count_text}, such as {example_text}; {advice}"
             )
         }
     }
+}
+
+/// Whether a value is a time as text, in any notation.
+fn is_time_text(value: &Value) -> bool {
+    value.as_str().is_some_and(|text| {
+        event_time::split_local_time(text).is_some() || event_time::starts_with_year_last_date(text)
+    })
 }
 
 /// The advice for times that need the settings of the collection.
@@ -112,8 +101,20 @@ fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
             return WHOLE_DAYS_ADVICE.to_owned();
         }
         ValueTest::Moment(..) => return TIME_FORMAT_ADVICE.to_owned(),
+        ValueTest::Bound(bound) if bound.compare_meaning(value).is_some() => {
+            return WHOLE_DAYS_ADVICE.to_owned();
+        }
+        ValueTest::Bound(bound) => {
+            let written = ValueTest::Compare(bound.op, bound.operand.clone());
+            return operand_advice(field, &written, value);
+        }
+        ValueTest::InPeriods(periods) if periods.contains_time_text(value) => {
+            return format!("to find the times within it, name the field as \"$time({field})\"");
+        }
         ValueTest::Compare(_, operand) => std::slice::from_ref(operand),
-        ValueTest::Equals(_) | ValueTest::In(_) => test.equality_operands(),
+        ValueTest::Equals(_) | ValueTest::In(_) | ValueTest::InPeriods(_) => {
+            test.equality_operands()
+        }
         _ => return "it searches texts, so use a range with $gte and $lt instead".to_owned(),
     };
     let can_compare = |other: &Value| match test {
@@ -122,24 +123,13 @@ fn operand_advice(field: &str, test: &ValueTest, value: &Value) -> String {
         }
         _ => ValueTest::Equals(other.clone()).accepts(value),
     };
-    let has_time = operands
-        .iter()
-        .any(|it| TypeMismatch::TimeTexts.matches_value(it) || it.as_timestamp().is_some());
+    let has_time = operands.iter().any(|it| is_time_text(it) || it.as_timestamp().is_some());
     let is_time = !Coercion::Time.coerce(value).is_null();
-    // No single timestamp can replace a whole day.
-    let mut spans =
-        operands.iter().filter_map(Value::as_str).filter_map(event_time::local_time_span_nanos);
-    let has_day = spans.any(|(first, last)| first < last);
     let is_iso = |it: &Value| it.as_str().and_then(event_time::split_local_time).is_some();
     let has_iso = operands.iter().any(|it| is_iso(it) || it.as_timestamp().is_some());
     match operands.iter().flat_map(operand_alternatives).find(can_compare) {
         None if is_iso(value) && !has_iso => TIME_OPERAND_ADVICE.to_owned(),
-        _ if has_day && value.as_timestamp().is_some() => format!(
-            "a day has no time zone, so give times with an offset, or configure the collection with time_field={field} and a time_zone"
-        ),
-        _ if TypeMismatch::TimeTexts.matches_value(value) && !is_time => {
-            time_field_advice(field, value)
-        }
+        _ if is_time_text(value) && !is_time => time_field_advice(field, value),
         Some(other) => format!("write the operand as {}", to_json(&other)),
         None if has_time && is_time => format!("name the field as \"$time({field})\""),
         None if has_time => time_field_advice(field, value),

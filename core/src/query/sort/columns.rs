@@ -3,10 +3,10 @@
 
 use super::Sort;
 use crate::error::Result;
+use crate::query::Target;
 use crate::query::column::{
     FIRST_VALUE_CODE, NULL_CODE, NumberRange, RowIndex, Stripe, try_first_matching_code,
 };
-use crate::query::{Target, order};
 
 impl Sort {
     /// The values that a sort key needs, except for the sequence number.
@@ -26,13 +26,16 @@ impl Sort {
         cutoff_key: &[u8],
         number_range_of: impl Fn(&Target, bool) -> Option<NumberRange>,
     ) -> bool {
-        let first = self.fields.first().filter(|key| self.event_time_for(key).is_none());
-        first.and_then(|key| number_range_of(&key.target, !key.descending)).is_some_and(|numbers| {
+        let Some(first) = self.fields.first() else { return false };
+        let numbers = number_range_of(&first.target, !first.descending);
+        numbers.filter(|numbers| numbers.has_order(&first.order)).is_some_and(|numbers| {
             let mut first_key_prefix = Vec::new();
-            let is_descending = self.is_first_field_descending();
-            let code = if is_descending { numbers.max_code() } else { FIRST_VALUE_CODE };
-            order::encode(&numbers.decode_value(code), is_descending, &mut first_key_prefix);
-            first_key_prefix.truncate(numbers.order_preserving_prefix_len().unwrap_or(usize::MAX));
+            let code = if first.descending { numbers.max_code() } else { FIRST_VALUE_CODE };
+            first.order.encode(
+                &numbers.decode_value(code),
+                first.descending,
+                &mut first_key_prefix,
+            );
             &first_key_prefix[..] > cutoff_key
         })
     }
@@ -45,19 +48,20 @@ impl Sort {
         count: usize,
         (after, before): (Option<&[u8]>, Option<&[u8]>),
     ) -> Result<()> {
-        let first = self.fields.first().filter(|key| self.event_time_for(key).is_none());
-        let Some(first) = first.filter(|key| key.target != Target::Seq) else {
+        let Some(first) = self.fields.first().filter(|key| key.target != Target::Seq) else {
             return Ok(());
         };
         let column = stripe.required_column(&first.target)?;
+        if !column.has_order(&first.order) {
+            return Ok(());
+        }
         // A rank is a code in the direction of the sort. The same function converts it back.
         let end_code = column.max_code() + 1;
         let is_descending = first.descending;
         let to_rank = move |code: u64| if is_descending { end_code - code } else { code };
         let key_prefix = |rank: u64| -> Result<Vec<u8>> {
             let mut key = Vec::new();
-            order::encode(&column.value(to_rank(rank))?, is_descending, &mut key);
-            key.truncate(column.order_preserving_prefix_len().unwrap_or(usize::MAX));
+            first.order.encode(&column.value(to_rank(rank))?, is_descending, &mut key);
             Ok(key)
         };
         let first_rank = |predicate: &dyn Fn(&[u8]) -> bool| {

@@ -217,8 +217,8 @@ impl TableWorkers {
                 report_progress(&shard.env, cancel)?;
             }
             let Some(document) = leaf.record_document() else { continue };
-            let keys =
-                index_keys_of_record(indexes, &document, leaf.actor.as_deref()).and_then(|keys| {
+            let keys = index_keys_of_record(indexes, leaf.seq, &document, leaf.actor.as_deref())
+                .and_then(|keys| {
                     if is_first_build {
                         check_unique_values_comparable(indexes, &document, &keys).map(|()| keys)
                     } else {

@@ -26,8 +26,10 @@ impl FeatureLevel {
     /// The formats of version 0.3. Nodes refuse programs below this level. So all nodes can read these formats, even
     /// if the record of their cluster is missing or has a lower number.
     pub const OLDEST: FeatureLevel = FeatureLevel(5);
+    /// Defaults for older records in descriptors, and `$zone` and `$text(…)` in the filters of legal holds.
+    pub const ONE_ORDER: FeatureLevel = FeatureLevel(6);
     /// The level of this program.
-    pub const CURRENT: FeatureLevel = FeatureLevel::OLDEST;
+    pub const CURRENT: FeatureLevel = FeatureLevel::ONE_ORDER;
 
     /// The number in records and messages. Those of later programs can be higher than all that this one knows.
     pub const fn number(self) -> u64 {

@@ -146,7 +146,7 @@ fn find_affected_tables(
         // A record without valid index keys has no entries in indexes.
         let document = Document::from_trusted(body);
         let keys_by_index =
-            index_keys_of_record(indexes, &document, actor.as_deref()).unwrap_or_default();
+            index_keys_of_record(indexes, seq, &document, actor.as_deref()).unwrap_or_default();
         let mut entries: Vec<(usize, &[u8])> = Vec::new();
         for (set_index, (_, keys)) in keys_by_index.iter().enumerate() {
             entries.extend(keys.keys.iter().map(|key| (set_index, &key[..])));

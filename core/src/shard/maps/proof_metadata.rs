@@ -50,6 +50,7 @@ impl ProofMetadataCollector {
             ended_field: settings.ended_field.clone(),
             ended_before: former_fields.cloned().collect(),
             expired: self.expired,
+            time_settings: settings.time_settings().map(Clone::clone),
             ..LogFacts::from_coverage(coverage)
         })
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::collection::added_defaults::{AddedDefault, filled_document};
 use crate::collection::descriptor::LegalHold;
 use crate::disk::damage::none_if_corrupt;
 use crate::document::Document;
@@ -18,6 +19,8 @@ pub(in crate::shard) struct ActiveHold {
     pub keys: Vec<String>,
     pub filter: Option<Filter>,
     pub covers_all: bool,
+    /// The filter matches a record with or without these.
+    defaults: Vec<AddedDefault>,
 }
 
 impl ActiveHold {
@@ -26,7 +29,11 @@ impl ActiveHold {
             return Ok(true);
         }
         let Some(filter) = &self.filter else { return Ok(false) };
-        filter.accepts_record(&to_encoded_record(leaf, &Document::from_trusted(body.clone()))?)
+        let accepts =
+            |document: &Document| filter.accepts_record(&to_encoded_record(leaf, document)?);
+        let stored = Document::from_trusted(body.clone());
+        let filled = filled_document(&self.defaults, leaf.seq, stored.borrowed())?;
+        Ok(accepts(&stored)? || filled.as_ref().map_or(Ok(false), accepts)?)
     }
 }
 
@@ -45,7 +52,9 @@ impl CollectionView {
             // If it is unknown what the hold protects, it protects everything.
             let covers_all = hold.covers_all() || keys.is_none();
             let name = hold.name.clone();
-            Ok(ActiveHold { name, keys: keys.unwrap_or_default(), filter, covers_all })
+            let schema = self.descriptor.schema.as_ref();
+            let defaults = schema.map(|it| it.added_defaults.clone()).unwrap_or_default();
+            Ok(ActiveHold { name, keys: keys.unwrap_or_default(), filter, covers_all, defaults })
         };
         self.descriptor.holds.iter().map(to_active_hold).collect()
     }

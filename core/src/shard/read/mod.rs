@@ -5,6 +5,7 @@
 
 pub mod backward;
 pub mod by_time;
+mod defaults;
 pub mod expired;
 pub mod find;
 pub(in crate::shard) mod holds;

@@ -56,7 +56,7 @@ impl TransactionSession {
             if self.snapshot.is_none() && !seeded_bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;
             }
-            self.shard.without_expired(self.current_view(view)?)?.get(key.as_bytes(), None)
+            self.shard.without_expired(self.current_view(view)?)?.get_with_defaults(key.as_bytes())
         })
     }
 
@@ -105,7 +105,7 @@ impl TransactionSession {
             let (uncommitted, written_keys) = self.uncommitted_matches(inner, &view, query)?;
             let mut count = view.count(&query.filter)? + uncommitted.len() as u64;
             for key in &written_keys {
-                let Some(leaf) = view.get(key, None)? else { continue };
+                let Some(leaf) = view.get_with_defaults(key)? else { continue };
                 count -= u64::from(matches_query(query, &leaf)?);
             }
             Ok(count)

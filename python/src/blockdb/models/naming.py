@@ -3,7 +3,6 @@
 import dataclasses
 import re
 from collections.abc import Iterator, Mapping
-from decimal import Decimal
 from typing import Annotated, Any, NewType, Union, get_args, get_origin
 
 from blockdb.left_out import warn
@@ -155,13 +154,7 @@ def _warn_of_alias(model: Any, path: str) -> None:
             return
 
 
-def sort_key(model: type[Any] | None, key: str) -> str:
-    """Returns a key of a sort. A `Decimal` is stored as text, so its field is read as a number."""
-    if model is None or not isinstance(key, str):
-        return key
-    sign, path = ("-", key[1:]) if key.startswith("-") else ("", key)
-    _warn_of_alias(model, path)
-    kinds: list[Any] = [model]
-    for name in path.split("."):
-        kinds = members(stored_kinds(kinds[0]).get(name)) if len(kinds) == 1 else []
-    return f"{sign}$number({path})" if kinds == [Decimal] else key
+def check_sort_key(model: type[Any] | None, key: str) -> None:
+    """Warns if a key of a sort names a field that the model stores under another name."""
+    if model is not None and isinstance(key, str):
+        _warn_of_alias(model, key.removeprefix("-"))

@@ -141,7 +141,7 @@ async fn list_changes(call: HttpCall) -> HttpResult {
             let filter = Filter::parse(&query.filter)?;
             let event_time =
                 app.db.collection(&query.collection).describe()?.settings.event_time()?;
-            let filter = filter.with_event_time(event_time.as_ref());
+            let filter = filter.for_collection(event_time.as_ref());
             let records = app.db.collection(&query.collection).changes(query.after, query.until)?;
             let matches = records.filter_map(move |record| match record {
                 Ok(record) => matches_filter(&filter, &record)
@@ -161,7 +161,7 @@ async fn list_changes(call: HttpCall) -> HttpResult {
 }
 
 fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
-    filter.accepts_record(&record.encoded())
+    filter.accepts_unambiguously(&record.encoded())
 }
 
 impl ChangesQuery {
@@ -176,7 +176,7 @@ impl ChangesQuery {
         let info = app.db.collection(&self.collection).describe()?;
         let cursor_scope = self.cursor_scope(app, &info.id)?;
         let expected_query_hash = query_hash(cursor_scope.as_bytes(), &filter, &Sort::default());
-        let filter = filter.with_event_time(info.settings.event_time()?.as_ref());
+        let filter = filter.for_collection(info.settings.event_time()?.as_ref());
         // A cursor contains the end of the log for the first page.
         let mut end_seq = info.size;
         let mut after = self.after;

@@ -52,26 +52,26 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
         (
             r#"["2026-03-15T09:30:00", "2026-03-16T09:30:00Z", "2020-01-01T09:30:00"]"#,
             SINCE_MARCH_14_FILTER,
-            "1",
-            1,
+            "01",
+            0,
         ),
         (
             r#"["2026-03-14T09:00:00Z", "2026-03-14T13:00:00Z"]"#,
             r#"{"v":{"$gte":"2026-03-14 12:00:00"}}"#,
-            "01",
-            1,
+            "1",
+            0,
         ),
         (
             r#"["2026-03-13T09:00:00Z", "2026-03-14T13:00:00Z"]"#,
             r#"{"v":{"$lte":"2026-03-14"}}"#,
-            "0",
-            1,
+            "01",
+            0,
         ),
         (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026/03/01"}}"#, "", 1),
         (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026-3-1"}}"#, "", 1),
         (r#"["2026-03-14T09:00:00Z"]"#, r#"{"v":{"$gte":"2026-03"}}"#, "0", 0),
         (r#"["03/14/2026", "12/01/2025"]"#, r#"{"v":{"$gte":"2026-01-01"}}"#, "", 2),
-        (r#"[{"$timestamp":"2026-03-14T00:00:00Z"}]"#, r#"{"v":{"$gte":"2026-03-01"}}"#, "", 1),
+        (r#"[{"$timestamp":"2026-03-14T00:00:00Z"}]"#, r#"{"v":{"$gte":"2026-03-01"}}"#, "0", 0),
         (r#"["12.50", "1,200.00", "30.00", "NA", "", null]"#, r#"{"v":{"$gt":20}}"#, "2", 2),
         (r#"[true, false, "true"]"#, r#"{"v":{"$ne":"true"}}"#, "01", 1),
         (r#"[true, "True", "TRUE", "true", "False"]"#, r#"{"v":true}"#, "0", 3),
@@ -218,7 +218,7 @@ fn a_query_with_an_index_gives_a_lower_bound_instead_of_reading_a_large_collecti
 fn sorts_and_functions_count_the_values_that_they_cannot_use() {
     let db = Db::open(":memory:").unwrap();
     let records = collection_with_values(&db, r#"["99", "1301", "NA", "7"]"#, &[]);
-    assert_eq!(keys_and_skipped_count(&records, "{}", "-v"), ("2031".into(), 3));
+    assert_eq!(keys_and_skipped_count(&records, "{}", "-v"), ("2103".into(), 0));
     assert_eq!(keys_and_skipped_count(&records, "{}", "-$number(v)"), ("1032".into(), 1));
     for query in [Aggregate::new().sum("$number(v)"), Aggregate::new().max("v")] {
         let warnings = QueryWarnings::default();
@@ -401,13 +401,12 @@ fn a_hold_protects_what_it_cannot_compare_until_a_change_of_the_event_time_is_co
 }
 
 #[test]
-fn a_day_for_timestamps_is_held_and_matches_after_the_advice_is_followed() {
+fn a_day_finds_and_holds_the_timestamps_within_it() {
     let db = Db::open(":memory:").unwrap();
     let records = collection_with_values(&db, r#"[{"$timestamp":"2026-03-14T09:00:00Z"}]"#, &[]);
     let filters = [r#"{"v":{"$lte":"2026-03-14"}}"#, r#"{"v":"2026-03-14"}"#];
     for filter in filters {
-        let notes = records.find(parse_document(filter)).unwrap().notes(false).unwrap();
-        assert!(notes[0].ends_with("time_field=v and a time_zone"), "{notes:?}");
+        assert_eq!(keys_and_skipped_count(&records, filter, "$seq"), ("0".into(), 0));
         let held = collection_with_values(&db, r#"[{"$timestamp":"2026-03-14T09:00:00Z"}]"#, &[]);
         held.hold("case", &[], Some(&parse_document(filter))).unwrap();
         assert!(is_held(&held, "0"), "{filter}");

@@ -190,7 +190,11 @@ fn run_case(rng: &mut SeededRng, repeat_hint: &str) -> u64 {
 
         let moment = blockdb::LogBound::moment(None, as_of_seq).unwrap();
         let query = collection.find(filter.clone()).unwrap().as_of(moment);
-        let found: BTreeSet<u64> = query.iter().unwrap().map(|it| it.unwrap().seq).collect();
+        let found: BTreeSet<u64> = match query.all() {
+            // Only one of two bounds can be ambiguous, while the whole range is not.
+            Err(error) if error.detail().contains("is ambiguous") => continue,
+            records => records.unwrap().iter().map(|it| it.seq).collect(),
+        };
         let verdict = check_answer(&proof, &keys, AnswerOptions::default()).unwrap();
         let proven: BTreeSet<u64> = verdict.records.iter().map(|it| it.leaf.seq).collect();
         assert_eq!(proven, found, "proven for {}: {context}", verdict.claim.question.filter);

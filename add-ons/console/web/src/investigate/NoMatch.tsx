@@ -34,6 +34,7 @@ async function explain(
   const newest = { $seq: { $gte: collection.size - EXAMINED_MAX } }
   const recent = (filter: JsonObject) => ({
     filter: { $and: [newest, filter] },
+    time_zone: selection.time_zone,
     all_revisions: true,
   })
   const sample = await source.page(

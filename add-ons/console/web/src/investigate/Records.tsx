@@ -8,7 +8,7 @@ import { formatTime } from '../ui/format'
 import { Icon } from '../ui/Icon'
 import { Badge, Table } from '../ui/parts'
 import { Text, visible } from '../ui/Text'
-import { flatten, isMostly, labelOf, sortTarget } from './question/fields'
+import { flatten, isMostly, labelOf, sortName } from './question/fields'
 import { Hits } from './question/hits'
 import { type Ask, linkTo, type Question, timeField, timeTarget } from './question/question'
 import { toClock } from './question/zone'
@@ -93,7 +93,7 @@ export function RecordTable(props: Props): JSX.Element {
   )
   const known = (path: string) => types.get(path)
   const target = (path: string) =>
-    path === timeField(question) ? timeTarget(question) : sortTarget(path, known(path))
+    path === timeField(question) ? timeTarget(question) : sortName(path)
   const align = (path: string) =>
     isMostly(known(path), 'number', 'decimal') ? 'number' : undefined
   // A hit that no column shows gets a column of its own.

@@ -46,7 +46,8 @@ export function useSaving(
           format === 'csv' && columns.length > 0
             ? [...time, '$key', '$time', ...columns]
             : undefined
-        const call = { body: { ...answer.selection, fields }, accept: '*/*', signal }
+        const body = { ...answer.selection, fields, time_zone: inquiry.question.zone }
+        const call = { body, accept: '*/*', signal }
         const route = format === 'csv' ? 'export.csv' : 'export'
         save(name, await source.client.blob(source.path(route), call))
         return { name }

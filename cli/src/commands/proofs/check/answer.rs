@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use blockdb::api::proofs::checkpoint_relation_name;
 use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, ResultForm};
 use blockdb::proof::{self, CheckOptions, CheckStatus, Reader, Verdict, VerifierKeys};
-use blockdb::unstable::collections::EventTime;
+use blockdb::unstable::collections::{EventTime, expected_filter_of};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Object};
 use blockdb_transfer::PeriodBound;
 use blockdb_transfer::period::Period;
@@ -108,9 +108,11 @@ impl AnswerRequirements {
         Ok(until.map(|time| time.micros()))
     }
 
-    /// Passes these options and those of the `checkpoint_options` to `check`.
+    /// Passes these options and those of the `checkpoint_options` to `check`. `answer` is the proof of a provable index, if
+    /// the file has one.
     pub fn with_answer_options<T>(
         &self,
+        answer: Option<&[u8]>,
         keys: &VerifierKeys,
         since: Option<PeriodBound>,
         checkpoint_options: CheckOptions<'_>,
@@ -133,10 +135,10 @@ impl AnswerRequirements {
             !period.is_unbounded() && period.field().is_none() && filter.is_none();
         let requires_history =
             self.history || is_commit_time_period && !self.totals && self.sum.is_none();
-        if !period.is_unbounded() {
+        if !period.is_unbounded() || filter.is_some() {
             filter = Some(period.add_to_filter(filter.unwrap_or_default())?);
         }
-        let filter = filter.map(|it| self.resolve_times(it, period.field())).transpose()?;
+        let filter = filter.map(|it| self.resolve_times(it, period.field(), answer)).transpose()?;
         let auditor = self.read_auditor_files()?;
         let receipt = self.expected_receipt(keys)?;
         let options = AnswerOptions {
@@ -151,17 +153,24 @@ impl AnswerRequirements {
         check(options.with_form(requires_history, self.totals)?)
     }
 
-    /// Reads the conditions on `time_field` and on each `$time(…)` as a query reads those on an event time.
-    fn resolve_times(&self, filter: Object, time_field: Option<&str>) -> blockdb::Result<Document> {
+    /// Reads the conditions on times as the query did. Those on `time_field` count as such in any collection.
+    fn resolve_times(
+        &self,
+        mut filter: Object,
+        time_field: Option<&str>,
+        answer: Option<&[u8]>,
+    ) -> blockdb::Result<Document> {
         let zone = self.time_zone.as_deref();
-        let mut filter = EventTime::resolve_filter(filter, zone)?;
         if let Some(field) = time_field
             && let Some(condition) = filter.get_mut(field)
             && let Some(range) = EventTime::new(field, None, zone)?.resolve_condition(condition)
         {
             *condition = range;
         }
-        Document::from_value(&filter)
+        match answer {
+            Some(answer) => expected_filter_of(answer, &Document::from_value(&filter)?),
+            None => Document::from_value(&EventTime::resolve_filter(filter, None)?),
+        }
     }
 
     /// The auditor's key and audits.
@@ -215,6 +224,7 @@ impl CheckCommand {
         let has_state =
             state.as_ref().is_some_and(|state| state.has_checkpoint_for(&head.checkpoint));
         let (verdict, mut assessment) = self.answer_requirements.with_answer_options(
+            Some(bytes),
             verifier_trust.keys,
             self.period_start(),
             options,

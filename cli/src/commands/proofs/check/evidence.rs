@@ -28,15 +28,15 @@ impl CheckCommand {
         self.reject_checkpoint_options()?;
         let CheckRequest { bytes, checking_party: verifying_party, options, .. } = request;
         // Check the proofs and the time stamps, and print the verdict.
+        let has_query = self.answer_requirements.is_any_set(self.period_start());
+        let answer = has_query.then(|| blockdb_evidence::completeness_proof(bytes)).transpose();
         let mut evidence = self.answer_requirements.with_answer_options(
+            answer.map_err(to_command_failure)?.flatten().as_deref(),
             verifying_party.keys,
             self.period_start(),
             options,
             |answer_options| {
-                let answer_options = self
-                    .answer_requirements
-                    .is_any_set(self.period_start())
-                    .then_some(answer_options);
+                let answer_options = has_query.then_some(answer_options);
                 blockdb_evidence::assess(bytes, &verifying_party, options, answer_options)
                     .map_err(to_command_failure)
             },

@@ -36,6 +36,7 @@ impl CheckCommand {
         let new_bar = || progress_bar(file_bytes, "{bar:30} {bytes} of {total_bytes}, {eta} left");
         let bar = new_bar();
         let checked = self.answer_requirements.with_answer_options(
+            None,
             reader.keys,
             self.period_start(),
             options,

@@ -59,7 +59,7 @@ impl Accumulators {
                 totals[group].heap_bytes() - bytes_before
             }
             (Accumulators::MinMax(extremes), Accumulators::MinMax(others)) => {
-                extremes[group].merge(&others[other_group], measure.min_max_ordering())
+                extremes[group].merge(&others[other_group], measure)
             }
             _ => unreachable!("both have the same function, and different values are not merged"),
         }
@@ -108,15 +108,7 @@ impl Accumulators {
             Accumulators::MinMax(extremes) => {
                 let event_time =
                     measure.event_time.as_ref().map(|time| Value::from(time.read(value)));
-                let value = Some(event_time.as_ref().unwrap_or(value)).filter(|it| !it.is_null());
-                let add = |value| {
-                    extremes[group].add(
-                        measure.min_max_kind_of(value),
-                        value,
-                        measure.min_max_ordering(),
-                    )
-                };
-                Some(value.map_or(0, add))
+                Some(extremes[group].add(event_time.as_ref().unwrap_or(value), measure))
             }
             Accumulators::DistinctCounts(_) => Some(0),
         }
@@ -148,9 +140,7 @@ impl Accumulators {
                 totals[group].average().map_err(overflow_error)
             }
             Accumulators::Sums(totals) => totals[group].sum().map_err(overflow_error),
-            Accumulators::MinMax(states) => {
-                decode_next(&mut &states[group].encode_result(measure.min_max_ordering())[..])
-            }
+            Accumulators::MinMax(states) => decode_next(&mut &states[group].encode_result()[..]),
             Accumulators::DistinctCounts(counts) => counts[group].try_into(),
         }
     }

@@ -61,7 +61,7 @@ impl<'a> PartialAggregate<'a> {
             }
             (AggregateFunction::Min | AggregateFunction::Max, _)
                 // Times must be compared as times, and not by their codes.
-                if measure.event_time.is_none() && column.is_ordered_for_min_max() =>
+                if measure.event_time.is_none() && column.has_order(&measure.order) =>
             {
                 let best_codes = extreme_codes(
                     measure.function == AggregateFunction::Max,

@@ -4,12 +4,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::table::GroupTable;
+use super::undecodable_error;
 use crate::document::Value;
 use crate::error::Result;
+use crate::query::ValueOrder;
 use crate::query::aggregate::period::PeriodStart;
 use crate::query::aggregate::sort::{GroupSortField, ResultColumn};
 use crate::query::aggregate::{Aggregation, min_max};
-use crate::query::order;
+use crate::query::order::tag;
 
 /// The results of one group, with its key for the requested sort.
 #[derive(Clone)]
@@ -117,24 +119,49 @@ impl<'a> TopGroups<'a> {
             {
                 (group_values, period_start) = self.aggregation.decode_key(key)?;
             }
-            let value = match column {
-                ResultColumn::GroupField(index) => std::mem::take(&mut group_values[*index]),
-                ResultColumn::Time => period_start.map(|period_start| period_start.seconds).into(),
-                ResultColumn::Count => count.try_into()?,
-                ResultColumn::Measure(measure_index) => {
-                    measures[*measure_index].sort_value(&measure_result(*measure_index)?)
+            let (value, order) = match *column {
+                ResultColumn::GroupField(index) => (
+                    std::mem::take(&mut group_values[index]),
+                    &self.aggregation.group_orders[index],
+                ),
+                ResultColumn::Time => {
+                    (period_start.map(|it| it.seconds).into(), &ValueOrder::Stored)
                 }
+                ResultColumn::Count => (count.try_into()?, &ValueOrder::Stored),
+                ResultColumn::Measure(index) => (measure_result(index)?, &measures[index].order),
             };
-            order::encode(&value, *descending, &mut self.sort_key);
+            order.encode(&value, *descending, &mut self.sort_key);
             if self.cutoff.as_ref().is_some_and(|row| self.sort_key > row.sort_key) {
                 return Ok(None);
             }
         }
-        if self.cutoff.as_ref().is_some_and(|row| self.sort_key == row.sort_key && *key > *row.key)
+        // The values of the group break ties.
+        let is_tied = |row: &&ResultRow| row.sort_key.starts_with(&self.sort_key);
+        let can_compare_keys =
+            !matches!(self.aggregation.group_orders.first(), Some(ValueOrder::EventTime(_)));
+        let tied_cutoff = self.cutoff.as_ref().filter(is_tied).filter(|_| can_compare_keys);
+        if tied_cutoff.is_some_and(|row| has_greater_number(key, &row.key)) {
+            return Ok(None);
+        }
+        let mut rest = key;
+        for order in &self.aggregation.group_orders {
+            order.encode_stored(&mut rest, &mut self.sort_key).ok_or_else(undecodable_error)?;
+        }
+        if self
+            .cutoff
+            .as_ref()
+            .is_some_and(|row| (&self.sort_key, key) > (&row.sort_key, &*row.key))
         {
             return Ok(None);
         }
         let values = (0..measures.len()).map(measure_result).collect::<Result<_>>()?;
         Ok(Some(ResultRow { sort_key: self.sort_key.clone(), key: key.into(), count, values }))
     }
+}
+
+/// Whether both keys begin with a number, and that of `key` is greater. This is faster than making a sort key.
+fn has_greater_number(key: &[u8], other: &[u8]) -> bool {
+    const NUMBER_BYTES: usize = 9;
+    let is_number = |key: &[u8]| key.first() == Some(&tag::NUMBER);
+    is_number(key) && is_number(other) && key[..NUMBER_BYTES] > other[..NUMBER_BYTES]
 }

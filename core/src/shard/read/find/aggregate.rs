@@ -5,6 +5,7 @@ use super::column_scan::MatchChunk;
 use super::leaf_record::read_record;
 use super::matches::MatchIter;
 use super::{QueryExecution, ShardQuery, record_index_use};
+use crate::collection::added_defaults::AddedDefault;
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
@@ -18,6 +19,7 @@ use crate::shard::state::CollectionView;
 /// What one worker needs to add records to the groups.
 struct Grouper<'g> {
     writer: GroupWriter<'g>,
+    defaults: &'g [AddedDefault],
     memory: MemoryReservation,
 }
 
@@ -37,7 +39,7 @@ impl Grouper<'_> {
     }
 
     fn add(&mut self, leaf: &BorrowedLeaf<'_>) -> Result<()> {
-        read_record(leaf, |record| self.writer.add(record, 1))?;
+        read_record(leaf, self.defaults, |record| self.writer.add(record, 1))?;
         self.memory.grow_to(self.writer.groups_bytes())
     }
 }
@@ -81,24 +83,13 @@ impl CollectionView {
         for (measure_index, (target, is_max)) in min_max_targets.into_iter().enumerate() {
             let Some(mut results) = self.find_min_or_max(target, is_max)? else { return Ok(false) };
             if let Some(leaf) = results.next().transpose()? {
-                read_record(&leaf.as_borrowed(), |it| {
+                read_record(&leaf.as_borrowed(), &[], |it| {
                     aggregator.add_min_or_max(measure_index, it)
                 })?;
-                // An index does not have amounts and times in their order if they are texts.
-                if self.may_have_decimal_or_time_text(target)? {
-                    return Ok(false);
-                }
             }
         }
         aggregator.set_single_group_count(self.count(filter)?);
         Ok(true)
-    }
-
-    fn may_have_decimal_or_time_text(&self, target: &Target) -> Result<bool> {
-        let Some(path) = target.field() else { return Ok(false) };
-        let filter = Filter::may_have_decimal_or_time_text(path);
-        let query = ShardQuery { filter, sort: Sort::default(), limit: Some(1), after_seq: None };
-        Ok(self.clone().with_mismatch_tracking(false).find(&query)?.next().transpose()?.is_some())
     }
 
     /// Finds the record with the lowest or highest value. Returns `None` if this would read many records.
@@ -161,7 +152,11 @@ impl CollectionView {
             })?;
             return writer.flush();
         }
-        let new_grouper = || Grouper { writer: aggregator.writer(), memory: memory.clone() };
+        let new_grouper = || Grouper {
+            writer: aggregator.writer(),
+            defaults: self.added_defaults(),
+            memory: memory.clone(),
+        };
         let mut groupers = matches.fold_parallel(workers, new_grouper, Grouper::add_all)?;
         groupers.iter_mut().try_for_each(|grouper| grouper.writer.flush())?;
         // The first grouper is that of this thread, so it has the permits.

@@ -23,6 +23,8 @@ pub(super) struct UsableColumns {
     pub fields: Vec<(Target, u64)>,
     /// The leaves of a stripe.
     pub stripe_rows: u64,
+    /// The ids of the columns that lack a default, each with the first leaf that needs none.
+    first_complete_seqs: Vec<(u64, u64)>,
 }
 
 impl UsableColumns {
@@ -48,7 +50,15 @@ impl UsableColumns {
         if fields.is_empty() {
             return Ok(None);
         }
+        let mut first_complete_seqs = Vec::new();
+        for default in view.added_defaults() {
+            let is_affected =
+                |target: &Target| target.field().is_some_and(|it| default.affects(it));
+            let affected = fields.iter().filter(|(target, _)| is_affected(target));
+            first_complete_seqs.extend(affected.map(|(_, id)| (*id, default.since_seq)));
+        }
         Ok(Some(UsableColumns {
+            first_complete_seqs,
             files: view.collection.column_files()?,
             fields,
             stripe_rows: columns.stripe_rows(),
@@ -61,8 +71,11 @@ impl UsableColumns {
 
     /// The files of the stripe that begins at `first_seq`.
     pub fn stripe_files(&self, first_seq: u64) -> Vec<(&Target, &Arc<ColumnFile>)> {
-        let files =
-            self.fields.iter().map(|(target, id)| (target, self.files.get(&(*id, first_seq))));
+        let lacks_default = |id: &u64| {
+            self.first_complete_seqs.iter().any(|(other, seq)| other == id && first_seq < *seq)
+        };
+        let complete_fields = self.fields.iter().filter(|(_, id)| !lacks_default(id));
+        let files = complete_fields.map(|(target, id)| (target, self.files.get(&(*id, first_seq))));
         files.filter_map(|(target, file)| Some((target, file?))).collect()
     }
 

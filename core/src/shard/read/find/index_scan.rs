@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::collection::added_defaults::fill_object;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision::{self, MemoryReservation};
@@ -119,7 +120,8 @@ impl IndexScan {
     pub fn seek_to(&mut self, leaf: &StoredLeaf) -> Result<()> {
         let LedgerBodySlot::Live { body, .. } = &leaf.body_slot else { return Ok(()) };
         let fields = &self.index.fields;
-        let document = Document::from_trusted(body.clone()).try_to_object()?;
+        let mut document = Document::from_trusted(body.clone()).try_to_object()?;
+        fill_object(&self.index.added_defaults, leaf.seq, &mut document);
         // A document that exceeds the limits cannot be sorted by the index.
         let Ok(keys) = fields.keys_with_actor(&document, leaf.actor.as_deref()) else {
             return Ok(());

@@ -1,6 +1,9 @@
 //! A record as filters, sorts and groups read it: in the memory of its frames, without a copy.
 
-use crate::document::{DocumentRef, Value};
+use std::cell::OnceCell;
+
+use crate::collection::added_defaults::{AddedDefault, filled_document};
+use crate::document::{Document, DocumentRef, Value};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::ledger::{BorrowedBody, BorrowedLeaf};
@@ -8,16 +11,33 @@ use crate::query::source::{format_transaction_id, u64_to_int_value};
 use crate::query::{FieldPath, PathValues, RecordSource};
 
 /// The values of a leaf that is a record.
-pub(super) struct LeafRecord<'a>(&'a BorrowedLeaf<'a>);
+pub(super) struct LeafRecord<'a> {
+    leaf: &'a BorrowedLeaf<'a>,
+    /// The defaults that older records have.
+    defaults: &'a [AddedDefault],
+    /// The document with these defaults, once a query has needed one of them. `None` if it lacks none.
+    filled: OnceCell<Option<Document>>,
+}
 
 /// Calls `read` with the values of a record. Large documents take turns, so `read` must not wait for memory.
 #[inline]
 pub(super) fn read_record<T>(
     leaf: &BorrowedLeaf<'_>,
+    defaults: &[AddedDefault],
     read: impl FnOnce(&LeafRecord<'_>) -> Result<T>,
 ) -> Result<T> {
     let _turn = supervision::admit_decoding(document_bytes(leaf))?;
-    read(&LeafRecord(leaf))
+    read(&LeafRecord { leaf, defaults, filled: OnceCell::new() })
+}
+
+impl LeafRecord<'_> {
+    #[inline]
+    fn stored_document(&self) -> Result<DocumentRef<'_>> {
+        let BorrowedBody::Live { body, .. } = self.leaf.body else {
+            return Err(Error::new(Code::Internal, "a query needs a document that was not read"));
+        };
+        Ok(DocumentRef::from_trusted(body))
+    }
 }
 
 /// The length of the document, or 0 if it was not read.
@@ -35,38 +55,47 @@ pub(super) fn key_text(key: Option<&[u8]>, seq: u64) -> Result<&str> {
 
 impl RecordSource for LeafRecord<'_> {
     fn key(&self) -> Result<&str> {
-        key_text(self.0.key, self.0.seq)
+        key_text(self.leaf.key, self.leaf.seq)
     }
 
     fn seq(&self) -> u64 {
-        self.0.seq
+        self.leaf.seq
     }
 
     fn time_us(&self) -> Result<i64> {
-        Ok(self.0.time_us)
+        Ok(self.leaf.time_us)
     }
 
     fn actor(&self) -> Result<Value> {
-        Ok(self.0.actor.into())
+        Ok(self.leaf.actor.into())
     }
 
     fn revision(&self) -> Result<Value> {
-        Ok(u64_to_int_value(self.0.revision.unwrap_or(1)))
+        Ok(u64_to_int_value(self.leaf.revision.unwrap_or(1)))
     }
 
     fn transaction(&self) -> Result<Value> {
-        Ok(self.0.txn.map(format_transaction_id).into())
+        Ok(self.leaf.txn.map(format_transaction_id).into())
     }
 
     fn field(&self, path: &FieldPath) -> Result<PathValues<'_>> {
-        PathValues::in_document(self.document()?, path)
+        let is_affected =
+            |it: &AddedDefault| path.can_lead_to_top_level_field(it.top_level_name().as_bytes());
+        match self.defaults.iter().any(is_affected) {
+            true => PathValues::in_document(self.document()?, path),
+            false => PathValues::in_document(self.stored_document()?, path),
+        }
     }
 
-    #[inline]
     fn document(&self) -> Result<DocumentRef<'_>> {
-        let BorrowedBody::Live { body, .. } = self.0.body else {
-            return Err(Error::new(Code::Internal, "a query needs a document that was not read"));
+        let stored = self.stored_document()?;
+        let filled = match self.filled.get() {
+            Some(filled) => filled,
+            None => {
+                let filled = filled_document(self.defaults, self.leaf.seq, stored)?;
+                self.filled.get_or_init(|| filled)
+            }
         };
-        Ok(DocumentRef::from_trusted(body))
+        Ok(filled.as_ref().map_or(stored, Document::borrowed))
     }
 }

@@ -316,7 +316,8 @@ impl ScanFilter<'_> {
             return Ok(false);
         }
         let Some(cutoff) = self.sort_cutoff else { return Ok(true) };
-        Ok(cutoff.admits(&read_record(leaf, |record| cutoff.sort.sort_key(record))?))
+        let key = read_record(leaf, view.added_defaults(), |record| cutoff.sort.sort_key(record))?;
+        Ok(cutoff.admits(&key))
     }
 }
 

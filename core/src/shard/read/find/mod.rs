@@ -16,6 +16,7 @@
 //! `column_scan.rs`).
 
 mod aggregate;
+mod ambiguous_bounds;
 mod column_plan;
 mod column_scan;
 mod index_scan;
@@ -43,7 +44,7 @@ use crate::error::Result;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::StoredLeaf;
 use crate::query::{
-    self, Filter, PlannerIndex, PlannerStatistics, QueryAccessPath, QueryPlan, Sort,
+    self, Filter, Notations, PlannerIndex, PlannerStatistics, QueryAccessPath, QueryPlan, Sort,
 };
 use crate::shard::read::KeyRange;
 use crate::shard::secondary_index::SecondaryIndex;
@@ -99,6 +100,12 @@ impl PlannerStatistics for PlannerStats<'_> {
         index.tables.load().scan(lower, upper, self.view.end_seq, false).next().is_some()
     }
 
+    fn notations(&self, index: usize, field_index: usize) -> Notations {
+        // After an error, the plan does not rely on the order of the index. If it reads the same entries, it returns the error.
+        let notations = self.indexes.get(index).and_then(|it| it.notations(field_index).ok());
+        notations.unwrap_or(Notations::UNKNOWN)
+    }
+
     fn estimate_key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
         self.view.collection.tables.load().estimate_entries(lower, upper).unwrap_or(u64::MAX)
     }
@@ -109,20 +116,20 @@ impl CollectionView {
     fn ready_indexes(&self) -> Vec<Arc<SecondaryIndex>> {
         let open_indexes = self.collection.indexes.load();
         let ready = self.descriptor.indexes.iter().filter(|index| index.is_ready());
+        // An earlier state can have fewer defaults than the entries.
+        let has_same_defaults = |index: &SecondaryIndex| {
+            let defaults = self.added_defaults().iter();
+            defaults.filter(|it| it.affects_index(&index.fields)).eq(&index.added_defaults)
+        };
         ready
             .filter_map(|index| open_indexes.iter().find(|open_index| open_index.id == index.id))
-            .filter(|index| index.is_complete() && !index.is_outdated())
+            .filter(|index| index.is_complete() && !index.is_outdated() && has_same_defaults(index))
             .cloned()
             .collect()
     }
 
     /// Chooses a plan for a query. Returns the plan and the index it uses.
     pub fn plan(&self, query: &ShardQuery) -> Result<(QueryPlan, Option<Arc<SecondaryIndex>>)> {
-        if query.sort.uses_event_time() {
-            let (plan, index) =
-                self.plan(&ShardQuery { sort: Sort::default(), limit: None, ..query.clone() })?;
-            return Ok((QueryPlan { is_sorted: false, partial_sort: None, ..plan }, index));
-        }
         let (mut plan, index) = self.plan_with_ready_indexes(|planner_indexes, estimates| {
             query::plan(&query.filter, &query.sort, query.limit, planner_indexes, estimates)
         })?;
@@ -192,7 +199,9 @@ impl CollectionView {
     ) -> Result<QueryExecution> {
         record_index_use(index.as_deref());
         let resume_leaf = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
-        let after_key = resume_leaf.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
+        let after_key =
+            resume_leaf.as_ref().map(|it| sort_key(&query.sort, self.added_defaults(), it));
+        let after_key = after_key.transpose()?;
         let value_targets = (!plan.is_sorted).then(|| query.sort.targets());
         let matches = MatchIter::new(
             self,
@@ -222,6 +231,7 @@ impl CollectionView {
         Ok(QueryExecution {
             source,
             remaining: query.limit,
+            view_with_defaults: (!self.added_defaults().is_empty()).then(|| Box::new(self.clone())),
             mismatch_sampling: mismatch_tracker.map(|it| (it, query.sort.clone())),
         })
     }
@@ -267,6 +277,8 @@ enum ResultSource {
 pub struct QueryExecution {
     source: ResultSource,
     remaining: Option<u64>,
+    /// The state that is read, if older records have defaults in it.
+    view_with_defaults: Option<Box<CollectionView>>,
     mismatch_sampling: Option<(Arc<TypeMismatchTracker>, Sort)>,
 }
 
@@ -296,13 +308,15 @@ impl QueryExecution {
         if self.remaining == Some(0) {
             return Ok(None);
         }
-        let leaf = match &mut self.source {
+        let defaults =
+            self.view_with_defaults.as_ref().map_or(&[][..], |view| view.added_defaults());
+        let mut leaf = match &mut self.source {
             ResultSource::Sorted(sorted) => sorted.next()?,
             ResultSource::Direct { matches, skip_through } => loop {
                 let leaf = matches.next_record()?;
                 match (&leaf, &*skip_through) {
                     (Some(candidate), Some((sort, after_key)))
-                        if sort_key(sort, candidate)? <= *after_key => {}
+                        if sort_key(sort, defaults, candidate)? <= *after_key => {}
                     _ => {
                         *skip_through = None;
                         break leaf;
@@ -310,7 +324,8 @@ impl QueryExecution {
                 }
             },
         };
-        if let Some(leaf) = &leaf {
+        if let Some(leaf) = &mut leaf {
+            self.view_with_defaults.as_ref().map_or(Ok(()), |view| view.fill_defaults(leaf))?;
             if let Some((mismatch_tracker, sort)) = &self.mismatch_sampling {
                 sort::sample_sort_field_mismatches(mismatch_tracker, sort, leaf)?;
             }

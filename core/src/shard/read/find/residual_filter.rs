@@ -37,7 +37,7 @@ impl ResidualFilter {
         }
         let tracker = view.mismatch_tracker.as_deref();
         Ok(self.filter.matches_everything()
-            || read_record(leaf, |it| {
+            || read_record(leaf, view.added_defaults(), |it| {
                 TypeMismatchTracker::check_filter(tracker, &self.filter, it)
             })?)
     }

@@ -7,6 +7,7 @@ use super::column_scan::{ColumnReads, MatchChunk};
 use super::leaf_record::read_record;
 use super::matches::MatchIter;
 use super::{BATCH_RECORDS_MAX, ReadCounts, TypeMismatchTracker};
+use crate::collection::added_defaults::AddedDefault;
 use crate::error::{Error, Result};
 use crate::host::supervision::MemoryReservation;
 use crate::ledger::{LedgerBodySlot, LedgerReader, StoredLeaf};
@@ -20,11 +21,15 @@ use crate::shard::state::CollectionView;
 const SORT_ENTRY_BYTES: u64 = 48;
 
 /// Encodes the position of a record in the order of `sort`, so that comparing the bytes compares the positions.
-pub(super) fn sort_key(sort: &Sort, leaf: &StoredLeaf) -> Result<Vec<u8>> {
+pub(super) fn sort_key(
+    sort: &Sort,
+    defaults: &[AddedDefault],
+    leaf: &StoredLeaf,
+) -> Result<Vec<u8>> {
     if !matches!(leaf.body_slot, LedgerBodySlot::Live { .. }) {
         return Err(Error::invalid("the cursor's record was erased; repeat without a cursor"));
     }
-    read_record(&leaf.as_borrowed(), |record| sort.sort_key(record))
+    read_record(&leaf.as_borrowed(), defaults, |record| sort.sort_key(record))
 }
 
 /// Passes the sort fields of a record to `tracker`, if it needs another sample.
@@ -35,7 +40,7 @@ pub(super) fn sample_sort_field_mismatches(
 ) -> Result<()> {
     match &leaf.body_slot {
         LedgerBodySlot::Live { .. } if tracker.claim_sample(sort) => {
-            read_record(&leaf.as_borrowed(), |record| tracker.sample_sort_fields(sort, record))
+            read_record(&leaf.as_borrowed(), &[], |record| tracker.sample_sort_fields(sort, record))
         }
         _ => Ok(()),
     }
@@ -45,11 +50,12 @@ pub(super) fn sample_sort_field_mismatches(
 /// if the sort keys need more than `SORT_BYTES_MAX`.
 fn sort_seqs(
     matches: &mut MatchIter,
-    tracker: Option<&TypeMismatchTracker>,
+    view: &CollectionView,
     sort: &Sort,
     limit: Option<u64>,
     after_key: Option<&[u8]>,
 ) -> Result<Vec<u64>> {
+    let tracker = view.mismatch_tracker.as_deref();
     let max_results =
         limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut top_k = TopK { max_results, after_key, ..TopK::default() };
@@ -70,7 +76,7 @@ fn sort_seqs(
                 tracker
                     .map(|tracker| sample_sort_field_mismatches(tracker, sort, &leaf))
                     .transpose()?;
-                top_k.add(sort_key(sort, &leaf)?, leaf.seq)?;
+                top_k.add(sort_key(sort, view.added_defaults(), &leaf)?, leaf.seq)?;
             }
             MatchChunk::Rows(stripe, mut rows) => {
                 matches.requeue_as_records(
@@ -186,8 +192,7 @@ impl SortedRecords {
         limit: Option<u64>,
         after_key: Option<&[u8]>,
     ) -> Result<Self> {
-        let seqs =
-            sort_seqs(&mut matches, view.mismatch_tracker.as_deref(), sort, limit, after_key)?;
+        let seqs = sort_seqs(&mut matches, view, sort, limit, after_key)?;
         Ok(SortedRecords {
             view: view.clone(),
             reader: view.collection.ledger.reader(),

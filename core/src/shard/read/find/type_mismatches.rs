@@ -13,7 +13,7 @@ use crate::ledger::LedgerBodySlot;
 use crate::limits::{
     FIELD_NAME_SAMPLE_RECORDS_MAX, SORT_SAMPLE_RECORDS_MAX, WARNING_SCAN_RECORDS_MIN,
 };
-use crate::query::skipped_values::{SortNotationTracker, WarningProbe, misspelled_fields};
+use crate::query::skipped_values::{SortSamples, WarningProbe, misspelled_fields};
 use crate::query::{
     self, FieldPath, Filter, QueryAccessPath, QueryPlan, RecordSource, Sort, Warning,
 };
@@ -36,8 +36,7 @@ struct Observations {
     index: Option<Arc<SecondaryIndex>>,
     /// The entries or records that the plan reads. 0 if it stops at a limit.
     estimated_reads: u64,
-    /// Detects sort fields whose texts are amounts or times, but whose characters sort in another order.
-    notation_tracker: SortNotationTracker,
+    sort_samples: SortSamples,
 }
 
 impl std::fmt::Debug for TypeMismatchTracker {
@@ -108,7 +107,7 @@ impl TypeMismatchTracker {
     }
 
     pub(super) fn sample_sort_fields(&self, sort: &Sort, source: &impl RecordSource) -> Result<()> {
-        self.observations().notation_tracker.add(sort, source)
+        self.observations().sort_samples.add(sort, source)
     }
 }
 
@@ -127,7 +126,7 @@ impl CollectionView {
         mut probes: Vec<WarningProbe>,
     ) -> Result<Vec<Warning>> {
         let Some(tracker) = &self.mismatch_tracker else { return Ok(Vec::new()) };
-        let Observations { index, estimated_reads, notation_tracker } =
+        let Observations { index, estimated_reads, sort_samples } =
             std::mem::take(&mut *tracker.observations());
         let view = self.clone().with_mismatch_tracking(false);
         // A quick query must not become a slow one.
@@ -139,7 +138,7 @@ impl CollectionView {
         {
             has_mismatch = has_mismatch || view.may_have_match(&index_filter)?;
         }
-        probes.extend(notation_tracker.probes(sort, filter));
+        probes.extend(sort_samples.probes(sort, filter));
         // The field of an index is not misspelt, so a lookup that finds nothing reads no more.
         let is_indexed = |path| index.as_ref().is_some_and(|it| it.fields.position(path).is_some());
         let probes = probes.iter().filter(|it| !it.is_field_absent || !is_indexed(&it.path));

@@ -286,6 +286,13 @@ impl Checker {
         Checker::check_head(head, checkpoint).map_err(|error| part_error("head", error))
     }
 
+    /// Reads the head of an answer without its signatures. Nothing in the result is proven before [`check_answer`] has
+    /// accepted the same bytes.
+    pub fn unverified(answer: &[u8]) -> Result<Checker> {
+        let head = AnswerDecoder(answer).read_header()?;
+        Checker::new(&head, &Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?)
+    }
+
     fn check_head(head: &AnswerHeader, checkpoint: &Checkpoint) -> Result<Checker> {
         let signed_tree = SignedTree { size: checkpoint.size, root: checkpoint.root };
         if head.leaves.len() > HEADERS_MAX + 2 {

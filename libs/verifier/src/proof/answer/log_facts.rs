@@ -1,5 +1,5 @@
 //! Facts about a log that a reader needs to interpret its answers (completeness proofs): the field that marks
-//! soft-deleted records, which erasures were expiry, and how much the collection has of a table
+//! soft-deleted records, the event time, which erasures were expiry, and how much the collection has of a table
 //! that it follows.
 //!
 //! A map commitment (statement) has no field for them, and earlier verifiers accept no further leaf in the
@@ -21,6 +21,7 @@ use crate::proof::{Erasure, Hash, LeafKind, Note, NoteSignature, integrity_error
 
 /// The field that marks the leaf, and the name in its line.
 const FACTS_MARKER: &str = "blockdb/facts";
+const TIME_SETTING_NAMES: [&str; 3] = ["time_field", "time_format", "time_zone"];
 
 /// The body of such a leaf. Without any fact, the leaf only proves that the log had no further record up to its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct LogFacts {
     pub coverage: Option<Coverage>,
     /// From this leaf on, only the follower that stores its state in the collection of this name writes records.
     pub journal: Option<String>,
+    /// The settings `time_field`, `time_format` and `time_zone`, with which the days in a filter are read.
+    pub time_settings: [Option<String>; 3],
 }
 
 impl LogFacts {
@@ -66,6 +69,8 @@ impl LogFacts {
         object.extend(self.followed_until.map(|time| ("followed_until", Value::from(time))));
         object.extend((!self.gaps.is_empty()).then(|| ("gaps", Gap::to_list(&self.gaps))));
         object.extend(self.journal.as_deref().map(|name| ("journal", name)));
+        let time_settings = TIME_SETTING_NAMES.into_iter().zip(&self.time_settings);
+        object.extend(time_settings.filter_map(|(name, text)| Some((name, text.as_deref()?))));
         Document::from_value(&object)
     }
 
@@ -97,6 +102,7 @@ impl LogFacts {
             gaps: Gap::list_from_value(object.get("gaps")),
             coverage: Coverage::from_object(&object),
             journal: object.get("journal").and_then(to_text),
+            time_settings: TIME_SETTING_NAMES.map(|name| object.get(name).and_then(to_text)),
         })
     }
 

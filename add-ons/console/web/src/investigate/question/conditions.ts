@@ -69,7 +69,7 @@ export function fieldsIn(filter: Json): string[] {
   if (!isObject(filter)) return []
   return Object.entries(filter).flatMap(([name, operand]) => {
     if (['$and', '$or', '$not'].includes(name)) return fieldsIn(operand)
-    const field = /^\$(?:time|number)\((.+)\)$/.exec(name)?.[1] ?? name
+    const field = /^\$(?:time|number|text)\((.+)\)$/.exec(name)?.[1] ?? name
     return field.startsWith('$') ? [] : [field]
   })
 }

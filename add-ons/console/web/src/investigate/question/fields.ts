@@ -23,7 +23,7 @@ export function labelOf(path: string): string {
 }
 
 /** The spelling of a path in a sort, where a sign or a last word can mean the direction. */
-function sortName(path: string): string {
+export function sortName(path: string): string {
   return path.replace(/^[- ]|,| (?=(asc|desc)$|$)/gi, '\\$&')
 }
 
@@ -45,12 +45,6 @@ export function isMostly(
     field !== undefined &&
     2 * types.reduce((sum, it) => sum + (field.types[it] ?? 0), 0) > field.count
   )
-}
-
-/** The name by which a column is sorted, so that amounts and times in texts get their own order. */
-export function sortTarget(path: string, known: KnownField | undefined): string {
-  if (known?.types.decimal && isMostly(known, 'decimal', 'number')) return `$number(${path})`
-  return isMostly(known, 'time') ? `$time(${path})` : sortName(path)
 }
 
 /** The fields of `records`, in the order of their paths. */

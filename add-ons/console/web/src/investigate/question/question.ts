@@ -43,6 +43,8 @@ export type Ask = (changes: Partial<Question>) => void
 /** The records that a question means, as the body of `find`, `count`, `export` and `evidence`. */
 export interface Selection {
   filter: JsonObject
+  /** The chosen zone, in which the days of the filter begin. */
+  time_zone?: string
   as_of?: string
   as_of_seq?: number
   all_revisions?: boolean
@@ -117,6 +119,7 @@ export function selectionOf(question: Question, query: JsonObject | undefined): 
     : { ...typed, [target]: range }
   return {
     filter: question.from || question.to ? limited : typed,
+    time_zone: question.time_zone ? question.zone : undefined,
     as_of: question.as_of ? parseMoment(question.as_of, question.zone) : undefined,
     all_revisions: question.revisions !== '' || undefined,
   }

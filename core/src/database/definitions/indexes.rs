@@ -1,26 +1,19 @@
-//! Changes a collection's schema and indexes. A new schema is accepted if existing documents stay
-//! valid. An index is requested by one log entry and becomes ready, or failed, by another; the
+//! Creates and drops indexes. An index is requested by one log entry and becomes ready, or failed, by another; the
 //! existing records are indexed in between.
 
 use crate::collection::declaration::IndexDeclaration;
-use crate::collection::descriptor::SchemaVersion;
 pub use crate::collection::index::IndexOptions;
 use crate::collection::index::{IndexDescriptor, IndexState};
 use crate::collection::{CollectionDescriptor, CollectionId};
 use crate::database::Database;
 use crate::database::admin::check_not_reserved;
-use crate::document::{Document, Object, Value};
+use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result, Violation, check_limit};
-use crate::host::supervision;
 use crate::limits::INDEXES_MAX;
 use crate::proof::LeafKind;
-use crate::schema::Schema;
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
 use crate::shard::state::CollectionView;
-
-/// Limit of invalid documents listed when a schema is refused.
-const VIOLATIONS_MAX: usize = 10;
 
 /// The state of an index.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,96 +31,6 @@ pub struct IndexProgress {
 }
 
 impl Database {
-    /// Makes `schema_source` the schema of a collection. Returns its version. The new schema is accepted
-    /// if it accepts everything that the old one accepts, or if it accepts the newest revision of
-    /// every record. Otherwise `schema_violation` lists the incompatible changes and the first
-    /// invalid documents. Keys and values of these documents are only named with `can_show_data`.
-    pub fn set_schema(
-        &self,
-        name: &str,
-        schema_source: &Object,
-        actor: &Actor,
-        can_show_data: bool,
-    ) -> Result<u32> {
-        self.set_schema_if(name, schema_source, actor, can_show_data, &|_| Ok(true))
-    }
-
-    /// [`Database::set_schema`], unless `should_set` returns false when no other change of the collection can come
-    /// between.
-    pub(super) fn set_schema_if(
-        &self,
-        name: &str,
-        schema_source: &Object,
-        actor: &Actor,
-        can_show_data: bool,
-        should_set: &dyn Fn(&CollectionView) -> Result<bool>,
-    ) -> Result<u32> {
-        self.check_writable()?;
-        check_not_reserved(name, "given a schema")?;
-        let schema = Schema::compile(schema_source)?;
-        let incompatible_changes = |view: &CollectionView| {
-            let current_schema = view.collection.schema.load();
-            Schema::incompatibilities(current_schema.as_ref().map(|old| &old.schema), &schema)
-        };
-        let check_records =
-            |view: &CollectionView, from_seq: u64, changes: &[Violation]| match &find_violations(
-                view, &schema, from_seq,
-            )?[..]
-            {
-                [] => Ok(()),
-                violations if can_show_data => {
-                    Err(schema_violation_error(name, changes, violations))
-                }
-                violations => Err(schema_violation_error(
-                    name,
-                    changes,
-                    &redact_violations(violations, schema_source),
-                )),
-            };
-        // Check existing records while writes and other administrative operations continue. Records
-        // that arrive meanwhile are checked below.
-        let view = self.shard.snapshot().by_name(name)?.clone();
-        let id = view.collection.id;
-        let mut checked_end_seq = 0;
-        let changes = incompatible_changes(&view);
-        let is_same_schema = |old: &SchemaVersion| old.source == *schema_source;
-        if !changes.is_empty() && !view.descriptor.schema.as_ref().is_some_and(is_same_schema) {
-            supervision::admit_long_work()?;
-            check_records(&view, 0, &changes)?;
-            checked_end_seq = view.end_seq;
-        }
-        // Exclude other administrative operations, and check the records that have arrived since.
-        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
-        let view = self.shard.snapshot().by_name(name)?.clone();
-        let old = view.descriptor.schema.as_ref();
-        let should_set = should_set(&view)?;
-        if let Some(old) = old.filter(|old| is_same_schema(old) || !should_set) {
-            return Ok(old.version);
-        }
-        let version = old.map_or(1, |old| old.version + 1);
-        let changes = incompatible_changes(&view);
-        let is_compatible = changes.is_empty();
-        if !is_compatible {
-            let from_seq = if view.collection.id == id { checked_end_seq } else { 0 };
-            check_records(&view, from_seq, &changes)?;
-        }
-        // Block writers, check the last records, and log the schema.
-        let checked_end_seq = view.end_seq;
-        let _collection_guard = view.collection.collection_lock.write();
-        self.shard.prepared_txn_barrier().check_none_prepared(view.collection.id, name)?;
-        let view = self.shard.snapshot().by_name(name)?.clone();
-        if !is_compatible {
-            check_records(&view, checked_end_seq, &changes)?;
-        }
-        let set_at_us = self.shard.env.commit_clock.now_us();
-        let schema = SchemaVersion { version, set_at_us, source: schema_source.clone() };
-        let body = Document::from_value(&schema.to_object())?;
-        let mut descriptor = CollectionDescriptor::clone(&view.descriptor);
-        descriptor.schema = Some(schema);
-        admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))?;
-        Ok(version)
-    }
-
     /// Creates an index on `fields` (dotted paths; a leading `-` means descending). Blocks until
     /// the index is ready, unless `background` is set. If `unique` is set and values are not
     /// unique, it fails with `duplicate_key` and names the keys.
@@ -160,7 +63,7 @@ impl Database {
     }
 
     /// Logs the start of an index build. With `if_not_exists`, an existing equal index is used.
-    pub(super) fn begin_index_build(
+    pub(in crate::database) fn begin_index_build(
         &self,
         admin_op: &AdminOp<'_>,
         name: &str,
@@ -188,7 +91,7 @@ impl Database {
 
     /// Logs the start of an index build. The new index replaces one of the same name, which must have failed, because
     /// its tables are not deleted here.
-    pub(super) fn log_new_index(
+    pub(in crate::database) fn log_new_index(
         &self,
         admin_op: &AdminOp<'_>,
         name: &str,
@@ -218,6 +121,7 @@ impl Database {
             state: IndexState::Building,
             provable: false,
             sum_field: None,
+            added_defaults: descriptor.defaults_for_index(&declaration.fields)?,
         };
         let body = Document::from_value(&index.to_object())?;
         descriptor.indexes.push(index);
@@ -327,91 +231,6 @@ pub fn index_build_progress(view: &CollectionView, index: &IndexDescriptor) -> I
     IndexProgress { descriptor: index.clone(), built_fraction, entry_count, bytes, query_count }
 }
 
-/// Returns the records of `view` from `from_seq` on that violate the schema, up to a limit.
-fn find_violations(
-    view: &CollectionView,
-    schema: &Schema,
-    from_seq: u64,
-) -> Result<Vec<Violation>> {
-    let mut violations = Vec::new();
-    for leaf in view.leaves_from(from_seq) {
-        let leaf = leaf?;
-        let (Some(key), Some(document)) = (&leaf.key, leaf.record_document()) else { continue };
-        if let Err(error) = schema.validate_and_fill_defaults(document) {
-            // Earlier revisions cannot be changed, so only the newest revision of a key must match.
-            if view.get(key, None)?.is_some_and(|newest| newest.seq != leaf.seq) {
-                continue;
-            }
-            let key = String::from_utf8_lossy(key);
-            let first_error = error.errors().first();
-            violations.push(Violation {
-                path: first_error.map(|first_error| first_error.path.clone()).unwrap_or_default(),
-                rule: first_error.map(|first_error| first_error.rule.clone()).unwrap_or_default(),
-                found: format!(
-                    "record {key:?}: {}",
-                    first_error.map_or(error.detail(), |first_error| &first_error.found)
-                ),
-            });
-            if violations.len() >= VIOLATIONS_MAX {
-                break;
-            }
-        }
-    }
-    Ok(violations)
-}
-
-/// Returns `schema_violation` for a schema that records violate. `changes` are its incompatible changes.
-fn schema_violation_error(name: &str, changes: &[Violation], violations: &[Violation]) -> Error {
-    let violates_rule = |rule: &str| violations.iter().any(|violation| violation.rule == rule);
-    let advice = if violates_rule("required") {
-        "; give a new required field a `default`, or write it into the records first".to_owned()
-    } else if violates_rule("additionalProperties") {
-        // The audit log keeps this message. So it quotes only a name from the schema, and none from a record.
-        let is_in_a_record =
-            |change: &&Violation| violations.iter().any(|violation| violation.path == change.path);
-        let removed_field = changes
-            .iter()
-            .filter(|change| change.rule == "additionalProperties")
-            .find(is_in_a_record)
-            .map_or("the field".to_owned(), |change| format!("the field {:?}", change.path));
-        format!("; keep {removed_field} in the schema without a `default` until no record has it")
-    } else {
-        String::new()
-    };
-    let detail = format!("records of collection {name:?} violate the new schema{advice}");
-    Error::new(Code::SchemaViolation, detail).with_errors([changes, violations].concat())
-}
-
-/// The violated rules without keys and values of the records. Field names that the schema does not contain are data,
-/// too.
-fn redact_violations(violations: &[Violation], schema: &Object) -> Vec<Violation> {
-    let mut redacted: Vec<Violation> = Vec::new();
-    for Violation { path, rule, .. } in violations {
-        let path = if is_path_in_schema(schema, path) { path.clone() } else { String::new() };
-        let found = "the permission `read` is needed to see the records".to_owned();
-        let violation = Violation { path, rule: rule.clone(), found };
-        if !redacted.contains(&violation) {
-            redacted.push(violation);
-        }
-    }
-    redacted
-}
-
-/// Whether `schema` contains the names of all fields in a dotted path.
-fn is_path_in_schema(schema: &Object, path: &str) -> bool {
-    let mut schema = schema;
-    for part in path.split('.').filter(|part| !part.is_empty()) {
-        let properties = schema.get("properties").and_then(Value::as_object);
-        let is_array_index = part.bytes().all(|byte| byte.is_ascii_digit());
-        let items = schema.get("items").filter(|_| is_array_index);
-        match properties.and_then(|properties| properties.get(part)).or(items) {
-            Some(Value::Object(next)) => schema = next,
-            _ => return false,
-        }
-    }
-    true
-}
-
 /// The error of an index whose build has found `errors`.
 pub(crate) fn failed_build_error(index_name: &str, errors: &[Violation]) -> Error {
     let first_detail = errors.first().map(|error| error.found.as_str()).unwrap_or_default();
@@ -426,6 +245,6 @@ pub(crate) fn failed_build_error(index_name: &str, errors: &[Violation]) -> Erro
     Error::new(code, detail).with_reason(Reason::UniqueValue).with_errors(errors.to_vec())
 }
 
-pub(super) fn index_not_found_error(name: &str, index_name: &str) -> Error {
+pub(in crate::database) fn index_not_found_error(name: &str, index_name: &str) -> Error {
     Error::new(Code::NotFound, format!("collection {name:?} has no index {index_name:?}"))
 }
