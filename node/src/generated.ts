@@ -44,6 +44,8 @@ export interface CollectionInfo {
     setAt: Timestamp
     /** The JSON Schema as it was set. */
     source: object
+    /** A JSON Schema with only the defaults that older records are read with, if they lack any. */
+    firstDefaults?: object | null
   } | null
   /** Its secondary indexes. */
   indexes: IndexInfo[]
@@ -566,6 +568,7 @@ export const TIMES = new Set([
 // prettier-ignore
 export const FOREIGN = new Set([
   'filter',
+  'first_defaults',
   'plan',
   'source',
 ])

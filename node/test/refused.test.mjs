@@ -70,12 +70,13 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
       await old.put('a', { cents: 5 }),
       await old.getOrInsert('b', { cents: 5 }),
       await old.update('c', () => {}, { default: { cents: 5 } }),
-      await old.update('early', () => ({ cents: 5 })),
     ]
     for (const { key, document } of records) {
       assert.deepEqual(document, { cents: 5 })
       const stored = await db.collection('payments').get(key)
       assert.deepEqual(stored.document, { cents: 5, currency: 'EUR' })
     }
+    // An older record has the default too.
+    await assert.rejects(async () => old.get('early'), /Unrecognized key/)
   })
 }

@@ -20,7 +20,7 @@ def test_each_kind_of_query_warns_with_the_number_of_records(db: blockdb.Databas
         (lambda: paid.count(large), 1),
         (lambda: list(paid.find(large)), 1),
         (lambda: paid.aggregate(sum="$number(amount)"), 1),
-        (lambda: paid.find_one({}, sort="-amount"), 2),
+        (lambda: paid.find_one({}, sort="-amount"), 1),
     ]
     for query, count in queries:
         with pytest.warns(blockdb.QueryWarning, match="amount") as caught:
@@ -87,7 +87,7 @@ def test_a_decimal_of_a_model_is_sorted_by_its_value(db: blockdb.Database) -> No
         assert next(iter(tx.collection("orders", Order).find(sort="-sum"))).key == "1200.00"
 
 
-def test_a_date_for_timestamps_warns_also_in_a_verified_count() -> None:
+def test_a_date_finds_timestamps_and_is_not_proven_as_a_text() -> None:
     march: blockdb.Filter = {"at": {"$gte": date(2026, 3, 1)}}
     # A database in memory trusts its own key.
     with blockdb.open(":memory:") as db:
@@ -95,7 +95,6 @@ def test_a_date_for_timestamps_warns_also_in_a_verified_count() -> None:
         events.create_index("by_time", "at")
         events.make_provable("by_time")
         events.insert({"at": datetime(2026, 3, 14, 9, tzinfo=UTC)})
-        with pytest.warns(blockdb.QueryWarning, match="cannot compare 1 record"):
-            events.count(march)
-        with pytest.warns(blockdb.ProofWarning, match="values of the type timestamp"):
+        assert events.count(march) == 1
+        with pytest.raises(blockdb.PreconditionFailed, match="would differ from the query"):
             events.count_verified(march)

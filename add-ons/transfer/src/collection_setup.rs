@@ -26,7 +26,7 @@ pub struct CollectionSetup {
     schema: Option<Value>,
     /// The schema whose defaults the records get that lack a field. Later versions can have other defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    first_defaults: Option<Value>,
+    first_defaults: Option<Box<Value>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     indexes: Vec<IndexDefinition>,
 }
@@ -62,7 +62,11 @@ impl CollectionSetup {
         let setup = CollectionSetup {
             settings: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
             schema: info.schema.as_ref().map(|schema| schema.source.clone()),
-            first_defaults: info.schema.as_ref().and_then(|schema| schema.first_defaults.clone()),
+            first_defaults: info
+                .schema
+                .as_ref()
+                .and_then(|it| it.first_defaults.clone())
+                .map(Box::new),
             indexes: indexes
                 .map(|index| IndexDefinition {
                     name: index.name.clone(),
@@ -103,7 +107,7 @@ impl CollectionSetup {
         if !settings.is_empty() {
             collection.configure(&settings)?;
         }
-        for schema in self.first_defaults.iter().chain(&self.schema) {
+        for schema in self.first_defaults.as_deref().into_iter().chain(&self.schema) {
             collection.set_schema(&Document::from_json(&schema.to_string())?)?;
         }
         for index in &self.indexes {

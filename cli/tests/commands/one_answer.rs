@@ -232,7 +232,7 @@ fn check_files(shell: &Shell, url: &str, question: &Question) {
         return;
     }
 
-    run("export", "-o out.parquet");
+    run("export", "out.parquet");
     let copy = Shell::new();
     copy.write("in.parquet", shell.read("out.parquet"));
     copy.run_ok("blockdb import payments in.parquet");

@@ -22,13 +22,18 @@ pub struct AddedDefault {
 }
 
 impl AddedDefault {
-    /// Whether it can change the values at `path`.
-    pub fn affects(&self, path: &FieldPath) -> bool {
+    /// The field as queries name it.
+    pub fn field(&self) -> FieldPath {
         let names = self.path.iter().filter_map(|step| match step {
             PathStep::Field(name) => Some(name),
             PathStep::Items => None,
         });
-        let own_path = FieldPath::from_names(names);
+        FieldPath::from_names(names)
+    }
+
+    /// Whether it can change the values at `path`.
+    pub fn affects(&self, path: &FieldPath) -> bool {
+        let own_path = self.field();
         own_path.is_same_or_nested_in(path) || path.is_same_or_nested_in(&own_path)
     }
 

@@ -10,8 +10,10 @@ pub(crate) mod misspelled_fields;
 use std::sync::Arc;
 
 pub(super) use self::advice::short_json;
+use super::decimal::Decimal;
 use super::filter::type_mismatch::{self, TypeMismatch};
 use super::filter::{FilterNode, ValueTest};
+use super::value_order::is_numeric_text;
 use super::{
     EventTime, FieldPath, Filter, IndexFields, RecordSource, Sort, Target, ValueOrder, Warning,
 };
@@ -173,6 +175,9 @@ pub(crate) struct SortSamples {
     has_value: [bool; SORT_FIELDS_MAX],
     /// For each sort field, whether a value was one of the [`TypeMismatch::UnreadableTexts`].
     has_unreadable_text: [bool; SORT_FIELDS_MAX],
+    /// For each sort field, whether a value was decimal text, and whether one was [`TypeMismatch::SortedApart`].
+    has_amount_text: [bool; SORT_FIELDS_MAX],
+    has_text_apart: [bool; SORT_FIELDS_MAX],
 }
 
 impl SortSamples {
@@ -182,8 +187,14 @@ impl SortSamples {
             let Some(path) = key.target.field() else { continue };
             let value = source.field(path)?.into_value();
             self.has_value[position] |= !value.is_null();
-            self.has_unreadable_text[position] |= matches!(key.order, ValueOrder::Meaning(_))
-                && TypeMismatch::UnreadableTexts.matches_value(&value);
+            if matches!(key.order, ValueOrder::Meaning(_))
+                && value.as_str().is_some_and(is_numeric_text)
+            {
+                self.has_unreadable_text[position] |=
+                    TypeMismatch::UnreadableTexts.matches_value(&value);
+                self.has_amount_text[position] |= value.as_str().and_then(Decimal::parse).is_some();
+                self.has_text_apart[position] |= TypeMismatch::SortedApart.matches_value(&value);
+            }
         }
         Ok(())
     }
@@ -200,6 +211,8 @@ impl SortSamples {
                 probes.push(WarningProbe::for_absent_field(path));
             } else if self.has_unreadable_text[position] {
                 probes.push(WarningProbe::for_unreadable_texts(path, filter));
+            } else if self.has_amount_text[position] && self.has_text_apart[position] {
+                probes.push(WarningProbe::new(path, TypeMismatch::SortedApart, filter.0.clone()));
             }
         }
         probes

@@ -87,6 +87,11 @@ pub(super) fn is_numeric_text(text: &str) -> bool {
     (NUMBER_AND_TIME_TEXT_BOUNDS.0..NUMBER_AND_TIME_TEXT_BOUNDS.1).contains(&text)
 }
 
+/// Whether a text begins like an amount, but is sorted after all of them, as `10115-1234` and `1.2.3` are.
+pub(super) fn is_sorted_apart(text: &str) -> bool {
+    matches!(TextKind::of(text), TextKind::OtherNumeric)
+}
+
 impl ValueOrder {
     /// The order of `target` in a collection with this event time. Metadata such as `$key` has the stored order.
     pub fn of(target: &Target, event_time: Option<&Arc<EventTime>>) -> Self {

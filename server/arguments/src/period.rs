@@ -228,7 +228,10 @@ impl Period {
 
     /// Adds the period to a filter, as conditions on its field or on `$time`. A chosen zone holds for each day in the filter.
     pub fn add_to_filter(&self, filter: Object) -> Result<Object> {
-        let (first, last) = self.bounds()?;
+        let time_zone = chosen_zone(&filter, self.time_zone.as_deref()).map(str::to_owned);
+        // The clone must have the same present.
+        self.bounds()?;
+        let (first, last) = Period { time_zone, ..self.clone() }.bounds()?;
         let filter = self.add_zone_to_filter(filter);
         Ok(with_time_bounds(filter, self.field().unwrap_or(COMMIT_TIME_FIELD), first, last))
     }
@@ -352,6 +355,11 @@ impl Period {
             ))
         })
     }
+}
+
+/// The zone that holds for a whole query: the `$zone` of its filter, or else that of the option `time_zone`.
+pub fn chosen_zone<'a>(filter: &'a Object, time_zone: Option<&'a str>) -> Option<&'a str> {
+    filter.get(ZONE_OPERATOR).and_then(Value::as_str).or(time_zone)
 }
 
 /// The event time of a collection. `None` if it has none, or if the caller may not see its settings.

@@ -256,6 +256,26 @@ test('another zone keeps each moment, and a time that was just typed is read in 
   await page.getByText('As it was at 2099-10-25 02:30:00.123456+01:00').waitFor()
 })
 
+test('the chosen zone holds for typed days, for dates and for the times in CSV', async () => {
+  await create('zoned', [
+    ['first', { at: { $timestamp: '2026-11-30T23:30:00Z' }, day: '2026-12-01' }],
+    ['next', { at: { $timestamp: '2026-12-01T23:30:00Z' }, day: '2027-01-01' }],
+  ])
+  await ask(page, { collection: 'zoned', query: 'at=2026-12-01', time_zone: 'Europe/Berlin' })
+  await counts(page, '1 record')
+  assert.deepEqual(await cells(page, 'Key'), ['first'])
+  await button(page, 'Export').click()
+  const file = await download(page, page.getByRole('button', { name: 'CSV' }))
+  assert.match(readFileSync(file, 'utf8'), /2026-12-01T00:30:00\+01:00/)
+
+  blockdb('--db', server.url, 'configure', 'zoned', 'time_field=day')
+  await page.reload()
+  const december = { from: '2026-12-01', to: '2027-01-01', time_zone: 'America/New_York' }
+  await ask(page, { collection: 'zoned', time: 'day', ...december })
+  await counts(page, '1 record')
+  assert.deepEqual(await cells(page, 'Key'), ['first'])
+})
+
 test('a clicked value and a typed query both hold, in either order', async () => {
   await create('both', [
     ['a', { user: 'ada', n: 1 }],

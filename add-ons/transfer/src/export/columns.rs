@@ -222,6 +222,8 @@ impl ExportColumns {
                 name => attribute_cell(name, record),
             };
         }
+        // An import of the table could not recognise a converted local time as the stored one.
+        let is_editable = self.attributes.iter().any(|(_, name)| *name == REVISION_COLUMN);
         let mut written_count = 0;
         for (field_index, (column, is_found)) in self.field_columns.iter_mut().enumerate() {
             let Some((_, value)) = self.fields.find_field(field_index, &document) else {
@@ -238,8 +240,11 @@ impl ExportColumns {
                 cells[*column] = self
                     .presentation
                     .format_amount(&self.headings[*column], value)
-                    .or_else(|| {
-                        self.presentation.field_in_chosen_zone(&self.headings[*column], value)
+                    .or_else(|| match is_editable {
+                        true => self.presentation.in_chosen_zone(value),
+                        false => {
+                            self.presentation.field_in_chosen_zone(&self.headings[*column], value)
+                        }
                     })
                     .unwrap_or_else(|| format_cell(value));
                 written_count += 1;

@@ -11,6 +11,7 @@ use super::selection::RecordSelection;
 use super::{ExportOptions, FileFormat, RecordStream, WriteProgress, extended_json, table};
 use crate::collection_setup::CollectionSetup;
 use crate::failure::TransferResult;
+use crate::period::chosen_zone;
 use crate::presentation::{EVENT_TIME_COLUMN, RecordPresentation};
 
 /// The arrangement of the records in the file.
@@ -42,7 +43,8 @@ impl Layout {
         } else {
             RecordPresentation::default()
         };
-        let presentation = presentation.in_zone(options.time_zone.as_deref())?;
+        let presentation =
+            presentation.in_zone(chosen_zone(&selection.filter, options.time_zone.as_deref()))?;
         Ok(match (options.format, selected_columns) {
             (FileFormat::Csv, Some(selected_columns)) => {
                 Layout::Csv(Box::new(selected_columns.with_presentation(presentation)))

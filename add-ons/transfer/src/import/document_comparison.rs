@@ -16,6 +16,8 @@ const EXAMPLE_BYTES_MAX: usize = 1 << 20;
 pub struct DocumentComparer {
     collection: Collection,
     schema: Option<Schema>,
+    /// The defaults that older records are read with.
+    first_defaults: Option<Schema>,
     /// The field that marks soft-deleted records.
     soft_delete_field: Option<String>,
     /// Whether a row revives a soft-deleted record, because the input is the complete list of live records.
@@ -26,13 +28,17 @@ pub struct DocumentComparer {
 impl DocumentComparer {
     /// `info` describes the collection, unless it was just created.
     pub fn new(collection: Collection, info: Option<&CollectionInfo>) -> Result<Self> {
-        let source = info.and_then(|info| info.schema.as_ref()).map(|schema| &schema.source);
-        let schema = source.map(|source| {
+        let schema = info.and_then(|info| info.schema.as_ref());
+        let compile = |source: &serde_json::Value| {
             Schema::compile_stored(&Document::from_json(&source.to_string())?.try_to_object()?)
-        });
+        };
         Ok(DocumentComparer {
             collection,
-            schema: schema.transpose()?,
+            schema: schema.map(|it| compile(&it.source)).transpose()?,
+            first_defaults: schema
+                .and_then(|it| it.first_defaults.as_ref())
+                .map(compile)
+                .transpose()?,
             soft_delete_field: info.and_then(|info| info.settings.ended_field.clone()),
             revives_soft_deleted: false,
             examples: OnceCell::new(),
@@ -106,9 +112,13 @@ impl DocumentComparer {
 
     /// Whether `document` is stored as `stored`. An invalid document is different, so that the engine rejects it.
     fn is_stored_as(&self, stored: &Document, document: &Document) -> bool {
-        let with_defaults =
-            |schema: &Schema| schema.validate_and_fill_defaults(document.clone()).ok();
-        stored == document || self.schema.as_ref().and_then(with_defaults).as_ref() == Some(stored)
+        let fill = |schema: &Option<Schema>, document: &Document| {
+            schema.as_ref()?.validate_and_fill_defaults(document.clone()).ok()
+        };
+        let is_stored = |document: &Document| {
+            stored == document || fill(&self.schema, document).as_ref() == Some(stored)
+        };
+        is_stored(document) || fill(&self.first_defaults, document).is_some_and(|it| is_stored(&it))
     }
 
     fn examples(&self) -> Result<&[Object]> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use blockdb::{Document, Error, Object, Result, Value};
+use blockdb::{Document, Error, Object, Result, Timestamp, Value};
 
 use super::identity::added_fields;
 use super::parse::{ParseOptions, read_document};
@@ -147,7 +147,12 @@ impl RowSchema {
             (None, Some(stored)) => !self.has_nulls && value_to_text(stored).is_empty(),
             // A declared type converts the values of another program's table.
             (Some(cell), Some(stored)) => {
-                (self.is_blockdb_export || !column.is_declared) && value_to_text(stored) == cell
+                let text = value_to_text(stored);
+                // An export writes times with the offset of its chosen zone.
+                let is_same_moment = |nanos| Timestamp::nanos_of_text(&text) == Some(nanos);
+                (self.is_blockdb_export || !column.is_declared) && text == cell
+                    || self.is_blockdb_export
+                        && Timestamp::nanos_of_text(cell).is_some_and(is_same_moment)
             }
         }
     }

@@ -20,7 +20,13 @@ impl QueryContext for Collection {
             single_field_object(path, single_field_object("$exists", true)),
             single_field_object("$seq", single_field_object("$gte", first_seq)),
         ];
-        Ok(newest(join_filters("$and", conditions))?.is_some())
+        let filter = join_filters("$and", conditions);
+        // Only the newest revisions are read with the defaults of the schema.
+        let has_defaults = || {
+            let schema = self.describe().ok().and_then(|info| info.schema);
+            schema.is_some_and(|it| it.first_defaults.is_some())
+        };
+        Ok(newest(filter.clone())?.is_some() || has_defaults() && self.find_one(filter)?.is_some())
     }
 
     fn number_fields(&self) -> Result<Vec<String>> {

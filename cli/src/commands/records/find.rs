@@ -2,6 +2,7 @@
 
 use blockdb::unstable::collections::{FieldPath, Sort};
 use blockdb::{Document, Error, Object, QueryWarnings, Result, Value};
+use blockdb_transfer::period::chosen_zone;
 use blockdb_transfer::suggestions;
 use clap::Args;
 use serde_json::json;
@@ -90,7 +91,7 @@ impl FindCommand {
         if self.explain {
             return Ok(output.write_object(&find.explain()?)?);
         }
-        let zone = self.period.period.time_zone.as_deref();
+        let zone = chosen_zone(&parsed_query.filter, self.period.period.time_zone.as_deref());
         let count =
             self.listing.write(&collection, &find, self.all_revisions, zone, None, output)?;
         output.flush()?;

@@ -14,7 +14,7 @@ use crate::ledger::StoredLeaf;
 use crate::limits::ADDED_DEFAULTS_MAX;
 use crate::proof::LeafKind;
 use crate::query::{FieldPath, Filter};
-use crate::schema::Schema;
+use crate::schema::{DataSubjectMarks, Schema};
 use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
 use crate::shard::environment::feature_level::FeatureLevel;
@@ -109,6 +109,7 @@ impl Database {
         let view = current_view()?;
         check.advance(&view)?;
         let added_defaults = check.into_added_defaults(view.end_seq)?;
+        refuse_unsafe_defaults(&added_defaults, source, &view)?;
         if !added_defaults.is_empty() {
             let feature = "a default for the stored records";
             self.shard.env.feature_levels.check_all_support(FeatureLevel::ONE_ORDER, feature)?;
@@ -257,6 +258,34 @@ fn kept_defaults(view: &CollectionView, schema: &Schema) -> Result<Vec<AddedDefa
             || filters.iter().any(|it| it.searches_all_texts() || it.references_field(&field))
     };
     Ok(view.added_defaults().iter().filter(is_kept).cloned().collect())
+}
+
+/// Refuses a default for older records that would soft-delete them, or name a person in them. An erasure by person searches
+/// the stored documents, so it would not find them.
+fn refuse_unsafe_defaults(
+    defaults: &[AddedDefault],
+    schema: &Object,
+    view: &CollectionView,
+) -> Result<()> {
+    let marks = DataSubjectMarks::from_schema(schema);
+    let ended_field =
+        view.descriptor.settings.ended_field.as_deref().map(FieldPath::parse).transpose()?;
+    for default in defaults {
+        let field = default.field();
+        let is_end = ended_field.as_ref() == Some(&field) && default.value != Value::Bool(false);
+        let is_person = marks.as_ref().is_some_and(|it| it.marks_field(field.as_str()));
+        let effect = match () {
+            _ if is_end => "soft-delete",
+            _ if is_person && default.value.as_str() != Some("") => "name a person in",
+            _ => continue,
+        };
+        return Err(Error::invalid(format!(
+            "the default of {:?} would {effect} the stored records that lack this field; write the field into them first, \
+             or remove its default",
+            field.as_str()
+        )));
+    }
+    Ok(())
 }
 
 /// Replaces each index whose entries lack the defaults of `descriptor` by one that is built again. Returns the ids of the

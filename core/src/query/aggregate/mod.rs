@@ -311,8 +311,10 @@ impl Aggregation {
         let time_grouping = match request.period_unit() {
             Some(period_unit) => {
                 let zone = request
-                    .time_zone
-                    .as_deref()
+                    .filter
+                    .get(ZONE_OPERATOR)
+                    .and_then(|name| name.as_str())
+                    .or(request.time_zone.as_deref())
                     .or(event_time.and_then(|event_time| event_time.zone()));
                 let mut calendar = Calendar::new(period_unit, zone.unwrap_or("UTC"))?;
                 let time_field = request

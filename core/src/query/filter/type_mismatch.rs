@@ -12,6 +12,7 @@ use crate::query::decimal::Decimal;
 use crate::query::event_time::{self, DAY_NANOS};
 use crate::query::order::{compare, same_type};
 use crate::query::reading::to_unix_nanos;
+use crate::query::value_order::is_sorted_apart;
 use crate::query::{EventTime, FieldPath, PathValues, Target};
 
 /// The texts of a list that are read as numbers. In a longer list, only the usual spelling of a number is looked up.
@@ -38,6 +39,8 @@ pub(in super::super) enum TypeMismatch {
     DateOnly(Arc<EventTime>),
     /// Dates and amounts in a notation that only their characters can order.
     UnreadableTexts,
+    /// Texts that begin like the amounts of their field, but are sorted after them.
+    SortedApart,
 }
 
 impl TypeMismatch {
@@ -52,6 +55,7 @@ impl TypeMismatch {
             TypeMismatch::InvalidTime(time) => time.to_nanos(value).is_none(),
             TypeMismatch::DateOnly(time) => time.is_date_only(value),
             TypeMismatch::UnreadableTexts => value.as_str().is_some_and(is_unreadable_text),
+            TypeMismatch::SortedApart => value.as_str().is_some_and(is_sorted_apart),
         }
     }
 

@@ -63,6 +63,10 @@ pub(super) fn warning_message(
         TypeMismatch::DateOnly(_) => {
             format!("{field:?} has no time of day in {record_count_text}, so midnight is used")
         }
+        TypeMismatch::SortedApart => format!(
+            "{field:?} is sorted after all amounts in {record_count_text}, such as {example_text}; to sort all values by \
+             their characters, sort by \"$text({field})\""
+        ),
         TypeMismatch::UnreadableTexts => {
             let advice = match is_time_text(example) {
                 true => time_field_advice(field, example),

@@ -96,6 +96,8 @@ class SchemaInfo:
     """When it was set."""
     source: Any
     """The JSON Schema as it was set."""
+    first_defaults: Any = None
+    """A JSON Schema with only the defaults that older records are read with, if they lack any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

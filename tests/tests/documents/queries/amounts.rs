@@ -330,6 +330,7 @@ fn notes_suggest_conversions_and_are_missing_if_the_types_fit() {
         (r#"["1772625600"]"#, since, "$seq", "name the field as \"$time(v)\""),
         (r#"[[{"n": "7"}]]"#, r#"{"v":{"$elemMatch":{"n":7}}}"#, "$seq", r#"{"$decimal":"7"}"#),
         ("[12]", r#"{"v":{"$prefix":"1"}}"#, "$seq", "with $gte and $lt instead"),
+        (r#"["90210", "10115-1234"]"#, "{}", "v", "sort by \"$text(v)\""),
         (r#"["04.03.2026"]"#, "{}", "v", "time_field=v and a time_format"),
         (r#"["04.03.2026"]"#, "{}", "$time(v)", "time_field=v and a time_format"),
         (r#"["1,5"]"#, r#"{"$number(v)":1.5}"#, "$seq", "decimal text such as \"-12.50\""),

@@ -123,3 +123,19 @@ fn set_schema_requires_a_field_in_new_records_and_a_declaration_in_all() {
     assert_eq!(fee_of(&orders, "old"), None);
     declare().unwrap();
 }
+
+#[test]
+fn a_default_neither_deletes_older_records_nor_names_a_person_in_them() {
+    let db = Db::open(":memory:").unwrap();
+    let orders = orders(&db);
+    orders.configure(&[("ended_field".to_owned(), "gone".into())]).unwrap();
+    for fields in [
+        doc! { "gone": { "default": true } },
+        doc! { "owner": { "default": "ada", "x-subject": true } },
+    ] {
+        let error = orders.set_schema(&doc! { "properties": fields.to_object() }).unwrap_err();
+        assert!(error.detail().contains("the stored records that lack this field"), "{error}");
+    }
+    orders.set_schema(&doc! { "properties": { "gone": { "default": false } } }).unwrap();
+    assert_eq!(count(&orders, doc! {}), 2);
+}

@@ -220,12 +220,10 @@ fn sorts_and_functions_count_the_values_that_they_cannot_use() {
     let records = collection_with_values(&db, r#"["99", "1301", "NA", "7"]"#, &[]);
     assert_eq!(keys_and_skipped_count(&records, "{}", "-v"), ("2103".into(), 0));
     assert_eq!(keys_and_skipped_count(&records, "{}", "-$number(v)"), ("1032".into(), 1));
-    for query in [Aggregate::new().sum("$number(v)"), Aggregate::new().max("v")] {
-        let warnings = QueryWarnings::default();
-        records.aggregate_with_warnings(&query, &warnings).unwrap();
-        let skipped = warnings.take();
-        assert!(skipped[0].count == 1 && skipped[0].message.contains("\"NA\""), "{skipped:?}");
-    }
+    let warnings = QueryWarnings::default();
+    records.aggregate_with_warnings(&Aggregate::new().sum("$number(v)"), &warnings).unwrap();
+    let skipped = warnings.take();
+    assert!(skipped[0].count == 1 && skipped[0].message.contains("\"NA\""), "{skipped:?}");
 }
 
 #[test]

@@ -83,6 +83,8 @@ public struct SchemaInfo: Codable, Hashable, Sendable {
     public let setAt: String
     /// The JSON Schema as it was set.
     public let source: Value
+    /// A JSON Schema with only the defaults that older records are read with, if they lack any.
+    public let firstDefaults: Value?
 }
 
 /// The part of a collection that is in an archive.

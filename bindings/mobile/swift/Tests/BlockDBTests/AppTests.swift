@@ -307,11 +307,11 @@ final class AppTests: XCTestCase {
         Database.onWarning = { sink.yield($0) }
         defer { Database.onWarning = before }
         try await withDatabase { db, _ in
-            try await db.collection().insertMany([["postage": "9"], ["postage": "10"]])
+            try await db.collection().insertMany([["postage": "9,50"], ["postage": "10,00"]])
             _ = try await db.collection().find(sort: ["postage"]).all()
         }
         sink.finish()
-        let isReported = await warnings.contains { $0.hasPrefix("\"postage\" is sorted by its characters") }
+        let isReported = await warnings.contains { $0.hasPrefix("\"postage\" is ordered by its characters") }
         XCTAssertTrue(isReported)
     }
 

@@ -93,6 +93,8 @@ data class SchemaInfo(
     val setAt: String,
     /** The JSON Schema as it was set. */
     val source: JsonElement,
+    /** A JSON Schema with only the defaults that older records are read with, if they lack any. */
+    val firstDefaults: JsonElement? = null,
 )
 
 /** The part of a collection that is in an archive. */

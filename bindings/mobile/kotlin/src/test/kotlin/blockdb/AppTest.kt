@@ -304,11 +304,11 @@ class AppTest {
     fun `the warning of a query goes to the logger`() = test { _ ->
         val warnings = warningsOf {
             Database.open(":memory:").use { db ->
-                db.notes().insertMany(listOf("9", "10").map { mapOf("postage" to it) })
+                db.notes().insertMany(listOf("9,50", "10,00").map { mapOf("postage" to it) })
                 db.notes().find(sort = listOf("postage")).toList()
             }
         }
-        assertContains(warnings, "\"postage\" is sorted by its characters")
+        assertContains(warnings, "\"postage\" is ordered by its characters")
     }
 
     @Test
@@ -320,7 +320,7 @@ class AppTest {
             Database.open(":memory:").use { db ->
                 for (name in listOf("letters", "parcels")) {
                     val collection = db.createCollection(name)
-                    collection.insertMany(listOf("9", "10").map { mapOf("fee" to it) })
+                    collection.insertMany(listOf("9,50", "10,00").map { mapOf("fee" to it) })
                     collection.find(sort = listOf("fee")).toList()
                     collection.find(sort = listOf("fee")).toList()
                 }
@@ -330,6 +330,6 @@ class AppTest {
         }
         val found = warnings.filter { it.field == "fee" }
         assertEquals(listOf("unfit_values", "unfit_values"), found.map { it.code })
-        assertContains(found[0].message, "is sorted by its characters")
+        assertContains(found[0].message, "is ordered by its characters")
     }
 }
