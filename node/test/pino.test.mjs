@@ -169,7 +169,8 @@ test('processes that share a folder keep their last lines, however they end', as
   const fail = `() => { log.info({ end, n: 200 }); throw new Error() }`
   const ends = {
     exit: [single, 'process.exit(3)'],
-    exception: [single, `log.flush(() => setImmediate(${fail}))`],
+    // A pending flush of pino does not keep the process alive.
+    exception: [single, `setInterval(() => {}, 1000); log.flush(() => setImmediate(${fail}))`],
     targets: [`{ transport: { targets: [${target}, ${file}] } }`, 'process.exit()'],
     flush: [single, `log.flush(() => ${kill})`],
     durable: [waiting, kill],

@@ -15,8 +15,6 @@ pub const STEPS: &[Step] = &[
     Step::new("create or drop an index", 2, change_index)
         .possible_if(LifeSimulation::has_collection),
     Step::new("set a schema", 1, set_schema).possible_if(LifeSimulation::has_collection),
-    Step::new("give the stored records a default", 1, add_default)
-        .possible_if(LifeSimulation::has_live_record),
     Step::new("find the records of a person", 1, find_records_of_person)
         .possible_if(LifeSimulation::has_live_record),
     Step::new("drop a collection", 2, drop_collection).possible_if(LifeSimulation::has_collection),
@@ -45,18 +43,10 @@ fn change_index(life: &mut LifeSimulation) -> CheckResult {
     Ok(())
 }
 
+/// Marks the field with the person, and gives the stored records a default. The second schema keeps it out of new ones,
+/// whose documents the model knows.
 fn set_schema(life: &mut LifeSimulation) -> CheckResult {
     let name = life.pick_collection();
-    life.log_detail(&name);
-    life.db().collection(&name).set_schema(&schema())?;
-    life.model.collection_mut(&name).has_data_subject_field = true;
-    Ok(())
-}
-
-/// Queries then find the default in all stored records. The second schema keeps it out of new ones, whose documents the
-/// model knows.
-fn add_default(life: &mut LifeSimulation) -> CheckResult {
-    let (name, _) = life.pick_record();
     life.log_detail(&name);
     let collection = life.db().collection(&name);
     let person = doc! { "type": "string", "x-subject": true }.to_object();
