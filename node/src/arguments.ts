@@ -67,6 +67,10 @@ const UNNAMED_CALL =
   'this call has no option "requestId"; pass it to transaction, begin or run, or to an insert, put or ' +
   'update outside a transaction'
 
+const UNBOUND_CALL =
+  'this call has no option "request"; only transaction, begin and an update outside a transaction need it, ' +
+  'because other writes are compared by their content'
+
 /** Throws if an option is unknown to the operation, or has the wrong type. */
 export function checkOptions(options: object | undefined, ...known: string[]): void {
   // `false` is the result of `condition && { … }`.
@@ -80,6 +84,7 @@ export function checkOptions(options: object | undefined, ...known: string[]): v
     if (value === undefined || value === null) continue
     if (!known.includes(name) && name !== 'signal' && name !== 'timeoutMs') {
       if (name === 'requestId') throw invalid(UNNAMED_CALL)
+      if (name === 'request') throw invalid(UNBOUND_CALL)
       const all = known.join(', ') || 'signal, timeoutMs'
       throw invalid(`there is no option ${JSON.stringify(name)}; options are ${all}`)
     }

@@ -7,7 +7,7 @@ import { checkOptions } from './arguments.js'
 import { errorAfter, invalid } from './errors.js'
 import { Feed } from './feed.js'
 import { checkFinished, checkQueriesRead } from './functions.js'
-import { mustReadAhead, readAhead } from './lazy.js'
+import { iteratorsIn, readAhead } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import { Limit } from './limits.js'
 import {
@@ -16,12 +16,14 @@ import {
   FIRST_PAGE,
   firstOf,
   type Line,
+  type Naming,
   PAGE,
   pagesOf,
   readPage,
   type Request,
   type Steps,
   type Waiting,
+  writeOf,
   written,
 } from './line.js'
 import type { Model } from './models.js'
@@ -209,7 +211,7 @@ async function insertMany(
   }
 }
 
-/** Runs the function. Meanwhile, its calls that would wait for its own transaction are rejected. */
+/** Runs the function. Meanwhile, its calls outside the transaction are rejected if they write, or would wait for it. */
 async function within<T>(
   tx: Transaction<'async'>,
   body: (tx: Transaction<'async'>) => T | Promise<T>,
@@ -218,7 +220,7 @@ async function within<T>(
   try {
     return await running.run(own, body, tx)
   } finally {
-    // Code that the function has started and that still runs may wait for the transaction.
+    // Code that the function has started and that still runs may write, and wait for the transaction.
     own.inside = outside
   }
 }
@@ -231,7 +233,7 @@ async function runToEnd<T>(
   let value: T = await within(tx, body)
   await checkFinished(value)
   checkQueriesRead(value, tx.handle)
-  if (mustReadAhead(value, body)) value = await within(tx, own => readAhead(value, own.handle))
+  if (iteratorsIn(value).size > 0) value = await within(tx, own => readAhead(value, own.handle))
   if (pending.get(tx.handle)) {
     throw invalid(
       'the function returned while calls of its transaction were running, so nothing was ' +
@@ -245,7 +247,7 @@ async function transact<T, R>(
   begin: (limit?: Limit) => Promise<Transaction<'async'>>,
   body: (tx: Transaction<'async'>) => T | Promise<T>,
   commit: (tx: Transaction<'async'>, value: T) => Promise<R>,
-  waiting: Waiting,
+  waiting: Waiting & Naming,
 ): Promise<R> {
   const limit = limitOf(waiting)
   try {
@@ -270,11 +272,12 @@ async function transact<T, R>(
   }
 }
 
-function limitOf(waiting: Waiting): Limit | undefined {
-  checkOptions(waiting)
+function limitOf(waiting: Waiting & Naming): Limit | undefined {
+  checkOptions(waiting, 'requestId')
   const signal = waiting.signal ?? undefined
   const timeoutMs = waiting.timeoutMs ?? undefined
-  return (signal ?? timeoutMs) === undefined ? undefined : new Limit(signal, timeoutMs)
+  if ((signal ?? timeoutMs) === undefined) return undefined
+  return new Limit(signal, timeoutMs, writeOf(waiting))
 }
 
 async function runSteps<T>(steps: Steps<T>): Promise<T> {

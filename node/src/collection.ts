@@ -22,6 +22,7 @@ import {
 import { type Change, readChange } from './changes.js'
 import {
   type Answer,
+  type BoundNaming,
   type Following,
   type Found,
   getOrInsertSteps,
@@ -274,10 +275,10 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
    * changes the given one and returns nothing. Concurrent updates of a key take turns, so none is lost. If the key does
    * not exist, the function gets `default`; without it, the call fails with `not_found`. The function can run
    * again, as in `db.transaction`. `expect` works as in `put`. A repeat with the same `requestId` returns the first
-   * record, and does not run the function. `timeoutMs` and `signal` limit the whole call, with the function.
+   * record, and does not run the function. `request` binds the name to what the function does. `timeoutMs` and `signal` limit the whole call, with the function.
    *
-   * A value that is equal before and after the function keeps its stored form, even if the model converts or masks it.
-   * To store the model's values, use `put`.
+   * The fields that the model lacks are kept. A value that is equal before and after the function keeps its stored form,
+   * even if the model converts or masks it. To store the model's values, `put` the document.
    *
    * ```js
    * await counters.update('visits', counter => ({ n: counter.n + 1 }), { default: { n: 0 } })
@@ -286,7 +287,7 @@ export class Collection<D extends object = Document, M extends Mode = 'async', I
   update(
     key: string,
     change: (document: D) => Given<M, D | Record<D> | void>,
-    options: { default?: D; expect?: number } & Naming & Waiting = {},
+    options: { default?: D; expect?: number } & BoundNaming & Waiting = {},
   ): Answer<M, Record<D>> {
     return update(this.#line, this.#begin, this, key, change, options)
   }

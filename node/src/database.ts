@@ -1,9 +1,8 @@
 // A database in this process or on a server, with the same operations.
 
-import { checkOptions, keyOf, namesOf, only, optionalWholeOf, textOf } from './arguments.js'
+import { checkOptions, namesOf, only, textOf } from './arguments.js'
 import { Collection } from './collection.js'
 import { declarationOf, emitDeclarationWarnings } from './declaration.js'
-import { invalid } from './errors.js'
 import {
   type ArchiveReport,
   type BackupReport,
@@ -20,20 +19,21 @@ import {
   type SubjectExport,
   type SubjectReport,
   type VerifyReport,
-  type Written,
 } from './info.js'
 import { type Limit, Terms } from './limits.js'
 import {
   type Answer,
+  boundName,
   type Following,
   type Found,
   type Given,
   type Line,
   type Mode,
+  type Naming,
   type Waiting,
   writeOf,
 } from './line.js'
-import { documentOf, isModel, type Model, revisionOf } from './models.js'
+import { isModel, type Model } from './models.js'
 import type { Handle } from './native.js'
 import {
   type IndexOptions,
@@ -42,11 +42,16 @@ import {
   verifyArguments,
   type VerifyOptions,
 } from './options.js'
+import {
+  type Operation,
+  operationArguments,
+  type OperationResults,
+  readResults,
+} from './operations.js'
 import { type Named, performing, readAnswer } from './perform.js'
 import { type IndexFields, type KeyField, placeOf } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, type FeedEvent, readEvent, readRecord, type Record } from './records.js'
-import { Timestamp } from './timestamp.js'
+import { type Document, type FeedEvent, readEvent } from './records.js'
 import { Transaction, type TransactionOptions } from './transaction.js'
 import {
   exportArguments,
@@ -58,7 +63,7 @@ import {
   type ImportReport,
   readPreview,
 } from './transfer.js'
-import { type Argument, Encoded } from './writer.js'
+import { type Argument } from './writer.js'
 
 /** What to do with the archive of a database. A call needs `takeOver` or `clean`. */
 export interface ArchiveOptions {
@@ -104,22 +109,6 @@ export interface FeedOptions {
   prefix?: string
   /** Continue after this `cursor` of an event, or after this time. */
   after?: string | Date | null
-}
-
-/** An operation in a list that runs as one transaction. */
-export type Operation =
-  | { op: 'insert'; collection: string; key?: string; document: object }
-  | { op: 'put'; collection: string; key: string; document: object; expect?: number }
-  | { op: 'get'; collection: string; key: string }
-
-/** The result of a list of operations. */
-export interface OperationResults {
-  /** The transaction's id, which is also stored in its records. */
-  transaction: string
-  /** Commit time; `null` if nothing was written. */
-  timestamp: Timestamp | null
-  /** One result per operation: the written position, or the record that was read. */
-  results: (Written | Record | null)[]
 }
 
 /** `T`, without being a source of its inference. The built-in `NoInfer` needs TypeScript 5.4. */
@@ -329,10 +318,11 @@ export class Database<M extends Mode = 'async'> {
    * first attempt, but at least six times. Otherwise an error rolls the transaction back and is thrown.
    *
    * If a transaction with the same `requestId` has committed, the call fails with the reason `already_committed`, and does
-   * not run the function. `signal` ends the whole call. `timeoutMs` applies to each attempt.
+   * not run the function. The error has the first `commit`. `signal` ends the whole call. `timeoutMs` applies to each attempt.
    *
-   * Use only `tx` inside the function: calls through `db` are rejected with `invalid_argument` if they
-   * would wait for the transaction's locks. If the function returns a generator, up to 10,000 items are read before the commit.
+   * Use only `tx` inside the function: a write through `db` is rejected with `invalid_argument`, and so is a read that
+   * would wait for the transaction's locks. If the function returns an iterator, it is read before the commit, and must not
+   * have more than 10,000 items.
    *
    * ```js
    * await db.transaction(async tx => {
@@ -349,7 +339,7 @@ export class Database<M extends Mode = 'async'> {
       limit => this.#begin(options, limit),
       body,
       (tx, value: T) => tx.commitWith(value),
-      { signal: options?.signal } as Waiting,
+      stoppingOf(options),
     )
   }
 
@@ -370,8 +360,8 @@ export class Database<M extends Mode = 'async'> {
     const request = {
       handle: this.#handle,
       operation,
-      with: () => begun(options),
-      options: { signal: options?.signal } as Waiting,
+      with: () => [...begun(options, 'request'), ...boundName(options)],
+      options: stoppingOf(options),
       limit,
       patienceMs: terms.beginPatienceMs,
     }
@@ -388,15 +378,25 @@ export class Database<M extends Mode = 'async'> {
   /**
    * Runs a list of operations as one transaction, with a single request. A repeat with the same `requestId` returns the
    * first results of the writes, and reads again.
+   *
+   * ```js
+   * await db.run([
+   *   { op: 'update', collection: 'accounts', key: 'ada', add: { cents: -200 } },
+   *   { op: 'update', collection: 'accounts', key: 'bob', add: { cents: 200 } },
+   * ], { requestId: 't-1' })
+   * ```
    */
-  run(operations: Operation[], options: TransactionOptions = {}): Answer<M, OperationResults> {
+  run(
+    operations: Operation[],
+    options: Omit<TransactionOptions, 'request'> = {},
+  ): Answer<M, OperationResults> {
     const { write, patienceMs } = this.#termsOf(options)
     const isRead = Array.isArray(operations) && operations.every(each => each?.op === 'get')
     const request = {
       handle: this.#handle,
       operation: 'run',
-      with: () => [...begun(options), ...operations.flatMap(listed)],
-      options: { signal: options?.signal } as Waiting,
+      with: () => [...begun(options), options.requestId, ...operations.flatMap(operationArguments)],
+      options: stoppingOf(options),
       write: isRead ? undefined : write,
       patienceMs,
     }
@@ -531,41 +531,15 @@ export class Database<M extends Mode = 'async'> {
   }
 }
 
-function begun(options: TransactionOptions): Argument[] {
-  checkOptions(options, 'readOnly', 'timeoutMs', 'lockTimeoutMs', 'requestId')
-  return [options.readOnly, options.timeoutMs, options.lockTimeoutMs, options.requestId]
+/** Checks the options of a transaction, and returns its first arguments. */
+function begun(options: TransactionOptions, ...more: string[]): Argument[] {
+  checkOptions(options, 'readOnly', 'timeoutMs', 'lockTimeoutMs', 'requestId', ...more)
+  return [options.readOnly, options.timeoutMs, options.lockTimeoutMs]
 }
 
-function listed(operation: Operation, index: number): Argument[] {
-  const { op } = operation
-  const place = `operation ${index}: `
-  const known = { insert: ['document'], put: ['document', 'expect'], get: [] }[op] as
-    string[] | undefined
-  for (const [name, value] of Object.entries(operation)) {
-    if (value === undefined || ['op', 'collection', 'key', ...(known ?? [name])].includes(name))
-      continue
-    throw invalid(`${place}${op} has no field ${JSON.stringify(name)}`)
-  }
-  const collection = () => textOf(`${place}collection`, operation.collection)
-  const given = (operation as { document?: object }).document
-  const written = op === 'put' ? revisionOf : documentOf
-  const document = () => new Encoded(written(undefined, given), false, place)
-  switch (op) {
-    case 'insert':
-      return [op, collection(), operation.key && keyOf(operation.key), document()]
-    case 'put':
-      return [
-        op,
-        collection(),
-        keyOf(operation.key),
-        document(),
-        optionalWholeOf(`${place}expect`, operation.expect),
-      ]
-    case 'get':
-      return [op, collection(), keyOf(operation.key)]
-    default:
-      throw invalid(`${place}op is ${JSON.stringify(op)}, expected "insert", "put" or "get"`)
-  }
+/** Returns the options that decide how an abort ends a transaction. The engine enforces its `timeoutMs`. */
+function stoppingOf(options: TransactionOptions): Waiting & Naming {
+  return { signal: options?.signal, requestId: options?.requestId } as Waiting & Naming
 }
 
 /** Decodes the report of a backup, and emits its warning. */
@@ -574,19 +548,4 @@ function readBackup(answer: Reader): BackupReport {
   const warning = answer.value() as string | null
   if (warning !== null) process.emitWarning(warning, 'BackupWarning')
   return report
-}
-
-function readResults(answer: Reader): OperationResults {
-  const transaction = answer.value() as string
-  const timestamp = answer.value() as string | null
-  const results: (Written | Record | null)[] = []
-  while (answer.left > 0) {
-    const isWritten = answer.value() as boolean
-    results.push(isWritten ? readInfo<Written>(answer) : readRecord<Document>(answer))
-  }
-  return {
-    transaction,
-    timestamp: timestamp === null ? null : Timestamp.fromText(timestamp),
-    results,
-  }
 }

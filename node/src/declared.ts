@@ -1,7 +1,7 @@
 // The part of a refused revision that a difference can show. The model cannot run on such a revision, so the types of
 // zod 4 must tell which fields it would hide, and which values it could mask.
 
-import { copyOf, hasFields, hasParts } from './pairing.js'
+import { copyOf, hasFields, hasParts } from './parts.js'
 import { readersOf } from './zod.js'
 
 /** Replaces a text or a number that passes through the caller's own code, because this code can be a mask. */

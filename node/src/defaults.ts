@@ -5,7 +5,7 @@
 // default counts as computed if its value changes.
 
 import { isDeepStrictEqual } from 'node:util'
-import { hasFields } from './pairing.js'
+import { hasFields } from './parts.js'
 import type { Model } from './models.js'
 import type { Document } from './record.js'
 

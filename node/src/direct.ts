@@ -4,7 +4,7 @@ import { performance } from 'node:perf_hooks'
 import { inspect } from 'node:util'
 import { errorAfter, invalid } from './errors.js'
 import { checkFinishedSync, checkQueriesRead } from './functions.js'
-import { mustReadAhead, readAheadSync } from './lazy.js'
+import { iteratorsIn, readAheadSync } from './lazy.js'
 import { checkSource, overdue, Pieces } from './import.js'
 import {
   type Batch,
@@ -25,6 +25,7 @@ import { Reader } from './reader.js'
 import type { BulkResult, Event } from './records.js'
 import type { Transaction } from './transaction.js'
 import {
+  feeds,
   givenCursorOf,
   isOutage,
   noEventWithin,
@@ -142,6 +143,7 @@ export class DirectFeed<T> implements IterableIterator<T> {
 
   /** @internal */
   constructor(asked: Request, read: (answer: Reader) => T) {
+    feeds.add(this)
     const { timeoutMs, ...options } = asked.options ?? {}
     this.#handle = carryOut({ ...asked, options }) as Handle
     this.#read = read
@@ -240,7 +242,7 @@ function insertMany(
   }
 }
 
-/** Runs the function. Meanwhile, calls that would wait for its own transaction are rejected. */
+/** Runs the function. Meanwhile, its calls outside the transaction are rejected if they write, or would wait for it. */
 function within<T>(tx: Transaction<'sync'>, body: (tx: Transaction<'sync'>) => T): T {
   tx.mark('enter')
   try {
@@ -264,7 +266,7 @@ function transact<T, R>(
       let value = within(tx, body)
       checkFinishedSync(value)
       checkQueriesRead(value, tx.handle)
-      if (mustReadAhead(value, body)) value = within(tx, own => readAheadSync(value, own.handle))
+      if (iteratorsIn(value).size > 0) value = within(tx, own => readAheadSync(value, own.handle))
       return commit(tx, value)
     } catch (error) {
       try {

@@ -1,5 +1,7 @@
 // The errors of the package. The codes and reasons are defined in the engine (`libs/verifier/src/error.rs`).
 
+import type { CommitInfo } from './info.js'
+
 /** The code of an error. It is the same in every interface of BlockDB. */
 export type Code =
   | 'invalid_argument'
@@ -114,6 +116,11 @@ export class BlockDBError extends Error {
   cursor: string | null = null
   /** The violated rules, if the error concerns a schema, a filter, a document or a unique index. */
   readonly errors: Violation[]
+  /**
+   * The first commit, if `transaction`, `begin` or `commit` fails with the reason `already_committed`. It is `null` if
+   * its records were erased since, or if it could not be read. The message then says so.
+   */
+  readonly commit: CommitInfo | null
   /** @internal The item that has ended a bulk insert, and the remark about it in `detail`. */
   declare readonly stop?: { item: number | null; remark: string }
 
@@ -127,6 +134,7 @@ export class BlockDBError extends Error {
     this.inserted = more.inserted ?? null
     this.unknownItems = more.unknownItems ?? null
     this.errors = more.errors ?? []
+    this.commit = more.commit ?? null
     if (more.stop) Object.defineProperty(this, 'stop', { value: more.stop })
   }
 }
@@ -142,7 +150,7 @@ export class AbortError extends Error {
   readonly code = 'ABORT_ERR'
   /** Whether a write or a commit may be stored, because it was sent before the abort. */
   readonly outcomeUnknown: boolean
-  /** Whether the call is a write with a `requestId` whose outcome is unknown. Repeat it with a new signal. */
+  /** Whether the call is a write with a `requestId`. Repeat it with a new signal. */
   readonly retryable: boolean
   /** As in `BlockDBError`. */
   readonly inserted: number | null

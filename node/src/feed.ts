@@ -8,6 +8,7 @@ import type { Reader } from './reader.js'
 import type { Event } from './records.js'
 import { hold, itself, send, unanswered } from './requests.js'
 import {
+  feeds,
   givenCursorOf,
   isOutage,
   noEventWithin,
@@ -47,6 +48,7 @@ export class Feed<T> implements AsyncIterableIterator<T> {
 
   /** @internal */
   constructor(asked: Request, read: (answer: Reader) => T) {
+    feeds.add(this)
     this.#read = read
     const { signal, timeoutMs } = asked.options ?? {}
     this.#timeoutMs = timeoutMs

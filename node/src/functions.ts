@@ -2,26 +2,38 @@
 // a bundler or a transpiler does not change their result.
 //
 // The state of a transaction shows calls that are running, but not code that will make a call later. Such a call would
-// fail after the commit had stored the earlier writes. So an unfinished promise is refused, and `lazy.ts` reads a
-// generator before the commit.
+// fail after the commit had stored the earlier writes. So an unfinished promise is refused, and `lazy.ts` reads an
+// iterator before the commit.
 
 import { types } from 'node:util'
 import { invalid } from './errors.js'
 import type { Handle } from './native.js'
 
-/** The queries of transactions that nobody has begun to read, each with its transaction. */
+/** The queries of transactions that the caller has not begun to read, each with its transaction. */
 export const unreadQueries = new WeakMap<object, Handle>()
 
-/** The number of writes that each transaction has begun. */
-export const writeCounts = new WeakMap<Handle, number>()
+/** Returns the items of an array, or the fields of a plain object. */
+export function valuesIn(result: unknown): unknown[] {
+  if (Array.isArray(result)) return result
+  return isPlain(result) ? fieldsOf(result) : []
+}
+
+function isPlain(value: unknown): value is object {
+  if (typeof value !== 'object' || value === null) return false
+  // The `Object.prototype` of a test runner's realm is not that of this module.
+  const prototype = Object.getPrototypeOf(value)
+  return prototype === null || Object.getPrototypeOf(prototype) === null
+}
+
+/** A getter is code of the caller, so it is not run. */
+function fieldsOf(object: object): unknown[] {
+  return Object.values(Object.getOwnPropertyDescriptors(object)).map(field => field.value)
+}
 
 /** Refuses a result that is an unread query of the transaction, or an array or an object with one. */
 export function checkQueriesRead(result: unknown, transaction: Handle): void {
   if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return
-  // A getter is code of the caller, so it is not run.
-  const values = Array.isArray(result)
-    ? result
-    : Object.values(Object.getOwnPropertyDescriptors(result)).map(field => field.value)
+  const values: any[] = Array.isArray(result) ? result : fieldsOf(result)
   if (![result, ...values].some(value => unreadQueries.get(value) === transaction)) return
   throw invalid(
     'the function returned an unread query of its transaction, which cannot be read after the commit, ' +

@@ -132,7 +132,12 @@ export type Stats = { [figure: string]: any }
 
 /** Decodes a report. */
 export function readInfo<T>(answer: Reader): T {
-  return ours(JSON.parse(answer.value() as string)) as T
+  return infoOf(JSON.parse(answer.value() as string))
+}
+
+/** Converts a report that is parsed already. */
+export function infoOf<T>(parsed: unknown): T {
+  return ours(parsed) as T
 }
 
 /** The outcome of a verification. */

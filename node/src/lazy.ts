@@ -1,43 +1,36 @@
-// Reads the generators that the function of a transaction has returned, alone or in an array, if they can use the
-// transaction. Their writes belong in the commit, so they are read before it.
-//
-// All other iterators stay unchanged. Reading one ahead could block, run its effects too early, or overwrite an item that it
-// reuses.
+// Reads the iterators that the function of a transaction has returned: alone, or in an array or a plain object. An iterator
+// runs code of the caller, whose writes belong in the commit. It does not show whether it uses the transaction, so each one is
+// read to its end before the commit.
 
 import { invalid } from './errors.js'
-import { escapeFrom } from './escape.js'
-import { checkFinished, checkFinishedSync, checkQueriesRead, writeCounts } from './functions.js'
+import { checkFinished, checkFinishedSync, checkQueriesRead, valuesIn } from './functions.js'
 import type { Handle } from './native.js'
+import { feeds } from './watching.js'
 
-/** The number of items that are read from each generator before the commit. A generator can be endless. */
+/** An iterator can be endless, and its transaction holds locks while it is read. */
 const ITEMS_MAX = 10_000
 
-const GENERATOR_TAGS = ['Generator', 'AsyncGenerator', 'Iterator Helper']
-const GENERATOR_KEYS = ['next', 'throw', 'return', Symbol.iterator, Symbol.asyncIterator]
-
-/** The beginning of a generator. */
+/** An iterator that was read to its end. */
 interface Buffered {
   items: unknown[]
-  /** The last step, if the generator has ended. */
-  end?: IteratorReturnResult<unknown>
+  /** The return value of a generator. */
+  last: unknown
 }
 
-/** Whether the result of `body` has a generator that can use its transaction. */
-export function mustReadAhead(result: unknown, body: Function): boolean {
-  // An awaited helper can return the generator. In an array, its result is usually next to an unrelated one.
-  if (Array.isArray(result)) return result.some(isGenerator) && escapeFrom(body) === 'possible'
-  return isGenerator(result) && escapeFrom(body) !== 'none'
+/** Returns the iterators in the result of a function. */
+export function iteratorsIn(result: unknown): Set<any> {
+  const values = isIterator(result) ? [result] : valuesIn(result)
+  return new Set(values.filter(isIterator))
 }
 
-/** Returns the result with its generators read. */
+/** Returns the result with its iterators read. */
 export async function readAhead<T>(result: T, transaction: Handle): Promise<T> {
   const replacements = new Map<unknown, unknown>()
-  for (const source of generatorsIn(result)) {
-    const writeCount = writeCounts.get(transaction)
+  for (const source of iteratorsIn(result)) {
     const buffered = isAsync(source) ? await bufferAsync(source) : buffer(source)
     await checkFinished(buffered.items)
-    checkNoWorkLeft(buffered, transaction, writeCount)
-    replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered, source))
+    checkNoWorkLeft(buffered, transaction)
+    replacements.set(source, (isAsync(source) ? replayAsync : replay)(buffered))
   }
   return replaced(result, replacements)
 }
@@ -45,100 +38,93 @@ export async function readAhead<T>(result: T, transaction: Handle): Promise<T> {
 /** Like `readAhead`, for `blockdb/sync`. */
 export function readAheadSync<T>(result: T, transaction: Handle): T {
   const replacements = new Map<unknown, unknown>()
-  for (const source of generatorsIn(result)) {
+  for (const source of iteratorsIn(result)) {
     if (isAsync(source)) throw refusal('is async', "remove async, or import from 'blockdb'")
-    const writeCount = writeCounts.get(transaction)
     const buffered = buffer(source)
     checkFinishedSync(buffered.items)
-    checkNoWorkLeft(buffered, transaction, writeCount)
-    replacements.set(source, replay(buffered, source))
+    checkNoWorkLeft(buffered, transaction)
+    replacements.set(source, replay(buffered))
   }
   return replaced(result, replacements)
 }
 
-/** Refuses to commit only a part of a generator's writes. */
-function checkNoWorkLeft(
-  { items, end }: Buffered,
-  transaction: Handle,
-  earlierWriteCount: number | undefined,
-): void {
-  if (end === undefined && writeCounts.get(transaction) !== earlierWriteCount) {
-    throw refusal('writes, and has more than 10,000 items', 'return an array')
+function checkNoWorkLeft({ items, last }: Buffered, transaction: Handle): void {
+  const values = [...items, last]
+  if (values.some(value => iteratorsIn(value).size > 0)) {
+    throw refusal('yields iterators', 'yield arrays')
   }
-  if (items.flat().some(isGenerator)) throw refusal('yields generators', 'yield arrays')
-  checkQueriesRead(items, transaction)
+  checkQueriesRead(values, transaction)
 }
 
 function refusal(reason: string, advice: string): Error {
   return invalid(
-    `the function returned a generator that ${reason}, so it may use the transaction after the ` +
+    `the function returned an iterator that ${reason}, so it may use the transaction after the ` +
       `commit, and nothing was committed; ${advice}`,
   )
 }
 
-function generatorsIn(result: unknown): Set<any> {
-  return new Set((Array.isArray(result) ? result : [result]).filter(isGenerator))
+function tooLong(): Error {
+  return refusal(
+    'has more than 10,000 items',
+    'return an array, or create it after the transaction',
+  )
 }
 
 function replaced(result: any, replacements: Map<unknown, unknown>): any {
-  const replace = (value: unknown) => replacements.get(value) ?? value
-  return Array.isArray(result) ? result.map(replace) : replace(result)
+  if (replacements.has(result)) return replacements.get(result)
+  if (Array.isArray(result)) return result.map(value => replacements.get(value) ?? value)
+  const fields = Object.getOwnPropertyDescriptors(result)
+  for (const field of Object.values(fields)) {
+    if (replacements.has(field.value)) field.value = replacements.get(field.value)
+  }
+  return Object.create(Object.getPrototypeOf(result), fields)
 }
 
-function isGenerator(value: any): boolean {
-  if (typeof value?.next !== 'function') return false
-  if (GENERATOR_TAGS.includes(value[Symbol.toStringTag])) return true
-  // A transpiled generator is an ordinary object that has only the methods of a generator.
-  const keys = Reflect.ownKeys(value)
-  return keys.includes('throw') && keys.every(key => GENERATOR_KEYS.includes(key))
+/** A feed of BlockDB does not count, because it runs no code that could use the transaction. */
+function isIterator(value: any): boolean {
+  if (typeof value !== 'object' || value === null || feeds.has(value)) return false
+  return (Symbol.iterator in value || isAsync(value)) && typeof value.next === 'function'
 }
 
-function isAsync(generator: object): boolean {
-  return Symbol.asyncIterator in generator
+function isAsync(iterator: object): boolean {
+  return Symbol.asyncIterator in iterator
 }
 
-function buffer(source: Iterator<unknown>): Buffered {
+function buffer(source: Iterable<unknown>): Buffered {
+  const iterator = source[Symbol.iterator]()
   const items = []
   while (items.length <= ITEMS_MAX) {
-    const step = source.next()
-    if (step.done) return { items, end: step }
-    items.push(step.value)
+    const { done, value } = iterator.next()
+    if (done) return { items, last: value }
+    items.push(value)
   }
-  return { items }
+  iterator.return?.()
+  throw tooLong()
 }
 
-async function bufferAsync(source: AsyncIterator<unknown>): Promise<Buffered> {
+async function bufferAsync(source: AsyncIterable<unknown>): Promise<Buffered> {
+  const iterator = source[Symbol.asyncIterator]()
   const items = []
   while (items.length <= ITEMS_MAX) {
-    const step = await source.next()
-    if (step.done) return { items, end: step }
-    items.push(step.value)
+    const { done, value } = await iterator.next()
+    if (done) return { items, last: value }
+    items.push(value)
   }
-  return { items }
+  await iterator.return?.()
+  throw tooLong()
 }
 
-function* replay({ items, end }: Buffered, source: Generator): Generator {
-  try {
-    for (const item of items) refuseSent(yield item)
-    return end ? end.value : yield* source
-  } finally {
-    source.return?.(undefined)
+function* replay({ items, last }: Buffered): Generator {
+  for (const item of items) {
+    if ((yield item) === undefined) continue
+    throw invalid(
+      'the generator cannot receive a value, because its transaction has read it before the commit; ' +
+        'create it after the transaction',
+    )
   }
+  return last
 }
 
-async function* replayAsync({ items, end }: Buffered, source: AsyncGenerator): AsyncGenerator {
-  try {
-    for (const item of items) refuseSent(yield item)
-    return end ? end.value : yield* source
-  } finally {
-    await source.return?.(undefined)
-  }
-}
-
-function refuseSent(value: unknown): void {
-  if (value === undefined) return
-  throw invalid(
-    'the generator cannot receive a value, because its transaction has read it before the commit; ' +
-      'return it in an object, which leaves it unread',
-  )
+async function* replayAsync(buffered: Buffered): AsyncGenerator {
+  return yield* replay(buffered)
 }

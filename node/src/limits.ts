@@ -22,10 +22,10 @@ export function timedOut(timeoutMs: number): Interruption {
   }
 }
 
-/** The interruption by a signal. */
-export function aborted(signal: AbortSignal): Interruption {
+/** The interruption by a signal of a call of the kind `write`. A named one is safe to repeat at each of its stages. */
+export function aborted(signal: AbortSignal, write: Write | undefined): Interruption {
   return sent =>
-    new AbortError(signal, { outcomeUnknown: sent !== undefined, retryable: sent === 'named' })
+    new AbortError(signal, { outcomeUnknown: sent !== undefined, retryable: write === 'named' })
 }
 
 /** Like `setTimeout`, which fires at once if the time is more than 24 days. */
@@ -54,11 +54,12 @@ export class Limit {
   readonly waits = new Set<(interruption: Interruption) => void>()
   readonly #signal: AbortSignal | undefined
   readonly #timer: NodeJS.Timeout | undefined
-  readonly #abort = () => this.#interrupt(aborted(this.#signal as AbortSignal))
+  readonly #abort: () => void
 
   /** Starts the timeout. The caller must `release` the limit. */
-  constructor(signal: AbortSignal | undefined, timeoutMs: number | undefined) {
+  constructor(signal: AbortSignal | undefined, timeoutMs: number | undefined, write: Write) {
     this.#signal = signal
+    this.#abort = () => this.#interrupt(aborted(signal as AbortSignal, write))
     this.#timer = startTimer(() => this.#interrupt(timedOut(timeoutMs as number)), timeoutMs)
     if (signal?.aborted) this.#abort()
     else signal?.addEventListener('abort', this.#abort, { once: true })

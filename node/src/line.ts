@@ -5,13 +5,14 @@ import type { Results } from './calls.js'
 import type { DirectFeed, DirectResults } from './direct.js'
 import { BlockDBError } from './errors.js'
 import type { Feed } from './feed.js'
+import { infoOf } from './info.js'
 import type { Limit } from './limits.js'
 import type { Model } from './models.js'
 import type { Handle } from './native.js'
 import { Reader } from './reader.js'
 import type { BulkResult } from './records.js'
 import type { Transaction } from './transaction.js'
-import { type Argument, Writer, type Written } from './writer.js'
+import { type Argument, Encoded, Writer, type Written } from './writer.js'
 
 /** Whether calls return promises (`blockdb`) or results (`blockdb/sync`). */
 export type Mode = 'async' | 'sync'
@@ -45,17 +46,32 @@ export interface Waiting {
 export interface Naming {
   /**
    * The caller's name for this write, of 1 to 255 bytes. A repeat under the same name stores nothing again, also from
-   * another process. The database keeps names for up to 24 hours.
+   * another process. A name lasts as long as the database.
    */
   requestId?: string | undefined
+}
+
+/** The options that make a function safe to repeat. */
+export interface BoundNaming extends Naming {
+  /**
+   * What the function is asked to do, such as the data of a job. If the `requestId` is used again with another request, the
+   * call fails with the reason `request_id_reused`. Without this option, any function counts as a repeat.
+   */
+  request?: object | undefined
 }
 
 /** The kind of a call that stores something by itself. Only a named one is safe to repeat after an unknown outcome. */
 export type Write = 'named' | 'unnamed'
 
 /** Returns the kind of a write with these options. */
-export function writeOf(options: Naming | undefined): Write {
+export function writeOf(options: Naming | Options | undefined): Write {
   return typeof options?.requestId === 'string' ? 'named' : 'unnamed'
+}
+
+/** Returns the arguments for the name of a function. */
+export function boundName({ requestId, request }: BoundNaming): Argument[] {
+  const isBound = request !== undefined && request !== null
+  return [requestId, isBound ? new Encoded(request, false, 'request: ') : undefined]
 }
 
 /** The caller's options, including `signal` and `timeoutMs`. */
@@ -105,7 +121,7 @@ export interface Line<M extends Mode> {
     begin: (limit?: Limit) => Answer<M, Transaction<M>>,
     body: (tx: Transaction<M>) => Given<M, T>,
     commit: (tx: Transaction<M>, value: T) => Answer<M, R>,
-    waiting: Waiting,
+    waiting: Waiting & Naming,
   ): Answer<M, R>
   /** Runs steps, which count as one running call of `handle`. Those with the same `turn` run one after the other. */
   sequence<T>(handle: Handle, steps: Steps<T>, turn?: string): Answer<M, T>
@@ -184,7 +200,7 @@ export function contentOf(answer: Buffer, length = answer.length): Reader {
 export function failureOf(answer: Buffer, length = answer.length): BlockDBError | undefined {
   if (answer[0] !== 1) return undefined
   const told = JSON.parse(answer.toString('utf8', 1, length)) as BlockDBError
-  return new BlockDBError(told.code, told.detail, told)
+  return new BlockDBError(told.code, told.detail, { ...told, commit: infoOf(told.commit) })
 }
 
 /** Returns the response of `call` or `attempt`. A short one is in the request's `bytes`, so decode it before the next request. */

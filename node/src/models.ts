@@ -2,10 +2,11 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { invalid } from './errors.js'
-import { type Hidden, hiddenOf, hideUnknown, restored } from './hidden.js'
+import { hideUnknown } from './hidden.js'
 import { hasBigint, printable } from './json.js'
 import { apart } from './line.js'
-import { hasFields, hasParts } from './pairing.js'
+import { isReadFully, merged, type Origin, originOf, unconverted } from './merge.js'
+import { copyOf, hasFields } from './parts.js'
 import { Reader } from './reader.js'
 import { readRecord, type Record, RecordMark } from './records.js'
 import { Encoded, Writer } from './writer.js'
@@ -40,7 +41,7 @@ export function documentOf(model: Model<object, unknown> | undefined, given: unk
   if (RecordMark.isOn(given)) return wholeDocumentOf(model, given)
   if (model === undefined) return given
   const document = model.parse(given)
-  checkReadBack(model, document, document)
+  checkReadBack(model, document)
   return document
 }
 
@@ -55,75 +56,42 @@ export function revisionOf(model: Model<object, unknown> | undefined, given: unk
   return documentOf(model, given)
 }
 
-/** Returns the stored fields that the model of a record has left out, if there are any. */
-export function hiddenIn(record: Record<object> | null): Hidden | undefined {
-  const missing = record === null ? undefined : RecordMark.missingIn(record)
-  return typeof missing === 'object' ? missing.hidden : undefined
-}
-
-/** The result of the function of `update`. */
-export interface Update {
-  /** The document as the function has made it. It is `undefined` for a record, which is written as in `put`. */
-  given: unknown
-  /** What the model makes of `given`. */
-  parsed: unknown
-  /** `parsed` with the hidden fields. */
-  whole: unknown
-  /** Whether the model reads the same from `document` as from `whole`. */
-  isReadFrom(document: unknown): boolean
-}
-
-/** Checks the result of the function of `update`, and adds the fields `hidden`. */
-export function updateOf(
-  model: Model<object, unknown> | undefined,
-  hidden: Hidden | undefined,
-  changed: unknown,
-): Update {
-  if (model === undefined || RecordMark.isOn(changed)) {
-    const whole = revisionOf(model, changed)
-    const given = RecordMark.isOn(changed) ? undefined : changed
-    return { given, parsed: whole, whole, isReadFrom: () => true }
-  }
-  const parsed = model.parse(changed)
-  const whole = restored(parsed, hidden, model, changed)
-  const expected = checkReadBack(model, whole, parsed, hidden)
-  const isReadFrom = (document: unknown) => {
-    try {
-      return isDeepStrictEqual(asStored(model.parse(asStored(document))), expected)
-    } catch {
-      return false
-    }
-  }
-  return { given: changed, parsed, whole, isReadFrom }
-}
-
 /** Returns the document of a record with all its stored fields, also those that its own model or `model` leaves out. */
 function wholeDocumentOf(model: Model<object, unknown> | undefined, record: Record): unknown {
-  const missing = RecordMark.missingIn(record)
-  const read = typeof missing === 'object' ? missing : undefined
-  const given = restored(record.document, read?.hidden, read?.model)
-  if (model === undefined) return given
-  const document = model.parse(given)
-  const hidden = hiddenOf(given, document)
-  const whole = restored(document, hidden)
-  // A model can compute a field from a hidden one. That would undo the caller's change of this field.
-  if (read?.model === model) checkReadBack(model, whole, model.parse(record.document), read.hidden)
-  else checkReadBack(model, whole, document, hidden)
-  return whole
+  const origin = RecordMark.missingIn(record)
+  let whole: unknown = record.document
+  if (typeof origin === 'object') {
+    if (origin.model === model) return checkedMerge(model, origin, documentOf(model, whole))
+    whole = merged(origin, whole)
+  }
+  if (model === undefined) return whole
+  const after = documentOf(model, whole)
+  if (isReadFully(whole, after)) return after
+  return checkedMerge(model, { stored: whole, before: unconverted(whole, after) }, after)
 }
 
-/** Throws unless the model reads `expected` after `document` was stored with the fields `hidden`. Returns what it reads. */
-function checkReadBack(
+/** Returns the result of the merge. Throws unless the model reads `after` from it, because a kept field could undo a change. */
+export function checkedMerge(
   model: Model<object, unknown>,
-  document: unknown,
-  expected: object,
-  hidden?: Hidden,
-): unknown {
-  const stored = asStored(document)
-  const expectedStored = asStored(expected)
+  origin: Origin,
+  after: unknown,
+): object {
+  const whole = merged(origin, after)
+  if (isDeepStrictEqual(asStored(model.parse(asStored(whole))), asStored(after))) return whole
+  throw invalid(
+    'the model would read another document than you have made, because it computes a field from stored ' +
+      'fields that it hides or converts; change these fields with a collection without a model, or put a ' +
+      'new document, which drops them',
+  )
+}
+
+/** Throws unless the model reads `document` after it was stored. */
+function checkReadBack(model: Model<object, unknown>, document: object): void {
   let read: object
+  const stored = asStored(document)
   try {
-    read = model.parse(stored)
+    // A model can change its input.
+    read = model.parse(copyOf(stored))
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error)
     throw invalid(
@@ -131,48 +99,17 @@ function checkReadBack(
         `so use z.coerce.bigint() for a bigint: ${reason}`,
     )
   }
-  const readStored = asStored(read)
-  // The caller can move an object to a place where the model knows its hidden fields.
-  const revealed = document === expected ? undefined : hiddenOf(readStored, expectedStored)
-  const isRead = isDeepStrictEqual(readStored, restored(expectedStored, revealed))
-  const isDerived =
-    revealed !== undefined && hasDerivedField(readStored, expectedStored, stored, namesIn(hidden))
-  if (hidden !== undefined && (!isRead || isDerived)) {
-    // The model can also be at fault without the hidden fields.
-    checkReadBack(model, expected, expected)
-    throw invalid(
-      'the model would read another document than you have made, because it computes a field from stored ' +
-        `fields that it hides (${[...namesIn(hidden)].join(', ')}); remove the old field with a collection ` +
-        'without a model, or put a new document, which drops all hidden fields',
-    )
-  }
-  if (!isRead) {
+  if (!isDeepStrictEqual(asStored(read), stored)) {
     throw invalid(
       'the model changes its own result, so each read would return other values than were stored; convert the values ' +
         'before you write them, and let the model only check them',
     )
   }
-  const lost = lostField(expected, read)
-  if (lost === undefined) return readStored
+  const lost = lostField(document, read)
+  if (lost === undefined) return
   throw invalid(
     `the field ${lost} of the model would not be stored, because it is private or not enumerable; ` +
       'let parse return it as an ordinary field',
-  )
-}
-
-/** Returns the names of the hidden fields at all levels. */
-function namesIn(hidden: Hidden | undefined): Set<string> {
-  const parts = [...(hidden?.parts.values() ?? [])]
-  return new Set(parts.flatMap(part => part.fields.map(([name]) => name)))
-}
-
-/** Whether `read` has a field that `expected` lacks, and that is not one of the `hidden` fields of `stored`. */
-function hasDerivedField(read: any, expected: any, stored: any, hidden: Set<string>): boolean {
-  if (!hasParts(read) || !hasParts(expected)) return false
-  return Object.entries(read).some(([name, field]) =>
-    Object.hasOwn(expected, name)
-      ? hasDerivedField(field, Reflect.get(expected, name), stored?.[name], hidden)
-      : !hidden.has(name) || stored?.[name] === undefined,
   )
 }
 
@@ -301,8 +238,8 @@ function parsed<D extends object>(
 ): Record<D> {
   try {
     const document = apart(() => model.parse(input))
-    const hidden = hiddenOf(record.document, document)
-    if (hidden !== undefined) RecordMark.setMissing(record, { model, hidden })
+    const origin = originOf(record.document, document)
+    if (origin !== undefined) RecordMark.setMissing(record, { model, ...origin })
     record.document = hasBigint(document) ? printable(document) : document
     return record
   } catch (error) {

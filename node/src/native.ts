@@ -40,7 +40,7 @@ export interface Port {
   stop(id: number): void
 }
 
-/** The transactions whose functions make a request. It is rejected if it would wait for their locks. */
+/** The transactions whose functions make a request. It is rejected if it writes outside of them, or would wait for their locks. */
 export interface Inside {
   /** Adds a transaction whose function these functions call. */
   with(transaction: Handle): Inside

@@ -1,8 +1,8 @@
-// Finds out which item of an array a model has made from which. A model can sort and filter items, convert their values
-// and add defaults.
+// Finds out which item of an array a model has made from which, to show a difference (`shown.ts`). A model can sort and
+// filter items, convert their values and add defaults. No write depends on this.
 
 import { types } from 'node:util'
-import { Float } from './float.js'
+import { hasParts } from './parts.js'
 import type { Document } from './record.js'
 import { Timestamp } from './timestamp.js'
 
@@ -11,26 +11,13 @@ type Values = Map<string, string>
 /** The items that have no partner yet, by their positions. */
 type Unpaired = Map<number, Values>
 
-export interface Pairing {
-  /** The input of each output, or `undefined` if the values do not show it. */
-  sources: unknown[]
-  /** The inputs that an output without a source can come from. */
-  candidates: unknown[]
-  /** The paths that the model has left out of the candidates. */
-  dropped: string[]
-}
-
-/** Pairs the items that a model has returned with those that it was given. */
-export function pairItems(inputs: unknown[], outputs: unknown[]): Pairing {
-  if (inputs === outputs || !outputs.some(hasParts)) {
-    return { sources: outputs, candidates: [], dropped: [] }
-  }
+/** Returns the input of each item that a model has returned, or `undefined` if the values do not show it. */
+export function pairItems(inputs: unknown[], outputs: unknown[]): unknown[] {
+  if (inputs === outputs || !outputs.some(hasParts)) return outputs
   const pairs = new Map<number, number>()
-  let from: Unpaired = new Map()
-  let to: Unpaired = new Map()
   for (const text of [exactText, looseText]) {
-    from = unpaired(inputs, new Set(pairs.values()), text)
-    to = unpaired(outputs, new Set(pairs.keys()), text)
+    const from = unpaired(inputs, new Set(pairs.values()), text)
+    const to = unpaired(outputs, new Set(pairs.keys()), text)
     while (to.size > 0) {
       const isInOrder =
         inputs.length === outputs.length && [...pairs].every(([output, input]) => output === input)
@@ -43,15 +30,7 @@ export function pairItems(inputs: unknown[], outputs: unknown[]): Pairing {
       }
     }
   }
-  if (to.size === 0) from.clear()
-  return {
-    sources: outputs.map((_, position) => inputs[pairs.get(position) ?? -1]),
-    candidates: [...from.keys()].map(position => inputs[position]),
-    dropped: pathsIn(from).filter(path => {
-      const shown = countWith(to, path)
-      return shown === 0 || (from.size === to.size && shown < countWith(from, path))
-    }),
-  }
+  return outputs.map((_, position) => inputs[pairs.get(position) ?? -1])
 }
 
 /**
@@ -62,7 +41,7 @@ export function positionsOf(inputs: unknown[], outputs: unknown[]): (number | un
   if (inputs === outputs) return [...inputs.keys()]
   const isSameLength = inputs.length === outputs.length
   const keyOf = (item: unknown) => (hasParts(item) ? item : textOf(item, 'ms'))
-  const { sources } = pairItems(inputs, outputs)
+  const sources = pairItems(inputs, outputs)
   const keys = outputs.map((item, at) => {
     if (!hasParts(item)) return keyOf(item)
     return hasParts(sources[at]) ? sources[at] : undefined
@@ -131,10 +110,6 @@ function pathsIn(items: Unpaired): string[] {
   return [...new Set([...items.values()].flatMap(values => [...values.keys()]))]
 }
 
-function countWith(items: Unpaired, path: string): number {
-  return [...items.values()].filter(values => values.has(path)).length
-}
-
 function unpaired(items: unknown[], paired: Set<number>, text: typeof exactText): Unpaired {
   const rest = [...items.entries()].filter(([position]) => !paired.has(position))
   return new Map(rest.map(([position, item]) => [position, valuesOf(item, text)]))
@@ -171,13 +146,12 @@ function looseText(value: unknown): string {
   return Number.isNaN(time) ? value.trim().toLowerCase() : String(time)
 }
 
-/** Returns a text that is the same for deeply equal values. `precision` is that of times. 12.0 equals 12. */
+/** Returns a text that is the same for deeply equal values. `precision` is that of times. */
 export function textOf(value: unknown, precision: 'micros' | 'ms' = 'micros'): string {
   const outer: unknown[] = []
   function text(part: unknown): string {
     if (typeof part === 'string') return JSON.stringify(part)
     if (typeof part !== 'object' || part === null) return Object.is(part, -0) ? '-0' : String(part)
-    if (part instanceof Float) return text(part.valueOf())
     if (types.isDate(part)) {
       const micros = precision === 'micros' && part instanceof Timestamp ? part.microsBeyondMs : 0
       return `time ${part.getTime()} ${micros}`
@@ -196,13 +170,6 @@ export function textOf(value: unknown, precision: 'micros' | 'ms' = 'micros'): s
   return text(value)
 }
 
-/** Copies the objects and arrays of a value. */
-export function copyOf(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(copyOf)
-  if (!hasFields(value)) return value
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copyOf(field)]))
-}
-
 /** Whether two values are equal, whatever their classes. A clone has a `Date` for a `Timestamp`, for example. */
 export function isCopy(one: any, other: any): boolean {
   if (one === other) return true
@@ -213,16 +180,4 @@ export function isCopy(one: any, other: any): boolean {
   if (Array.isArray(one) !== Array.isArray(other)) return false
   const names = Object.keys({ ...one, ...other })
   return names.every(name => isCopy(Reflect.get(one, name), Reflect.get(other, name)))
-}
-
-export function hasParts(value: unknown): value is Document | unknown[] {
-  return Array.isArray(value) || hasFields(value)
-}
-
-/** Whether a value is stored as an object with fields. */
-export function hasFields(value: unknown): value is Document {
-  if (typeof value !== 'object' || value === null) return false
-  if (Object.getPrototypeOf(value) === Object.prototype) return true
-  if (Array.isArray(value) || value instanceof Float) return false
-  return !ArrayBuffer.isView(value) && !types.isDate(value)
 }

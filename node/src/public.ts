@@ -17,7 +17,7 @@ export type * from './database.js'
 export { Database } from './database.js'
 export type * from './info.js'
 export type { CheckPeriodOptions, PeriodOptions, PeriodReport } from './periods.js'
-export type { Naming, Waiting } from './line.js'
+export type { BoundNaming, Naming, Waiting } from './line.js'
 export {
   check,
   type Checked,
@@ -27,6 +27,7 @@ export {
   type RestoreOptions,
   unpack,
 } from './module.js'
+export type { FieldChanges, Operation, OperationResults } from './operations.js'
 export type { Model } from './models.js'
 export type * from './queries.js'
 export type * from './records.js'

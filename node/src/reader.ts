@@ -37,8 +37,6 @@ export class Reader {
   #hasBigint = false
   readonly #start: number
   #isExact = false
-  /** Whether a float with a whole value was read. As a number, it cannot be told from an integer. */
-  hasWholeFloat = false
 
   /** Reads the items in `bytes` from `start` to `end`. Their segments begin at `end`. */
   constructor(
@@ -251,9 +249,7 @@ export class Reader {
   }
 
   #float(value: number): number | Float {
-    if (!Number.isSafeInteger(value)) return value
-    this.hasWholeFloat = true
-    return this.#isExact ? new Float(value) : value
+    return this.#isExact && Number.isSafeInteger(value) ? new Float(value) : value
   }
 }
 

@@ -1,7 +1,7 @@
 // The results of operations on records, and the mark by which a write recognises a record.
 
 import type { Reason } from './errors.js'
-import type { Hidden } from './hidden.js'
+import type { Origin } from './merge.js'
 import type { Reader } from './reader.js'
 import type { Document, Record } from './record.js'
 import { Timestamp } from './timestamp.js'
@@ -45,8 +45,8 @@ export interface BulkResult {
   lastSeq: number | null
 }
 
-/** @internal What `record.document` lacks: what a model has hidden, or the fields that a query has not read. */
-export type Missing = { model: object; hidden: Hidden } | 'unread'
+/** @internal What `record.document` lacks: what a model has hidden or converted, or the fields that a query has not read. */
+export type Missing = ({ model: object } & Origin) | 'unread'
 
 /** Its constructor returns the given object, so that a subclass adds its private fields to that object. */
 class Existing {

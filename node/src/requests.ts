@@ -4,9 +4,8 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { attempt } from './attempts.js'
-import { AbortError } from './errors.js'
 import { aborted, type Interruption, startTimer, timedOut } from './limits.js'
-import { contentOf, failureOf, type Request, written } from './line.js'
+import { contentOf, failureOf, type Request, writeOf, written } from './line.js'
 import { type Handle, type Inside, native } from './native.js'
 import { Reader } from './reader.js'
 import type { Written } from './writer.js'
@@ -24,7 +23,7 @@ let lastId = 0
 /** The number of pending calls of each handle. */
 export const pending = new WeakMap<Handle, number>()
 /** An aborted call of these ends only when the engine has ended it, so that it cannot follow or lock out the caller's next call. */
-const WRITES = ['insert', 'put', 'run', 'restore', 'repair']
+const WRITES = ['insert', 'put', 'put_change', 'run', 'restore', 'repair']
 /** How long `close` waits for started writes if none of them ends, for example because of a lock. */
 const CLOSE_PATIENCE_MS = 1000
 
@@ -89,7 +88,7 @@ export function send(handle: Handle, request: Written, conditions: Conditions, i
   const { options, write, limit, patienceMs } = conditions
   const { signal, timeoutMs } = options ?? {}
   return new Promise<Buffer | Handle>((resolve, reject) => {
-    if (signal?.aborted) throw new AbortError(signal)
+    if (signal?.aborted) throw aborted(signal, writeOf(options))()
     if (limit?.interruption !== undefined) throw limit.interruption()
     const id = (lastId = (lastId + 1) >>> 0)
     const begunMs = performance.now()
@@ -129,7 +128,7 @@ export function send(handle: Handle, request: Written, conditions: Conditions, i
     if (!signal && limit === undefined) return
     const end = (interruption: Interruption) => call.reject(interruption(write))
     const abort = () => {
-      const interruption = aborted(signal as AbortSignal)
+      const interruption = aborted(signal as AbortSignal, writeOf(options))
       if (!isOrdered) return end(interruption)
       call.resolve = answer =>
         call.reject(interruption(hasStoredNothing(answer) ? undefined : write))

@@ -5,7 +5,8 @@ import type { Change, FieldChange } from './changes.js'
 import { declaredIn } from './declared.js'
 import type { Steps } from './line.js'
 import { explained, type Model, throwOnRead } from './models.js'
-import { copyOf, hasFields, hasParts, isCopy, pairItems, positionsOf, textOf } from './pairing.js'
+import { isCopy, pairItems, positionsOf, textOf } from './pairing.js'
+import { copyOf, hasFields, hasParts } from './parts.js'
 import { namesIn } from './paths.js'
 import type { Document, Record, Value } from './record.js'
 import { put } from './shapes.js'
@@ -86,7 +87,7 @@ function visibleOf(stored: unknown, parsed: unknown): unknown {
 function shownOf(stored: unknown, parsed: unknown): unknown {
   if (Array.isArray(stored) && Array.isArray(parsed)) {
     const isAligned = !parsed.some(hasParts) && stored.length === parsed.length
-    const sources = isAligned ? stored : pairItems(stored, parsed).sources
+    const sources = isAligned ? stored : pairItems(stored, parsed)
     return parsed.map((item, position) => shownOf(sources[position] ?? item, item))
   }
   if (hasFields(stored) && hasFields(parsed)) {

@@ -2,12 +2,12 @@
 
 import {
   type Answer,
+  type BoundNaming,
   type Found,
   getOrInsertSteps,
   type Given,
   type Line,
   type Mode,
-  type Naming,
   type Options,
   type Request,
   type Source,
@@ -18,12 +18,13 @@ import { checkChange, checkOptions, keyOf, optionalWholeOf, textOf } from './arg
 import type { Collection } from './collection.js'
 import { line as direct } from './direct.js'
 import { BlockDBError, invalid } from './errors.js'
-import { settling, unreadQueries, writeCounts } from './functions.js'
+import { settling, unreadQueries } from './functions.js'
 import { type CommitInfo, readInfo } from './info.js'
 import { countdown, type Terms } from './limits.js'
+import { changeArguments, type Origin, originOf } from './merge.js'
 import {
+  checkedMerge,
   documentOf,
-  hiddenIn,
   listed,
   type Model,
   modelled,
@@ -31,10 +32,8 @@ import {
   queried,
   readCommitted,
   revisionOf,
-  updateOf,
 } from './models.js'
 import type { Handle, Inside } from './native.js'
-import { performing, readAnswer } from './perform.js'
 import {
   type AggregateOptions,
   aggregateArguments,
@@ -49,12 +48,18 @@ import {
   scanArguments,
 } from './queries.js'
 import type { Reader } from './reader.js'
-import { type Document, type Item, type Record, type Writable } from './records.js'
-import { exactDocumentIn, Unchanged } from './unchanged.js'
+import {
+  type Document,
+  type Item,
+  readRecord,
+  type Record,
+  RecordMark,
+  type Writable,
+} from './records.js'
 import { type Argument, Encoded } from './writer.js'
 
 /** Options of a transaction. */
-export interface TransactionOptions extends Naming {
+export interface TransactionOptions extends BoundNaming {
   /** Read from a snapshot without locks. Writes are rejected. */
   readOnly?: boolean
   /**
@@ -71,9 +76,12 @@ export interface TransactionOptions extends Naming {
 /** The record that `update` changes. */
 interface Updated<D extends object> {
   found: Record<D> | null
-  /** Its stored document, if `found` may have lost or converted a value. */
-  exact: object | undefined
+  /** It is set if `found` lacks a stored field, or has converted a value. */
+  origin: Origin | undefined
 }
+
+/** The transactions that have begun a write. */
+const writing = new WeakSet<Handle>()
 
 /** An open transaction. Without `commit`, it is rolled back. */
 export class Transaction<M extends Mode = 'async'> {
@@ -121,7 +129,6 @@ export class Transaction<M extends Mode = 'async'> {
     return new TransactionCollection(
       this.#line,
       this.#handle,
-      this.#database,
       this.#terms,
       this.#updating,
       textOf('name', name),
@@ -233,7 +240,7 @@ function committing(
   collection: string | null = null,
   args: () => Argument[] = () => [],
 ): Request {
-  const own = writeCounts.has(handle) ? write : undefined
+  const own = writing.has(handle) ? write : undefined
   return { handle, operation: 'commit', collection, with: args, write: own, limit, patienceMs }
 }
 
@@ -241,7 +248,6 @@ function committing(
 export class TransactionCollection<D extends object = Document, M extends Mode = 'async', I = D> {
   readonly #line: Line<M>
   readonly #handle: Handle
-  readonly #database: Handle
   readonly #model: Model<D, unknown> | undefined
   readonly #read: (answer: Reader) => Record<D> | null
   readonly #terms: Terms
@@ -254,13 +260,11 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
   constructor(
     line: Line<M>,
     handle: Handle,
-    database: Handle,
     terms: Terms,
     updating: Set<string>,
     name: string,
     model?: Model<D, I>,
   ) {
-    this.#database = database
     this.#terms = terms
     this.#updating = updating
     this.#model = model
@@ -278,7 +282,7 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
 
   /** Writes one record, and returns its key. */
   #write(request: Request): Answer<M, string> {
-    writeCounts.set(this.#handle, (writeCounts.get(this.#handle) ?? 0) + 1)
+    writing.add(this.#handle)
     return this.#line.ask(request, answer => answer.value() as string)
   }
 
@@ -311,20 +315,12 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     document: Writable<D, I>,
     options: { expect?: number } & Waiting = {},
   ): Answer<M, string> {
-    return this.#put(key, () => revisionOf(this.#model, document), options)
-  }
-
-  #put(
-    key: string,
-    document: () => unknown,
-    options: { expect?: number } & Waiting,
-  ): Answer<M, string> {
     const request = this.#request(
       'put',
       () => {
         checkOptions(options, 'expect')
         keyOf(key)
-        this.#lastDocument = document()
+        this.#lastDocument = revisionOf(this.#model, document)
         return [key, new Encoded(this.#lastDocument), optionalWholeOf('expect', options.expect)]
       },
       options,
@@ -376,21 +372,19 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     }
     this.#updating.add(place)
     try {
-      const { found, exact }: Updated<D> = yield this.#getToUpdate(key, waiting())
+      const { found, origin }: Updated<D> = yield this.#getToUpdate(key, waiting())
       const document = found?.document ?? structuredClone(initial)
       if (document === undefined) {
         throw new BlockDBError('not_found', `there is no key "${key}" in "${this.name}"`)
       }
-      // In a collection with a schema, the fields that the model does not know belong to another version of the program.
-      const hidden = hiddenIn(found)
-      const isKept: boolean =
-        hidden !== undefined && (found?.schema !== undefined || (yield this.#hasSchema(waiting())))
       const settle = settling(document)
-      const unchanged = exact && new Unchanged(exact, document)
       const changed = settle(yield change(document))
-      const update = updateOf(this.#model, isKept ? hidden : undefined, changed)
-      const put = (written: unknown) => this.#put(key, () => written, { ...waiting(), expect })
-      return unchanged ? yield* unchanged.writeSteps(update, put) : yield put(update.whole)
+      // A returned record has its own stored fields. With another revision than `expect`, `put` fails.
+      const isExpected = (expect ?? found?.revision) === found?.revision
+      if (origin === undefined || RecordMark.isOn(changed) || !isExpected) {
+        return yield this.put(key, changed, { ...waiting(), expect })
+      }
+      return yield this.#putChange(key, origin, changed, waiting())
     } finally {
       this.#updating.delete(place)
     }
@@ -400,16 +394,19 @@ export class TransactionCollection<D extends object = Document, M extends Mode =
     const request = this.#request('get', () => [keyOf(key), true], options)
     return this.#line.ask(request, answer => {
       const found = this.#read(answer)
-      return { found, exact: exactDocumentIn(answer, found?.document, this.#model !== undefined) }
+      const stored = readRecord(answer.exact())
+      return { found, origin: originOf(stored?.document, found?.document) }
     })
   }
 
-  #hasSchema(options: Waiting): Answer<M, boolean> {
-    const args = () => ({ collection: this.name })
-    const request = performing(this.#database, 'collection.describe', args, options)
-    const { limit, patienceMs } = this.#terms
-    const read = (answer: Reader) => Boolean(readAnswer(answer, 'schema'))
-    return this.#line.ask({ ...request, limit, patienceMs }, read)
+  #putChange(key: string, origin: Origin, changed: D, options: Waiting): Answer<M, string> {
+    const args = () => {
+      const after = documentOf(this.#model, changed)
+      if (this.#model !== undefined) checkedMerge(this.#model, origin, after)
+      this.#lastDocument = after
+      return [key, ...changeArguments(origin, after)]
+    }
+    return this.#write(this.#request('put_change', args, options))
   }
 
   /** Returns the newest revision of a key, and locks the key. If there is none, inserts the document. */

@@ -4,7 +4,17 @@ import { checkOptions } from './arguments.js'
 import type { Collection } from './collection.js'
 import { isAlreadyCommitted } from './errors.js'
 import { countdown, type Limit } from './limits.js'
-import type { Answer, Given, Line, Mode, Naming, Request, Steps, Waiting } from './line.js'
+import {
+  type Answer,
+  boundName,
+  type BoundNaming,
+  type Given,
+  type Line,
+  type Mode,
+  type Request,
+  type Steps,
+  type Waiting,
+} from './line.js'
 import { readCommitted } from './models.js'
 import type { Record } from './records.js'
 import type { Transaction, TransactionCollection, TransactionOptions } from './transaction.js'
@@ -21,7 +31,7 @@ export function update<D extends object, M extends Mode>(
   collection: Collection<D, M, any>,
   key: string,
   change: (document: D) => Given<M, D | Record<D> | void>,
-  options: { default?: D; expect?: number } & Naming & Waiting,
+  options: { default?: D; expect?: number } & BoundNaming & Waiting,
 ): Answer<M, Record<D>> {
   const { name, model, database } = collection
   const { default: initial, expect, requestId } = options ?? {}
@@ -29,15 +39,15 @@ export function update<D extends object, M extends Mode>(
   let own: TransactionCollection<D, M, unknown>
 
   const checkedBegin = (limit?: Limit) => {
-    checkOptions(options, 'default', 'expect', 'requestId')
-    return begin({ requestId }, limit)
+    checkOptions(options, 'default', 'expect', 'requestId', 'request')
+    return begin({ requestId, request: options?.request }, limit)
   }
   const write = (tx: Transaction<M>) => {
     own = tx.collection<D, unknown>(name, model)
     return own.update(key, change, { default: initial, expect }) as Given<M, string>
   }
   const transact = (body: typeof write) =>
-    line.transact(checkedBegin, body, () => own.commit(key), waiting())
+    line.transact(checkedBegin, body, () => own.commit(key), { ...waiting(), requestId })
   if (requestId === undefined || requestId === null) return transact(write)
 
   // The function can get `already_committed` from a named call of its own.
@@ -60,8 +70,8 @@ export function update<D extends object, M extends Mode>(
       handle: database,
       operation: 'record_of_update',
       collection: name,
-      with: () => [key, requestId],
-      options: waiting(),
+      with: () => [key, ...boundName(options)],
+      options: { ...waiting(), requestId },
       // The update is stored, so an interruption must not report the opposite.
       write: 'named',
     }

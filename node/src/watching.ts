@@ -5,6 +5,9 @@ import { type Batch, readPage, type Request, returned, written } from './line.js
 import type { Handle } from './native.js'
 import type { Reader } from './reader.js'
 
+/** All feeds that the package has returned. */
+export const feeds = new WeakSet<object>()
+
 /** The events of one wait. Without events, the time is over, unless the wait has ended with a warning. */
 export interface FeedPage<T> extends Batch<T> {
   hasWarned: boolean

@@ -136,7 +136,7 @@ async function useLedger(t, program, place, verifierKey) {
   const rivals = await Promise.all([pay('bob', 40), pay('bob', 40), pay('cy', 1)])
   assert.deepEqual(rivals.map(it => it.status).sort(), [201, 404, 422])
   const paid = rivals.find(it => it.status === 201)
-  assert.deepEqual(await pay('bob', 40, paid.key), { ...paid, status: 200 })
+  assert.deepEqual(await pay('bob', 40, paid.key), paid)
   assert.equal((await pay('bob', 1, paid.key)).status, 409)
   assert.equal((await get('/accounts/ada')).cents, 30)
   assert.equal((await get('/accounts/bob')).cents, 170)

@@ -18,7 +18,6 @@ const Order = z.object({
   home: Address,
   past: z.array(Address),
   pay: Payment.optional(),
-  extra: z.any().optional(),
 })
 
 const ship = { city: 'Oslo', zip: '0150' }
@@ -29,16 +28,13 @@ const whole = { ship, bill, home, past, pay: { kind: 'card', cvc: '1' }, secret:
 
 /** Functions that change an order, and the stored fields that they change. */
 const CHANGES = [
-  [it => (it.ship = it.bill), { ship: bill }],
-  [it => (it.ship = it.home), { ship: home }],
-  [it => ([it.ship, it.bill] = [it.bill, it.ship]), { ship: bill, bill: ship }],
-  [it => (it.ship = it.past.pop()), { ship: past[0], past: [] }],
-  [it => it.past.unshift(it.ship), { past: [ship, ...past] }],
-  [it => (it.extra = { old: it.ship }), { extra: { old: ship } }],
+  [it => (it.ship = it.bill), { ship: { ...ship, city: 'Bonn' } }],
+  [it => it.past.pop(), { past: [] }],
+  [it => delete it.pay, { pay: undefined }],
   [it => (it.ship = { city: 'Moss' }), { ship: { ...ship, city: 'Moss' } }],
   [it => it.past.push({ city: 'Moss' }), { past: [...past, { city: 'Moss' }] }],
   [it => (it.past = structuredClone(it.past)), {}],
-  [it => (it.pay = { kind: 'cash' }), { pay: { kind: 'cash' } }],
+  [it => (it.pay = { kind: 'cash' }), { pay: { ...whole.pay, kind: 'cash' } }],
   [it => (it.pay = { kind: 'card', n: 2 }), { pay: { ...whole.pay, n: 2 } }],
 ]
 
@@ -50,9 +46,8 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     return { db, stored, orders: db.collection('orders', Order) }
   }
 
-  test(`unknown fields stay with their object (${name})`, async t => {
+  test(`unknown fields stay in their place (${name})`, async t => {
     const { db, stored, orders } = await open(t)
-    await stored.setSchema({ type: 'object' })
     const writes = [
       change => orders.update('a', change),
       change => db.transaction(tx => tx.collection(orders).update('a', change)),
@@ -66,18 +61,19 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
       for (const [change, changed] of CHANGES) {
         await stored.put('a', whole)
         await write(it => void change(it))
-        assert.deepEqual((await stored.get('a')).document, { ...whole, ...changed }, `${change}`)
+        const expected = JSON.parse(JSON.stringify({ ...whole, ...changed }))
+        assert.deepEqual((await stored.get('a')).document, expected, `${change}`)
       }
     }
   })
 
-  test(`an update keeps unknown fields that are older than the schema (${name})`, async t => {
-    const { db, stored, orders } = await open(t)
-    await stored.put('b', whole)
-    await stored.setSchema({ type: 'object' })
-    await orders.update('a', () => {})
-    await db.transaction(tx => tx.collection(orders).update('b', () => {}))
-    for (const key of 'ab') assert.deepEqual((await stored.get(key)).document, whole)
+  test(`an update with a model checks the revision that it expects (${name})`, async t => {
+    const { stored, orders } = await open(t)
+    const update = async expect => orders.update('a', () => {}, { expect })
+    for (const expect of [0, 2])
+      await assert.rejects(update(expect), { code: 'precondition_failed' })
+    assert.equal((await update(1)).revision, 2)
+    assert.deepEqual((await stored.get('a')).document, whole)
   })
 
   test(`a query with fields returns an unknown field only by its name (${name})`, async t => {
@@ -124,8 +120,6 @@ const Lines = z.array(Line)
 const Sorted = Lines.overwrite(all => all.toSorted((one, other) => one.s.localeCompare(other.s)))
 const Filtered = Lines.transform(all => all.filter(line => line.q > 0))
 const Converted = z.array(z.object({ s: z.string().trim(), q: z.coerce.number() }))
-const Optional = z.array(z.object({ a: z.int().optional(), b: z.int().optional() }))
-const SortedByA = Optional.overwrite(all => all.toSorted((x, y) => (x.a ?? 0) - (y.a ?? 0)))
 const Nested = z.array(z.object({ to: Address }))
 const Dated = z.array(Line.extend({ at: z.date(), data: z.instanceof(Uint8Array) }))
 
@@ -136,59 +130,40 @@ const plain = { s: 'a', q: 1 }
 const dated = line('a', { at: new blockdb.Timestamp(5), data: Buffer.from('a') })
 const same = lines => lines
 const changeCopies = lines => lines.map(each => ({ ...each, q: 2 }))
-const append = lines => [...lines, { s: 'a' }]
+const changeInPlace = lines => (lines[0].q++, lines)
+const append = lines => [...lines, { s: 'z' }]
+const appended = { s: 'z', q: 1 }
+const loose = [{ ...a, s: ' a', q: '1' }]
 
-/** The type of an array, its stored items, a change, and the result or the message of the refusal. */
+/** The type of an array, its stored items, a change, and the result. A refused change has none. */
 const ARRAYS = {
-  'changed copies': [Lines, [a, b], changeCopies, /"lines".*\(note\); change the item in place/],
-  'copies with deeper fields': [Nested, [{ to: ship }], () => [{ to: home }], /\(to\.zip\)/],
+  'changed copies': [Lines, [a, b], changeCopies],
+  'an item that is changed in place': [Lines, [a, b], changeInPlace],
+  'copies with deeper fields': [Nested, [{ to: ship }], () => [{ to: home }]],
   'copies without unknown fields': [Lines, [plain], changeCopies, [{ s: 'a', q: 2 }]],
-  'a copy of one of two equal items': [Lines, [a, twin], all => [{ ...all[1] }], /\(note\)/],
+  'one of two equal items': [Lines, [a, twin], all => all.slice(1)],
   'removed items': [Lines, [a, b], lines => lines.slice(1), [b]],
-  'equal items': [Lines, [a, twin], append, [a, twin, plain]],
-  'a model that sorts a read': [Sorted, [c, b], same, [b, c]],
-  'a model that sorts a write': [Sorted, [b, c], append, [plain, b, c]],
-  'a model that sorts equal items': [Sorted, [b, a, twin], same, /"lines".*\(note\); use a model/],
-  'equal items without unknown fields': [Sorted, [b, plain, plain], same, [plain, plain, b]],
-  'a model that sorts by an optional field': [
-    SortedByA,
-    [
-      { a: 1, x: 1 },
-      { b: 1, x: 2 },
-    ],
-    same,
-    [
-      { b: 1, x: 2 },
-      { a: 1, x: 1 },
-    ],
-  ],
-  'a model that filters': [Filtered, [line('a', { q: 0 }), b], same, [b]],
-  'a model that converts': [
-    Converted,
-    [
-      { ...a, s: ' a', q: '1' },
-      { ...b, s: ' b', q: '1' },
-    ],
-    same,
-    [a, b],
-  ],
+  'reversed items': [Lines, [a, b], lines => lines.reverse(), [b, a]],
+  'equal items': [Lines, [a, twin], append, [a, twin, appended]],
+  'a model that sorts': [Sorted, [c, b], same, [c, b]],
+  'a model that sorts, and a new item': [Sorted, [c, b], append, [c, b, appended]],
+  'a model that sorts, and a removed item': [Sorted, [c, b], all => all.slice(1)],
+  'a model that filters': [Filtered, [{ ...a, q: 0 }, b], same, [{ ...a, q: 0 }, b]],
+  'a model that converts': [Converted, loose, same, loose],
   'a clone with a date and bytes': [Dated, [dated], structuredClone, [dated]],
 }
 
 for (const [name, [type, lines, change, expected]] of Object.entries(ARRAYS)) {
   test(`unknown fields in an array: ${name}`, async t => {
     const db = await database(t, blockdb)
-    const stored = await db.createCollection('carts', {
-      revisions: true,
-      schema: { type: 'object' },
-    })
+    const stored = await db.createCollection('carts', { revisions: true })
     const carts = db.collection('carts', z.object({ lines: type }))
     const update = () => carts.update('a', cart => ({ lines: change(cart.lines) }))
     const put = record => {
       record.document.lines = change(record.document.lines)
       return carts.put('a', record)
     }
-    const isRefused = expected instanceof RegExp
+    const isRefused = expected === undefined
     for (const write of [update, put]) {
       await stored.put('a', { lines })
       const record = await carts.get('a')
@@ -197,16 +172,14 @@ for (const [name, [type, lines, change, expected]] of Object.entries(ARRAYS)) {
           async () => write(record),
           error => {
             assert.equal(error.code, 'invalid_argument')
-            assert.match(error.message, expected)
+            assert.match(error.message, /the list "lines"/)
             return !error.message.includes('private')
           },
         )
       } else {
         await write(record)
       }
-      // An update keeps an unchanged list as it is stored.
-      const isKept = isRefused || (write === update && change === same)
-      assert.deepEqual((await stored.get('a')).document.lines, isKept ? lines : expected)
+      assert.deepEqual((await stored.get('a')).document.lines, expected ?? lines)
     }
   })
 }
@@ -219,7 +192,7 @@ test('a write is refused if a hidden field would undo its change', async t => {
     z.object({ name: text, old: text }).transform(({ old, name }) => ({ name: name ?? old })),
     z.preprocess(it => ({ ...it, name: it.name ?? it.old }), z.object({ name: text })),
   ]
-  const refusal = { code: 'invalid_argument', message: /hides \(old\); remove the old field/ }
+  const refusal = { code: 'invalid_argument', message: /fields that it hides/ }
   for (const model of renaming) {
     const users = db.collection('users', z.object({ user: model }))
     stored.put('a', { user: { old: 'x' } })

@@ -1,7 +1,6 @@
 // Lazy results of a transaction's function: the same values as outside, and no silent partial commit.
 
 import assert from 'node:assert/strict'
-import { EventEmitter, on } from 'node:events'
 import test from 'node:test'
 import * as blockdb from 'blockdb'
 import * as sync from 'blockdb/sync'
@@ -43,6 +42,7 @@ for (const { name, module, steps } of [
     const containers = {
       alone: { wrap: it => it, unwrap: result => result },
       array: { wrap: it => Object.freeze([1, it]), unwrap: result => result[1] },
+      object: { wrap: it => Object.freeze({ n: 1, it }), unwrap: result => result.it },
       twice: { wrap: it => [it, it], unwrap: result => result[1] },
     }
     for (const [container, { wrap, unwrap }] of Object.entries(containers)) {
@@ -58,17 +58,7 @@ for (const { name, module, steps } of [
         assert.deepEqual(await take(unwrap(result)), [keyOf(0), keyOf(1), keyOf(2), 'end'])
       }
     }
-    assert.equal(await notes.count(), 9)
-  })
-
-  test(`the rest stays lazy and cannot use the transaction (${name})`, async t => {
-    const { db, notes } = await openNotes(t, module)
-    const usesTransaction = n => n === 0 || n === 2 * ITEMS_MAX
-    const result = await db.transaction(tx =>
-      steps(Infinity, n => (usesTransaction(n) ? tx.collection(notes).count() : n)),
-    )
-    assert.deepEqual(await take(result, 2 * ITEMS_MAX), [...Array(2 * ITEMS_MAX).keys()])
-    await assert.rejects(take(result, 1), { name: 'BlockDBError' })
+    assert.equal(await notes.count(), 12)
   })
 
   test(`a generator that writes is committed as a whole or not at all (${name})`, async t => {
@@ -78,27 +68,24 @@ for (const { name, module, steps } of [
     const tooLong = writeEvery1000th(ITEMS_MAX + 1)
     await assert.rejects(async () => db.transaction(tooLong), /more than 10,000 items/)
     const nested = tx => steps(1, () => steps(1, () => tx.collection(notes).insert({})))
-    await assert.rejects(async () => db.transaction(nested), /yields generators/)
+    await assert.rejects(async () => db.transaction(nested), /yields iterators/)
     assert.equal(await notes.count(), 0)
     await db.transaction(writeEvery1000th(ITEMS_MAX))
     assert.equal(await notes.count(), 10)
   })
 
-  test(`a generator that cannot use the transaction is not read (${name})`, async t => {
+  test(`an endless generator is closed and refused, also if it only reads (${name})`, async t => {
     const { db } = await openNotes(t, module)
-    const generator = steps(1, assert.fail)
-    for (const body of [() => generator, _ => generator, _ => [generator]]) {
-      assert.equal([await db.transaction(body)].flat()[0], generator)
-    }
+    const source = steps(Infinity, n => n)
+    await assert.rejects(async () => db.transaction(() => source), /more than 10,000 items/)
+    assert.equal((await source.next()).done, true)
   })
 
-  test(`other iterators are returned unchanged (${name})`, async t => {
+  test(`a feed is returned unchanged (${name})`, async t => {
     const { db, notes } = await openNotes(t, module)
     const feed = notes.watch()
-    const wrapped = { generator: steps(1, assert.fail) }
-    for (const value of [feed, on(new EventEmitter(), 'never'), [1].values(), wrapped]) {
-      assert.equal(await db.transaction(() => value), value)
-    }
+    assert.equal(await db.transaction(() => feed), feed)
+    await feed.return()
   })
 
   test(`an error or unfinished work in a generator rolls back (${name})`, async t => {
@@ -128,75 +115,34 @@ for (const { name, module, steps } of [
     assert.equal(await notes.count(), 2)
   })
 
-  test(`a generator that was read can be closed, and receives no value (${name})`, async t => {
+  test(`a generator that was read receives no value (${name})`, async t => {
     const { db } = await openNotes(t, module)
-    const source = steps(Infinity, n => n)
-    const endless = await db.transaction(tx => tx && source)
-    await endless.next()
-    await endless.return()
-    assert.equal((await source.next()).done, true)
-
     const short = await db.transaction(tx => steps(2, () => tx.id))
     await short.next()
     await assert.rejects(async () => short.next(1), /cannot receive a value/)
   })
 }
 
-test('a function that finishes its calls returns its generator unread', async t => {
-  const { db, notes } = await openNotes(t, blockdb)
-  const generator = asyncSteps(1, assert.fail)
-  const save = (tx, key) => tx.collection(notes).insert({}, { key })
-  const functions = [
-    async tx => {
-      const own = tx.collection(notes)
-      await own.insert({})
-      // The query of tx is read here.
-      await tx.collection(notes).find().all()
-      return [tx.id, generator]
-    },
-    async tx => [await save(tx, 'a'), generator],
-    async tx => {
-      const documents = [1, 2].map(n => ({ n }))
-      await tx.collection(notes).insertMany(documents)
-      return [await save(tx, 'b'), generator]
-    },
-  ]
-  for (const body of functions) {
-    assert.equal((await db.transaction(body))[1], generator, String(body))
+test('an iterator that is not a generator is read', async t => {
+  const { db, notes } = await openNotes(t, sync)
+  let write
+  const keys = ['a'].values()
+  const byHand = {
+    next: () => (step => (step.done ? step : { value: write(step.value) }))(keys.next()),
+    [Symbol.iterator]: () => byHand,
   }
+  const helper = ['b'].values().map(key => write(key))
+  for (const iterator of [byHand, helper]) {
+    db.transaction(tx => {
+      write = key => tx.collection(notes).insert({ accept: '*/*' }, { key })
+      return iterator
+    })
+  }
+  assert.equal(notes.count(), 2)
 })
 
-test('a generator that gets a query, a collection or a bound transaction is read', async t => {
+test('blockdb/sync refuses an async generator', async t => {
   const { db, notes } = await openNotes(t, sync)
-  notes.insert({}, { key: 'a' })
-  function* keysOf(records) {
-    for (const record of records) yield record.key
-  }
-  function* keysIn(collection) {
-    yield* keysOf(collection.scan())
-  }
-  const functions = [
-    tx => keysOf(tx.collection(notes).find()),
-    tx => keysIn(tx.collection(notes)),
-    function bound(tx) {
-      return keysIn(tx.collection(notes))
-    }.bind(null),
-    tx =>
-      ({
-        *keys() {
-          yield tx.collection(notes).get('a').key
-        },
-      }).keys(),
-    (...all) => keysIn(all[0].collection(notes)),
-  ]
-  for (const body of functions) assert.deepEqual([...db.transaction(body)], ['a'], String(body))
   const asynchronous = tx => asyncSteps(1, () => tx.collection(notes).insert({}))
   assert.throws(() => db.transaction(asynchronous), /is async/)
-})
-
-test('the generator of an awaited helper is read', async t => {
-  const { db, notes } = await openNotes(t, blockdb)
-  const place = async tx => asyncSteps(3, () => tx.collection(notes).insert({}))
-  await db.transaction(async tx => await place(tx))
-  assert.equal(await notes.count(), 3)
 })

@@ -160,6 +160,25 @@ test('refused lines are kept as text, and do not affect others', async t => {
   assert.equal(JSON.parse(refused.at(-2)).n, 'text 149')
 })
 
+test('a line that a transaction logs stays after its rollback', async t => {
+  const cwd = await project(t)
+  const program = `import { durable } from 'blockdb/pino'
+    import pino from 'pino'
+    const log = pino(durable({ db: 'data' }))
+    for (const name of ['blockdb', 'blockdb/sync']) {
+      const db = await (await import(name)).open('data', { shared: true })
+      try {
+        await db.transaction(() => { log.info(name); throw new RangeError() })
+      } catch (error) {
+        if (!(error instanceof RangeError)) throw error
+      }
+      await db.close()
+    }`
+  assert.equal(await execute(cwd, program), '')
+  const messages = (await storedIn(join(cwd, 'data'))).map(line => line.msg)
+  assert.deepEqual(messages, ['blockdb', 'blockdb/sync'])
+})
+
 test('processes that share a folder keep their last lines, however they end', async t => {
   const target = `{ target: 'blockdb/pino', options: { db: 'data' } }`
   const single = `{ transport: ${target} }`

@@ -62,7 +62,7 @@ test('a transaction that has expired is not told as committed', async t => {
   }
 })
 
-test('a call of blockdb/sync that would wait for its own transaction is refused at once', async t => {
+test('a refused write of blockdb/sync does not wait, and its transaction can commit', async t => {
   const db = await database(t, sync)
   const notes = db.createCollection('notes', { revisions: true })
   // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.
@@ -70,7 +70,7 @@ test('a call of blockdb/sync that would wait for its own transaction is refused 
     tx.collection('notes').put('n', { n: 1 })
     assert.throws(() => notes.put('n', { n: 2 }), {
       code: 'invalid_argument',
-      message: /own handle/,
+      message: /not a part of it/,
     })
   })
   assert.deepEqual(notes.get('n').document, { n: 1 })

@@ -44,13 +44,12 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
     assert.deepEqual(documents, Array(31).fill(whole))
   })
 
-  test(`an update keeps unknown fields if the collection has a schema (${name})`, async t => {
+  test(`an update keeps unknown fields, and adds none (${name})`, async t => {
     const db = await database(t, module)
     const stored = await db.createCollection('orders', { revisions: true })
     const orders = db.collection('orders', Order)
     const change = order => {
       const [first, second, third] = order.lines
-      third.n = 4
       third.added = 1
       delete order.note
       return {
@@ -60,17 +59,7 @@ for (const [name, module] of Object.entries({ blockdb, 'blockdb/sync': sync })) 
         lines: [third, { n: 9, added: 1 }, { ...first }, second],
       }
     }
-    await stored.put('a', whole)
-    await orders.update('a', change)
-    const known = {
-      cents: 5,
-      payer: { name: 'ada' },
-      lines: [{ n: 4 }, { n: 9 }, { n: 1 }, { n: 2 }],
-    }
-    assert.deepEqual((await stored.get('a')).document, known)
-
-    await stored.setSchema({ type: 'object' })
-    const lines = [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }]
+    const lines = [{ n: 3, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }]
     const kept = { cents: 5, secret: 's', payer: whole.payer, lines }
     await stored.put('a', whole)
     await orders.update('a', change)
@@ -93,7 +82,6 @@ test('a write of a record has the changes of the program, and the fields that it
   stored.put('a', whole)
   const record = orders.get('a')
   const [first, second, third] = record.document.lines
-  third.n = 4
   record.document = {
     cents: 6,
     payer: { name: 'bob' },
@@ -104,13 +92,33 @@ test('a write of a record has the changes of the program, and the fields that it
     cents: 6,
     secret: 's',
     payer: { name: 'bob', card: 'c' },
-    lines: [{ n: 4, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }],
+    lines: [{ n: 3, cost: 30 }, { n: 9 }, { n: 1, cost: 10 }, { n: 2, cost: 20 }],
   })
   delete record.document.payer
   orders.put('a', record)
   assert.equal(stored.get('a').document.payer, undefined)
   record.document.cents = 'many'
   assert.throws(() => orders.put('a', record), z.ZodError)
+})
+
+test('another model converts the values of a record, and keeps its other fields', async t => {
+  const db = await database(t, sync)
+  const record = db.collection().insert({ ...whole, cents: '5' })
+  const converting = db.collection('default', Order.extend({ cents: z.coerce.number() }))
+  const { key } = converting.insert(record)
+  assert.deepEqual(db.collection().get(key).document, whole)
+})
+
+test('a record keeps a masked value, and a time that is changed in place', async t => {
+  const db = await database(t, sync)
+  const stored = db.createCollection('cards', { revisions: true })
+  const number = z.string().transform(text => `****${text.slice(-4)}`)
+  const cards = db.collection('cards', z.object({ number, at: z.coerce.date() }))
+  stored.put('a', { number: '41111', at: new Date(1) })
+  const record = cards.get('a')
+  record.document.at.setTime(2)
+  cards.put('a', record)
+  assert.deepEqual(stored.get('a').document, { number: '41111', at: new blockdb.Timestamp(2) })
 })
 
 test('a record is plain data, and a document with its fields stays a document', async t => {

@@ -58,6 +58,23 @@ for (const [name, module] of Object.entries({ promises: blockdb, sync })) {
     await assert.rejects(nested, ALREADY_COMMITTED)
   })
 
+  test(`a repeat of a bound function gets the first commit (${name})`, async t => {
+    const db = await database(t, module)
+    const notes = await db.createCollection('notes')
+    const options = { requestId: 't', request: { cents: 5 } }
+    const [first, twin] = [await db.begin(options), await db.begin(options)]
+    for (const tx of [first, twin]) await tx.collection(notes).insert({})
+    const commit = await first.commit()
+    await assert.rejects(async () => twin.commit(), { ...ALREADY_COMMITTED, commit })
+    const repeat = async request => db.transaction(assert.fail, { ...options, request })
+    await assert.rejects(repeat({ cents: 5 }), { ...ALREADY_COMMITTED, commit })
+    await assert.rejects(repeat({ cents: 9 }), { reason: 'request_id_reused', commit: null })
+    await assert.rejects(repeat('text'), /request: a document must be an object/)
+    await assert.rejects(async () => db.run([], options), /no option "request"/)
+    await assert.rejects(async () => notes.insert({}, options), /no option "request"/)
+    assert.equal(await notes.count(), 1)
+  })
+
   test(`a name is optional, not empty, and not for a part of a transaction (${name})`, async t => {
     const db = await database(t, module)
     const notes = await db.createCollection('notes', { revisions: true })
@@ -119,10 +136,22 @@ test('concurrent calls with one name store one write', async t => {
   assert.deepEqual(records, Array(3).fill(await notes.get('n')))
 })
 
-test('an abort that has stored nothing has a known outcome', async t => {
+test('a function that fails because of its twin gets the commit of the twin', async t => {
+  const db = await database(t, blockdb)
+  const twin = await db.begin({ requestId: 't' })
+  await twin.collection().insert({})
+  let commit
+  const fail = async () => {
+    commit = await twin.commit()
+    throw new Error('the funds are gone')
+  }
+  const error = await errorOf(db.transaction(fail, { requestId: 't' }))
+  assert.deepEqual([error.reason, error.commit], ['already_committed', commit])
+})
+
+test('an abort that has stored nothing has a known outcome, and is retryable with a name', async t => {
   const db = await database(t, blockdb)
   const notes = await db.createCollection('notes', { revisions: true })
-  const known = { code: 'ABORT_ERR', outcomeUnknown: false }
   const holder = await db.begin()
   await holder.collection(notes).put('n', {})
   for (const write of [
@@ -131,13 +160,16 @@ test('an abort that has stored nothing has a known outcome', async t => {
     options => db.run([{ op: 'put', collection: 'notes', key: 'n', document: {} }], options),
     options => db.transaction(tx => tx.collection(notes).put('n', {}), options),
   ]) {
-    await assert.rejects(write({ signal: AbortSignal.abort() }), known)
-    const { options, end } = endings.signal()
-    const rejected = assert.rejects(write(options), known)
-    await waitForLockWaiters(db)
-    end()
-    await rejected
-    await waitForLockWaiters(db, 0)
+    for (const requestId of [undefined, 'r']) {
+      const known = { code: 'ABORT_ERR', outcomeUnknown: false, retryable: requestId === 'r' }
+      await assert.rejects(write({ signal: AbortSignal.abort(), requestId }), known)
+      const { options, end } = endings.signal()
+      const rejected = assert.rejects(write({ ...options, requestId }), known)
+      await waitForLockWaiters(db)
+      end()
+      await rejected
+      await waitForLockWaiters(db, 0)
+    }
   }
   await holder.commit()
   assert.equal((await notes.get('n')).revision, 1)
@@ -210,18 +242,22 @@ test('a server that does not respond', async t => {
       'the begin of transaction': options => (stallAll(), db.transaction(() => {}, options)),
       'a read of transaction': options =>
         db.transaction(tx => (stallAll(), tx.collection(notes).get('k')), options),
-      'the start of watch': options => (stallAll(), notes.watch(options).started),
+      'the start of watch': ({ requestId: _, ...options }) => (
+        stallAll(),
+        notes.watch(options).started
+      ),
     }
     for (const [name, call] of Object.entries(calls)) {
       for (const ending of Object.values(endings)) {
         const { options, end, code } = ending(t)
         isStalled = false
-        const failed = errorOf(call(options))
+        const failed = errorOf(call({ ...options, requestId: 'r' }))
         await waitUntil('the server is stalled', () => isStalled)
         end()
         const error = await failed
         resume()
         assert.deepEqual([error.code, error.outcomeUnknown], [code, false], name)
+        if (!name.includes('watch')) assert.equal(error.retryable, true, name)
       }
     }
     assert.equal(await stored.get('k'), null)

@@ -82,10 +82,10 @@ for (const [where, opened] of Object.entries({
   'an open database': t => database(t, blockdb),
   'a server': served,
 })) {
-  test(`${where} rejects awaited calls that would wait for their own transaction`, async t => {
+  test(`${where} rejects the writes of a function through the database, and lets others wait`, async t => {
     const db = await opened(t)
     const notes = await db.createCollection('notes', { revisions: true })
-    const isOwn = { code: 'invalid_argument', message: /own handle/ }
+    const isOwn = { code: 'invalid_argument', message: /not a part of it/ }
     const { promise: written, resolve: hasWritten } = Promise.withResolvers()
     // The function does not make this call, so the call waits for the transaction.
     const other = written.then(() => notes.put('n', { n: 4 }))
@@ -100,8 +100,6 @@ for (const [where, opened] of Object.entries({
       const both = [own.put('m', { n: 2 }), notes.put('n', { n: 2 })]
       const [inside, outside] = await Promise.allSettled(both)
       assert.deepEqual([inside.value, outside.reason?.code], ['m', 'invalid_argument'])
-      // Calls that wait for nothing are executed.
-      await notes.put('other', {})
       hasWritten()
       await waitForLockWaiters(db)
       await own.put('n', { n: 3 })
@@ -109,16 +107,6 @@ for (const [where, opened] of Object.entries({
     assert.equal((await other).revision, 3)
   })
 }
-
-test('a bulk insert of blockdb/sync that would wait for its own transaction is refused', async t => {
-  const db = await database(t, sync)
-  const notes = db.createCollection('notes', { revisions: true })
-  // The commit fails if a call is refused only after a wait; see `support/locks.mjs`.
-  db.transaction(tx => {
-    tx.collection('notes').put('n', { n: 1 })
-    assert.throws(() => notes.insertMany([['n', { n: 2 }]]), { message: /own handle/ })
-  })
-})
 
 test('contended transfers all commit', async t => {
   const db = await database(t, blockdb)

@@ -18,7 +18,7 @@ async function makeTransfer({ data: transfer }) {
     await tx.collection('transfers').insert(transfer)
   }
   try {
-    await db.transaction(move, { requestId: transfer.id })
+    await db.transaction(move, { requestId: transfer.id, request: transfer })
   } catch (error) {
     if (!(error instanceof BlockDBError)) throw error
     if (error.reason !== 'already_committed') {

@@ -155,8 +155,8 @@ impl Drop for Handle {
 }
 
 /// The transactions whose functions make a request. All functions share the JavaScript thread, so the thread does not
-/// tell them apart, and JavaScript passes this object with each request. The engine refuses requests that would wait
-/// for the locks of these transactions.
+/// tell them apart, and JavaScript passes this object with each request. The engine refuses requests that write outside
+/// of these transactions, or would wait for their locks.
 #[napi]
 pub struct Inside(EnclosingTransactions);
 
@@ -172,8 +172,8 @@ impl Inside {
     #[napi]
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
-            NativeObject::Transaction(tx) => {
-                Ok(Inside(self.0.clone().run_within(|| tx.enclosing_transactions())))
+            NativeObject::Transaction(open) => {
+                Ok(Inside(self.0.clone().run_within(|| open.tx.enclosing_transactions())))
             }
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }

@@ -5,8 +5,8 @@
 use blockdb::api::range::KeyedDocument;
 use blockdb::proof::CheckOptions;
 use blockdb::{
-    Aggregate, Document, Error, FindQuery, KeyRange, LogBound, Object, RequestId, Result,
-    TransactionOptions, Value,
+    Aggregate, Document, Error, FindQuery, KeyRange, LogBound, ModelChange, Object, RequestId,
+    Result, TransactionOptions, Value,
 };
 use bytes::Bytes;
 use minicbor::Decoder;
@@ -127,6 +127,26 @@ impl<'a> RequestDecoder<'a> {
     /// Reads the name that the caller has given to a write.
     pub fn request_id(&mut self) -> Result<RequestId> {
         RequestId::from_name(self.read_text()?)
+    }
+
+    /// Reads the optional name of a transaction or an update, and the optional request to which the name is bound.
+    pub fn bound_request_id(&mut self) -> Result<Option<RequestId>> {
+        match (self.read_optional(Self::request_id)?, self.read_optional(Self::document)?) {
+            (Some(id), Some(request)) => Ok(Some(id.bound_to(&request))),
+            (None, Some(_)) => Err(Error::invalid(
+                "the option request is given without requestId; pass both, or neither",
+            )),
+            (id, None) => Ok(id),
+        }
+    }
+
+    /// Reads a stored document, and its model's forms before and after a change.
+    pub fn model_change(&mut self) -> Result<ModelChange> {
+        Ok(ModelChange {
+            stored: self.document()?,
+            before: self.document()?,
+            after: self.document()?,
+        })
     }
 
     /// Reads a position in a log, given as text.

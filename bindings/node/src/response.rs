@@ -1,7 +1,7 @@
 //! Encodes responses: one status byte, then CBOR items, or a JSON object for an error. `node/src/reader.ts` decodes
 //! them.
 
-use blockdb::{Document, Error, Event, QueryWarnings, Record};
+use blockdb::{CommitInfo, Document, Error, Event, QueryWarnings, Record};
 use minicbor::Encoder;
 use serde::Serialize;
 
@@ -186,6 +186,13 @@ impl FromIterator<Option<Record>> for NativeResponse {
 
 impl From<Error> for NativeResponse {
     fn from(error: Error) -> Self {
+        NativeResponse::error(&error, None)
+    }
+}
+
+impl NativeResponse {
+    /// Encodes an error. `commit` is the first commit under the name that the error reports as used.
+    pub fn error(error: &Error, commit: Option<&CommitInfo>) -> Self {
         // The client learns how far a bulk insert had come when this error ended it.
         let stop = error
             .bulk_stop()
@@ -204,6 +211,7 @@ impl From<Error> for NativeResponse {
             "inserted": error.bulk_stop().map(|stop| stop.inserted),
             "unknownItems": unknown_items,
             "errors": error.errors(),
+            "commit": commit,
         });
         let mut bytes = vec![STATUS_ERROR];
         bytes.extend_from_slice(encoded.to_string().as_bytes());

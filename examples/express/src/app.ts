@@ -33,8 +33,8 @@ export function createApp(ledger: Ledger): Express {
 
   app.post('/transfers', async (request, response) => {
     const { id, ...transfer } = TransferRequest.parse(request.body)
-    const isNew = await pay(ledger, id, transfer)
-    response.status(isNew ? 201 : 200).json({ key: id, ...transfer })
+    await pay(ledger, id, transfer)
+    response.status(201).json({ key: id, ...transfer })
   })
 
   app.get('/transfers', async (request, response) => {

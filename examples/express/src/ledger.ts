@@ -1,6 +1,5 @@
 // The models of the ledger, its collections, and the transfer between two accounts.
 
-import { isDeepStrictEqual } from 'node:util'
 import { BlockDBError, type Database } from 'blockdb'
 import { z } from 'zod'
 
@@ -40,34 +39,27 @@ export type Ledger = Awaited<ReturnType<typeof declareLedger>>
 
 /**
  * Changes both balances and stores the transfer, or does nothing. The client chooses `id`, and repeats the call with it after
- * a failure. Returns false if an earlier call has stored the transfer.
+ * a failure. A repeat succeeds, and stores nothing again.
  */
-export async function pay(ledger: Ledger, id: string, transfer: Transfer): Promise<boolean> {
+export async function pay({ db }: Ledger, id: string, transfer: Transfer): Promise<void> {
+  const { payer, payee, cents } = transfer
   try {
-    await store(ledger, id, transfer)
-    return true
+    await db.run(
+      [
+        { op: 'insert', collection: 'transfers', key: id, document: transfer },
+        { op: 'update', collection: 'accounts', key: payer, add: { cents: -cents } },
+        { op: 'update', collection: 'accounts', key: payee, add: { cents } },
+      ],
+      { requestId: id },
+    )
   } catch (error) {
-    // The reason is `already_committed` while the database keeps the request id. The key refuses a repeat for ever.
-    if (!(error instanceof BlockDBError) || error.code !== 'duplicate_key') throw error
-    const first = await ledger.transfers.get(id)
-    if (isDeepStrictEqual(first?.document, transfer)) return false
-    throw new ReusedId(`the id ${id} belongs to another transfer`)
+    if (!(error instanceof BlockDBError)) throw error
+    // The schema of the accounts has the minimum 0 for `cents`.
+    if (error.errors[0]?.rule === 'minimum') throw new MissingFunds(`${payer} lacks the funds`)
+    // With another token, a different transfer has a request id of its own, but the same key.
+    if (error.reason === 'request_id_reused' || error.code === 'duplicate_key') {
+      throw new ReusedId(`the id ${id} belongs to another transfer`)
+    }
+    throw error
   }
-}
-
-async function store({ db, accounts, transfers }: Ledger, id: string, transfer: Transfer) {
-  await db.transaction(
-    async tx => {
-      // This write is first, so that a repeat fails here and not for lack of funds.
-      await tx.collection(transfers).insert(transfer, { key: id })
-      await tx.collection(accounts).update(transfer.payer, payer => {
-        if (payer.cents < transfer.cents) throw new MissingFunds(`${payer.name} lacks the funds`)
-        payer.cents -= transfer.cents
-      })
-      await tx.collection(accounts).update(transfer.payee, payee => {
-        payee.cents += transfer.cents
-      })
-    },
-    { requestId: id },
-  )
 }

@@ -5,9 +5,19 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Timestamp } from 'blockdb'
+import { z } from 'zod'
 import { TIMEOUT_MS } from './waiting.mjs'
 
 const folder = new URL('../../../tests/conformance/', import.meta.url)
+
+/** The models that an `update` can name. */
+const MODELS = {
+  order: z.object({
+    status: z.string(),
+    customer: z.object({ name: z.string() }),
+    lines: z.array(z.object({ sku: z.string(), count: z.int() })),
+  }),
+}
 
 /** Parses all scenario files. */
 export function scenarios() {
@@ -133,8 +143,7 @@ export class Play {
       const kind = error.reason ? `${error.code}/${error.reason}` : error.code
       lines = isBrief ? [`! ${error.code}`] : [`! ${kind} ${error.detail}`, ...error.errors]
       if (isBrief && command.fields.length > 1) {
-        const names = command.fields.slice(1)
-        lines.push(Object.fromEntries(names.map(name => [name, error[camel(name)]])))
+        lines.push(shown(info({ ...error }), command.fields.slice(1)))
       }
     }
     const expected = command.expected.map(line =>
@@ -164,7 +173,7 @@ export class Play {
     if (operation === 'rollback') return held.rollback()
     const [transaction, name] = target.split('.')
     const on = name === undefined ? this.db : this.#variables.get(transaction)
-    return this.#ofCollection(on.collection(name ?? target), operation, args)
+    return this.#ofCollection(on.collection(name ?? target, MODELS[args.model]), operation, args)
   }
 
   async #ofModule(operation, { receipt, from, to, ...args }) {
@@ -196,8 +205,12 @@ export class Play {
 
   async #ofDatabase(operation, args) {
     const { db } = this
-    const { name, schema, indexes, dir, operations, ...rest } = args
-    const options = { ...renamed(rest, camel), ...(schema && { schema }) }
+    const { name, schema, indexes, dir, operations, request, ...rest } = args
+    const options = {
+      ...renamed(rest, camel),
+      ...(schema && { schema }),
+      ...(request && { request }),
+    }
     switch (operation) {
       case 'create_collection':
         if (indexes) {
@@ -250,7 +263,7 @@ export class Play {
       case 'update': {
         // The function sets the fields in `set`.
         const change = found => ({ ...found, ...args.set })
-        const how = { default: args.default, requestId: args.request_id }
+        const how = { default: args.default, requestId: args.request_id, request: args.request }
         return record(await on.update(key, change, how))
       }
       case 'get_or_insert':

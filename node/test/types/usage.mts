@@ -63,6 +63,14 @@ export async function promises(): Promise<void> {
   const requestId: string | undefined = process.env['JOB']
   await events.insert({ user: 'u1', amountCents: 1 }, { requestId })
   await events.update('e-1', () => {}, { requestId, timeoutMs: 500 })
+  await events.update('e-1', () => {}, { requestId, request: { cents: 5 } })
+  await db.begin({ requestId, request: { cents: 5 } })
+  const account = { op: 'update', collection: 'accounts', key: 'ada' } as const
+  await db.run([{ ...account, add: { cents: -5, euros: '0.05' }, set: { 'a.b': null }, expect: 1 }])
+  // @ts-expect-error this is not an amount
+  await db.run([{ ...account, add: { cents: true } }])
+  // @ts-expect-error a list is compared by its content
+  await db.run([], { requestId, request: {} })
   await db.run([], { requestId, signal: AbortSignal.timeout(5) })
   await db.transaction(
     // @ts-expect-error only the whole transaction has a name

@@ -3,8 +3,8 @@
 use blockdb::api::calls::run_blocking;
 use blockdb::api::results::InsertMany;
 use blockdb::{
-    Collection, Document, EraseOptions, ErasedRevisions, Event, FindVerifiedOptions, OnError,
-    ProveFindOptions, ProveOptions, QueryWarnings, Record, Result,
+    Collection, Document, EraseOptions, ErasedRevisions, Error, Event, FindVerifiedOptions,
+    OnError, ProveFindOptions, ProveOptions, QueryWarnings, Record, Result,
 };
 
 use crate::operations::bulk_insert::BulkInsertStream;
@@ -39,7 +39,9 @@ pub fn execute(
         }
         "record_of_update" => {
             let key = request.read_text()?;
-            collection.record_of_update(key, &request.request_id()?)?.into()
+            let id = request.bound_request_id()?;
+            let id = id.ok_or_else(|| Error::invalid("the update has no requestId"))?;
+            collection.record_of_update(key, &id)?.into()
         }
         "insert_many" => {
             let batch_size = request.read_optional(RequestDecoder::read_number)?;

@@ -5,13 +5,16 @@ use std::path::{Path, PathBuf};
 use blockdb::api::calls::current_cancellation_flag;
 use blockdb::proof::VerifierKeys;
 use blockdb::unstable::system::Host;
-use blockdb::{Db, OperationList, OperationResult, OperationResults, Result, Trust, VerifyOptions};
+use blockdb::{
+    Db, FieldChanges, OperationList, OperationResult, OperationResults, Result, Trust,
+    VerifyOptions,
+};
 use blockdb_storage::{PublishedOptions, verify_published};
 use blockdb_transfer::Caller;
 use blockdb_transfer::named_options::TransferCall;
 
 use crate::operations::cursor::{ResultCursor, WatchCursor};
-use crate::operations::{NativeObject, unknown_operation_error};
+use crate::operations::{NativeObject, transaction, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
@@ -35,17 +38,8 @@ pub fn execute_database_operation(
                 None => db.run(&list, options)?,
             })
         }
-        "begin" | "begin_update" => {
-            let options = request.transaction_options()?;
-            let tx = match request.read_optional(RequestDecoder::request_id)? {
-                Some(id) if operation == "begin_update" => {
-                    db.begin_once(options, &id.of_update())?
-                }
-                Some(id) => db.begin_once(options, &id)?,
-                None => db.begin(options)?,
-            };
-            NativeResponse::Resource(NativeObject::Transaction(tx.into()))
-        }
+        "begin" => transaction::begin(db, false, request)?,
+        "begin_update" => transaction::begin(db, true, request)?,
         "changes" => {
             let prefix = request.read_text()?;
             let cursor = request.read_optional(RequestDecoder::read_text)?;
@@ -143,6 +137,12 @@ fn read_operations(mut request: RequestDecoder<'_>) -> Result<OperationList> {
                     request.document()?,
                     request.read_optional(RequestDecoder::read_number)?,
                 );
+            }
+            "update" => {
+                let key = request.read_text()?;
+                let changes = FieldChanges { add: request.document()?, set: request.document()? };
+                let expect = request.read_optional(RequestDecoder::read_number)?;
+                list.update(collection_name, key, changes, expect);
             }
             "get" => list.get(collection_name, request.read_text()?),
             _ => return Err(unknown_operation_error(operation)),

@@ -15,12 +15,13 @@ mod without_database;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use blockdb::unstable::supervision::NON_BLOCKING_BYTES_MAX;
-use blockdb::{Code, Db, Error, Event, LogBound, Record, Result, Transaction};
+use blockdb::{Code, Db, Error, Event, LogBound, Record, Result};
 
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 use bulk_insert::BulkInsertStream;
 use cursor::{ResultCursor, WatchCursor};
+use transaction::OpenTransaction;
 
 /// The native object behind a handle.
 pub enum NativeObject {
@@ -31,7 +32,7 @@ pub enum NativeObject {
     /// An open database.
     Database(Db),
     /// An open transaction.
-    Transaction(Box<Transaction>),
+    Transaction(Box<OpenTransaction>),
     /// Records that are read in pages.
     Records(ResultCursor<Record>),
     /// Changes that are read in pages.
@@ -79,9 +80,9 @@ pub fn try_execute(object: &NativeObject, request: &[u8]) -> Result<NativeRespon
         (NativeObject::Database(db), Some(name)) => {
             collection::execute(&db.collection(name), operation, decoder)
         }
-        (NativeObject::Transaction(tx), None) => transaction::execute(tx, operation, decoder),
-        (NativeObject::Transaction(tx), Some(name)) => {
-            transaction::execute_on_collection(tx, name, operation, decoder)
+        (NativeObject::Transaction(open), None) => open.execute(operation, decoder),
+        (NativeObject::Transaction(open), Some(name)) => {
+            transaction::execute_on_collection(&open.tx, name, operation, decoder)
         }
         (NativeObject::Records(records), _) => {
             records.next_page(decoder, |writer, record| writer.write_record(Some(record)))

@@ -1,47 +1,106 @@
 //! The operations of a transaction, and of a collection within one.
 
-use blockdb::{Code, Error, LogBound, Result, Transaction};
+use blockdb::api::calls::run_blocking;
+use blockdb::{Code, Db, Error, LogBound, Reason, RequestId, Result, Transaction};
 
 use crate::operations::cursor::ResultCursor;
 use crate::operations::{NativeObject, unknown_operation_error};
 use crate::request::RequestDecoder;
 use crate::response::{NativeResponse, ResponseWriter};
 
-/// Operations on the transaction itself.
-pub fn execute(
-    tx: &Transaction,
-    operation: &str,
-    mut request: RequestDecoder<'_>,
-) -> Result<NativeResponse> {
-    Ok(match operation {
-        "commit" => ResponseWriter::new().json(&tx.commit_by_ref()?).into(),
-        "id" => ResponseWriter::new().text(&tx.id()).into(),
-        "rollback" => {
-            tx.rollback();
-            ().into()
+/// Finds the first commit under the name of a transaction.
+#[derive(Clone)]
+pub struct CommitLookup {
+    db: Db,
+    id: RequestId,
+}
+
+impl CommitLookup {
+    /// Adds the first commit to the error `already_committed`. Other errors stay as they are.
+    fn explain(&self, error: Error) -> Result<NativeResponse> {
+        if error.reason() != Some(Reason::AlreadyCommitted) {
+            return Err(error);
         }
-        // While a thread runs the transaction's function, its other calls are refused instead of waiting for the
-        // transaction's locks. Only `blockdb/sync` needs this.
-        "enter" => {
-            tx.enter();
-            ().into()
+        // The failed call must not run again because of a wait.
+        match run_blocking(|| self.db.committed(&self.id)) {
+            Ok(commit) => Ok(NativeResponse::error(&error, commit.as_ref())),
+            // The records were erased, as `cause` says.
+            Err(cause) if cause.reason() == Some(Reason::AlreadyCommitted) => Err(cause),
+            Err(cause) => Err(error.note(format!("its commit cannot be read: {cause}"))),
         }
-        "leave" => {
-            tx.leave();
-            ().into()
-        }
-        "next_attempt" => {
-            let code = request.read_optional(RequestDecoder::read_text)?.and_then(Code::parse);
-            match tx.next_attempt(code)? {
-                Some(next) => NativeResponse::Resource(NativeObject::Transaction(next.into())),
-                None => ().into(),
+    }
+}
+
+/// A transaction that JavaScript holds.
+pub struct OpenTransaction {
+    pub tx: Transaction,
+    /// `None` if the transaction has no name, or is that of an update.
+    lookup: Option<CommitLookup>,
+}
+
+fn hold(tx: Transaction, lookup: Option<CommitLookup>) -> NativeResponse {
+    NativeResponse::Resource(NativeObject::Transaction(Box::new(OpenTransaction { tx, lookup })))
+}
+
+/// Begins a transaction, which can be that of an update.
+pub fn begin(db: &Db, is_update: bool, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let options = request.transaction_options()?;
+    match request.bound_request_id()? {
+        None => Ok(hold(db.begin(options)?, None)),
+        Some(id) if is_update => Ok(hold(db.begin_once(options, &id.of_update())?, None)),
+        Some(id) => {
+            let lookup = CommitLookup { db: db.clone(), id };
+            match db.begin_once(options, &id) {
+                Ok(tx) => Ok(hold(tx, Some(lookup))),
+                Err(error) => lookup.explain(error),
             }
         }
-        "again" => {
-            NativeResponse::Resource(NativeObject::Transaction(tx.begin_next_attempt()?.into()))
+    }
+}
+
+impl OpenTransaction {
+    /// Runs an operation on the transaction itself.
+    pub fn execute(&self, operation: &str, request: RequestDecoder<'_>) -> Result<NativeResponse> {
+        match (self.execute_without_lookup(operation, request), &self.lookup) {
+            (Err(error), Some(lookup)) => lookup.explain(error),
+            (result, _) => result,
         }
-        _ => return Err(unknown_operation_error(operation)),
-    })
+    }
+
+    fn execute_without_lookup(
+        &self,
+        operation: &str,
+        mut request: RequestDecoder<'_>,
+    ) -> Result<NativeResponse> {
+        let tx = &self.tx;
+        Ok(match operation {
+            "commit" => ResponseWriter::new().json(&tx.commit_by_ref()?).into(),
+            "id" => ResponseWriter::new().text(&tx.id()).into(),
+            "rollback" => {
+                tx.rollback();
+                ().into()
+            }
+            // While a thread runs the transaction's function, its other calls are refused if they write, or would wait for
+            // the transaction's locks. Only `blockdb/sync` needs this.
+            "enter" => {
+                tx.enter();
+                ().into()
+            }
+            "leave" => {
+                tx.leave();
+                ().into()
+            }
+            "next_attempt" => {
+                let code = request.read_optional(RequestDecoder::read_text)?.and_then(Code::parse);
+                match tx.next_attempt(code)? {
+                    Some(next) => hold(next, self.lookup.clone()),
+                    None => ().into(),
+                }
+            }
+            "again" => hold(tx.begin_next_attempt()?, self.lookup.clone()),
+            _ => return Err(unknown_operation_error(operation)),
+        })
+    }
 }
 
 /// Operations on a collection within the transaction.
@@ -64,6 +123,13 @@ pub fn execute_on_collection(
                 document,
                 request.read_optional(RequestDecoder::read_number)?,
             )?;
+            ResponseWriter::new().text(&key).into()
+        }
+        "put_change" => {
+            let key = request.read_text()?;
+            let change = request.model_change()?;
+            // This can be two writes, so it cannot run again after a wait.
+            let key = run_blocking(|| collection.put_change(key, &change))?;
             ResponseWriter::new().text(&key).into()
         }
         "get" => {

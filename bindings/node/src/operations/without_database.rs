@@ -1,4 +1,4 @@
-//! Operations that need no open database: opening one, restoring and repairing, and checking receipts and
+//! Operations that need no open database: opening one, restoring and repairing, merging a change, and checking receipts and
 //! completeness proofs ("answers").
 
 use std::sync::Arc;
@@ -30,6 +30,10 @@ pub fn execute(operation: &str, request: RequestDecoder<'_>) -> Result<NativeRes
                 writer.text(name).bytes(&bytes)
             };
             Ok(files.into_iter().fold(ResponseWriter::new(), write_file).into())
+        }
+        "merge" => {
+            let mut request = request;
+            Ok(ResponseWriter::new().documents(&[request.model_change()?.merge()?]).into())
         }
         "restore" => restore(request),
         "verify_backup" => verify_backup(request),
