@@ -71,6 +71,7 @@ mod lsm;
 mod maps;
 #[cfg(all(feature = "cluster", feature = "client"))]
 mod multi_raft;
+mod named_writes;
 mod query;
 #[cfg(feature = "cluster")]
 mod raft;
@@ -106,12 +107,13 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 #[doc(inline)]
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
-    CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain, Find,
-    FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds, KeyedDocument, LogBound,
-    LogPosition, Model, ObservedCheckpoint, OperationList, OperationResult, OperationResults, Page,
-    Record, RecordRef, Records, RequestId, Scan, SchemaInfo, Stopper, SubjectOptions, Transaction,
-    TransactionCollection, TransactionFind, Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness,
-    WitnessReply, WrittenInfo, check, check_with, unpack,
+    CollectionInfo, CommitInfo, Cosigned, Db, DeclaredCollection, Event, Events, Explain,
+    FieldChanges, Find, FindQuery, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
+    KeyedDocument, LogBound, LogPosition, Model, ModelChange, ObservedCheckpoint, OperationList,
+    OperationResult, OperationResults, Page, Record, RecordRef, Records, RequestId, Scan,
+    SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
+    Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
+    check_with, unpack,
 };
 #[cfg(feature = "client")]
 #[doc(inline)]

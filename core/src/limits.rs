@@ -25,12 +25,12 @@ pub const COLLECTION_NAME_BYTES_MAX: usize = 128;
 pub const REQUEST_ID_BYTES_MAX: usize = 64;
 /// A message between client and server: the largest atomic batch and its framing.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
-/// Stored results of requests with an id, about 150 bytes each.
+/// Stored results of numbered requests, about 150 bytes each.
 pub const STORED_REQUEST_RESULTS_MAX: usize = 200_000;
 /// A request id that a user chooses. It is only stored as a hash.
 pub const REQUEST_NAME_BYTES_MAX: usize = 255;
-/// How long the result of a request with such an id is stored. Task queues give up earlier.
-pub const REQUEST_NAME_RETENTION_SECONDS: u32 = 24 * 3600;
+/// How long the result of a numbered request can be stored.
+pub const REQUEST_RESULT_SECONDS_MAX: u32 = 24 * 3600;
 /// The items of a message from server to client, unless a single one is larger. gRPC clients accept
 /// messages of 4 MiB by default; the rest is for other fields.
 pub const RESPONSE_BYTES_MAX: usize = (4 << 20) - (64 << 10);

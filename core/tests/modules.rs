@@ -30,6 +30,7 @@ const ENGINE_MODULES: &[&str] = &[
     "api",
     "checker",
     "client",
+    "named_writes",
     "embedded",
     "followed",
     "multi_raft",
@@ -115,6 +116,11 @@ const ENGINE_EXCEPTIONS: &[LayerException] = &[
         allowed_path: "backup::schedule::ScheduledBackups",
     },
     LayerException { importer: "database/other_groups.rs", allowed_path: "backup" },
+    // A name is a record that a transaction of the embedded engine writes, also for a collection of another group.
+    LayerException { importer: "named_writes/mod.rs", allowed_path: "embedded::transaction" },
+    LayerException { importer: "transaction/session", allowed_path: "named_writes::written" },
+    LayerException { importer: "database/other_groups.rs", allowed_path: "named_writes::written" },
+    LayerException { importer: "database/other_groups.rs", allowed_path: "api::engine::Engine" },
     // The one description of an operation includes how the embedded engine runs it.
     LayerException { importer: "api/operation", allowed_path: "embedded" },
     // The places that call the guards and readers of followed collections by their paths.

@@ -270,6 +270,13 @@ impl App {
         self.caller.as_ref().map_or("", |caller| &caller.access_guard.principal.name)
     }
 
+    /// Returns `id` as a name of the caller's tenant. A tenant does not inherit the names of a removed one.
+    pub(crate) fn restrict_to_tenant(&self, id: blockdb::RequestId) -> blockdb::RequestId {
+        let Some(tenant) = self.tenant() else { return id };
+        let removal_us = tenant.earlier_removal_at.map_or(0, |time| time.micros());
+        id.of_tenant(&format!("{}/{removal_us}", tenant.name))
+    }
+
     /// Returns the engine, for an operation on one collection that [`Db`] does not offer. Fails if the caller lacks
     /// the permission.
     pub fn authorized_engine(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {

@@ -13,6 +13,7 @@ pub(crate) mod bounded_list;
 pub mod bulk_input;
 pub mod calls;
 pub mod catalogue;
+mod changes;
 pub mod collection;
 pub mod db;
 pub mod diff;
@@ -40,6 +41,7 @@ pub mod witness;
 pub mod witnessed;
 
 pub use bulk_input::BulkInput;
+pub use changes::{FieldChanges, ModelChange};
 pub use collection::Collection;
 pub use db::Db;
 pub use db::subjects::SubjectOptions;

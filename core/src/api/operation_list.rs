@@ -6,12 +6,13 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::api::bounded_list::BoundedList;
+use crate::api::changes::FieldChanges;
 use crate::api::db::Db;
-use crate::api::engine::TransactionSession;
+use crate::api::engine::{Engine, TransactionSession};
 use crate::api::range::{IntoItem, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo};
+use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo, check_outside_of_function};
 use crate::document::Document;
 use crate::document::mistake::explain_json_error;
 use crate::error::{Error, Result};
@@ -53,6 +54,7 @@ struct ListEntry {
 enum RecordOp {
     Insert(Option<String>, Document),
     Put(String, Document, Option<u64>),
+    Update(String, FieldChanges, Option<u64>),
     Get(String),
 }
 
@@ -84,11 +86,15 @@ struct JsonListEntry<'a> {
     key: Option<String>,
     #[serde(borrow)]
     document: Option<&'a RawValue>,
+    #[serde(borrow)]
+    add: Option<&'a RawValue>,
+    #[serde(borrow)]
+    set: Option<&'a RawValue>,
     expect: Option<u64>,
 }
 
 impl OperationList {
-    /// Parses a JSON array of `{"op": "insert|put|get", "collection", "key", "document", "expect"}`. An
+    /// Parses a JSON array of `{"op": "insert|put|update|get", "collection", "key", "document", "add", "set", "expect"}`. An
     /// `invalid_argument` error names the operation, counted from 0, and the field.
     pub fn from_json(text: &str) -> Result<Self> {
         let text = strip_bom(text.as_bytes());
@@ -117,6 +123,18 @@ impl OperationList {
     /// Adds a put.
     pub fn put(&mut self, collection: &str, key: &str, document: Document, expect: Option<u64>) {
         self.add(collection, RecordOp::Put(key.to_owned(), document, expect));
+    }
+
+    /// Adds an update, which appends the newest revision of `key` with `changes`. It fails with `not_found` if the key does not
+    /// exist.
+    pub fn update(
+        &mut self,
+        collection: &str,
+        key: &str,
+        changes: FieldChanges,
+        expect: Option<u64>,
+    ) {
+        self.add(collection, RecordOp::Update(key.to_owned(), changes, expect));
     }
 
     /// Adds a get.
@@ -161,7 +179,8 @@ impl OperationList {
         self.operations.is_empty()
     }
 
-    /// The name and the collection of each operation, and the document that it writes.
+    /// The name and the collection of each operation, and the document that it writes. For an update, these are the fields
+    /// that it sets.
     pub(crate) fn operations(
         &self,
     ) -> impl Iterator<Item = (&'static str, &str, Option<&Document>)> {
@@ -169,6 +188,7 @@ impl OperationList {
             let (name, document) = match &operation.op {
                 RecordOp::Insert(_, document) => ("insert", Some(document)),
                 RecordOp::Put(_, document, _) => ("put", Some(document)),
+                RecordOp::Update(_, changes, _) => ("update", Some(&changes.set)),
                 RecordOp::Get(_) => ("get", None),
             };
             (name, operation.collection.as_str(), document)
@@ -185,21 +205,31 @@ impl ListEntry {
         let unexpected_field_error =
             |field: &str| Error::invalid(format!("{:?} takes no field {field:?}", json_entry.op));
         let document = json_entry.document.map(|raw| Document::from_json(raw.get())).transpose()?;
-        let is_write = json_entry.op != "get";
-        if !is_write && document.is_some() {
-            return Err(unexpected_field_error("document"));
-        }
-        if json_entry.op != "put" && json_entry.expect.is_some() {
-            return Err(unexpected_field_error("expect"));
+        let optional_fields = [
+            ("document", document.is_some(), &["insert", "put"][..]),
+            ("expect", json_entry.expect.is_some(), &["put", "update"]),
+            ("add", json_entry.add.is_some(), &["update"]),
+            ("set", json_entry.set.is_some(), &["update"]),
+        ];
+        let is_known_op = matches!(&json_entry.op[..], "insert" | "put" | "update" | "get");
+        for (field, is_given, ops) in optional_fields {
+            if is_known_op && is_given && !ops.contains(&&json_entry.op[..]) {
+                return Err(unexpected_field_error(field));
+            }
         }
         let required_document = || document.clone().ok_or_else(|| missing_field_error("document"));
         let key = || json_entry.key.clone().ok_or_else(|| missing_field_error("key"));
         let op = match &json_entry.op[..] {
             "insert" => RecordOp::Insert(json_entry.key.clone(), required_document()?),
             "put" => RecordOp::Put(key()?, required_document()?, json_entry.expect),
+            "update" => {
+                let changes = FieldChanges::from_json(json_entry.add, json_entry.set)?;
+                RecordOp::Update(key()?, changes, json_entry.expect)
+            }
             "get" => RecordOp::Get(key()?),
             other => {
-                let detail = format!("op is {other:?}, expected \"insert\", \"put\" or \"get\"");
+                let detail =
+                    format!("op is {other:?}, expected \"insert\", \"put\", \"update\" or \"get\"");
                 return Err(Error::invalid(detail));
             }
         };
@@ -215,7 +245,7 @@ impl Db {
         list: &OperationList,
         options: TransactionOptions,
     ) -> Result<OperationResults> {
-        self.engine.run(list, options, None)
+        self.engine_for(list)?.run(list, options, None)
     }
 
     /// [`Db::run`] with the request id `id`. If the request is repeated, nothing is written again. Writes
@@ -226,7 +256,14 @@ impl Db {
         options: TransactionOptions,
         id: &RequestId,
     ) -> Result<OperationResults> {
-        self.engine.run(list, options, Some(id))
+        self.engine_for(list)?.run(list, options, Some(id))
+    }
+
+    fn engine_for(&self, list: &OperationList) -> Result<&dyn Engine> {
+        if list.operations().any(|(.., document)| document.is_some()) {
+            check_outside_of_function(&self.engine, || "its calls through `tx`".to_owned())?;
+        }
+        Ok(&*self.engine)
     }
 }
 
@@ -369,21 +406,21 @@ impl ListEntry {
     fn to_json(&self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         let key_member = |key: &str| format!(",\"key\":{}", quoted(key));
+        let expect_member =
+            |expect: &Option<u64>| expect.map_or_default(|n| format!(",\"expect\":{n}"));
         let (op, other_members) = match &self.op {
             RecordOp::Insert(explicit_key, document) => {
                 let explicit_key = explicit_key.as_deref().map(key_member).unwrap_or_default();
                 ("insert", format!("{explicit_key},\"document\":{}", document.to_json()))
             }
             RecordOp::Put(record_key, document, expect) => {
-                let expect = expect.map(|n| format!(",\"expect\":{n}")).unwrap_or_default();
-                (
-                    "put",
-                    format!(
-                        "{},\"document\":{}{expect}",
-                        key_member(record_key),
-                        document.to_json()
-                    ),
-                )
+                let (key, expect) = (key_member(record_key), expect_member(expect));
+                ("put", format!("{key},\"document\":{}{expect}", document.to_json()))
+            }
+            RecordOp::Update(record_key, changes, expect) => {
+                let (key, expect) = (key_member(record_key), expect_member(expect));
+                let (add, set) = (changes.add.to_json(), changes.set.to_json());
+                ("update", format!("{key},\"add\":{add},\"set\":{set}{expect}"))
             }
             RecordOp::Get(record_key) => ("get", key_member(record_key)),
         };
@@ -400,6 +437,10 @@ impl ListEntry {
             }
             RecordOp::Put(key, document, expect) => {
                 session.put(name, key, document.clone(), *expect).map(|_| None)
+            }
+            RecordOp::Update(key, changes, expect) => {
+                let document = changes.next_document(name, key, session.get(name, key, true)?)?;
+                session.put(name, key, document, *expect).map(|_| None)
             }
             // `false` reads without locking the key for writing.
             RecordOp::Get(key) => session.get(name, key, false).map(Some),

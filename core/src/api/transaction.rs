@@ -19,6 +19,7 @@ use crate::api::range::{IntoItem, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::retries::{ATTEMPTS_MIN, RetryState, is_retryable_abort};
+use crate::collection::name::NAMES_COLLECTION;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::locks::Mutex;
@@ -26,6 +27,7 @@ use crate::host::suspension;
 use crate::query::Aggregate;
 use crate::shard::read::KeyRange;
 pub use crate::transaction::locks::EnclosingTransactions;
+use crate::transaction::locks::TransactionFunction;
 use crate::transaction::{
     CommittedRecord, CommittedTransaction, TransactionOptions, TransactionState,
 };
@@ -72,6 +74,30 @@ pub struct Transaction {
     write_order: Mutex<WriteOrder>,
     /// The request id of [`Db::begin_once`].
     name: Option<TransactionName>,
+    is_read_only: bool,
+    /// Marks the threads that run the transaction's function.
+    function: Arc<TransactionFunction>,
+}
+
+/// Identifies a database in this process, whose handles share their shard, or the client of a server.
+fn database_address(engine: &Arc<dyn Engine>) -> usize {
+    engine.embedded().map_or(Arc::as_ptr(engine).addr(), |it| Arc::as_ptr(&it.shard).addr())
+}
+
+/// Refuses a write through `engine` from the function of one of its transactions. `spelling` says what to write instead.
+#[inline]
+pub(super) fn check_outside_of_function(
+    engine: &Arc<dyn Engine>,
+    spelling: impl FnOnce() -> String,
+) -> Result<()> {
+    if !TransactionFunction::is_running_on(|| database_address(engine)) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "this write is inside of a transaction but not a part of it, so a rollback would not take it back; make {}, \
+         or write after the transaction has ended",
+        spelling()
+    )))
 }
 
 /// The result of a commit.
@@ -100,11 +126,9 @@ pub struct WrittenInfo {
 
 impl CommitInfo {
     pub(crate) fn from_commit(transaction: String, commit: CommittedTransaction) -> Self {
-        CommitInfo {
-            transaction,
-            timestamp: commit.time_us.map(|us| Timestamp::from_micros(us).to_string()),
-            records: commit.records().into_iter().map(WrittenInfo::from).collect(),
-        }
+        let timestamp = commit.time_us.map(|us| Timestamp::from_micros(us).to_string());
+        let records = commit.records().into_iter().filter(|it| it.collection != NAMES_COLLECTION);
+        CommitInfo { transaction, timestamp, records: records.map(WrittenInfo::from).collect() }
     }
 }
 
@@ -118,12 +142,17 @@ impl From<CommittedRecord> for WrittenInfo {
 impl Db {
     /// Begins a transaction. End it with [`Transaction::commit`] or [`Transaction::rollback`].
     pub fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
+        if !options.read_only {
+            check_outside_of_function(&self.engine, || {
+                "its calls through the outer `tx`".to_owned()
+            })?;
+        }
         Transaction::begin_on(self.engine.clone(), options)
     }
 
-    /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`. A call through
-    /// the database or a collection that would wait for the transaction's locks is refused with
-    /// `invalid_argument`.
+    /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`. A write through
+    /// the database or a collection is refused with `invalid_argument`, and so is any other call that would wait for the
+    /// transaction's locks.
     ///
     /// An error of `body` rolls the transaction back and is returned, unless the transaction was aborted: by a conflict, a
     /// deadlock or a restart of the server. Then `body` runs again, whichever error it has returned. This continues until
@@ -235,15 +264,26 @@ impl Transaction {
     pub(crate) fn begin_on(engine: Arc<dyn Engine>, options: TransactionOptions) -> Result<Self> {
         let session = engine.begin(options)?;
         let retries = RetryState::begin(session.pace(), options.timeout_ms);
-        Ok(Transaction { session, engine, retries, write_order: Mutex::default(), name: None })
+        Ok(Transaction::new(session, engine, retries, options.read_only))
+    }
+
+    fn new(
+        session: Box<dyn TransactionSession>,
+        engine: Arc<dyn Engine>,
+        retries: RetryState,
+        is_read_only: bool,
+    ) -> Self {
+        let function = TransactionFunction::new(database_address(&engine), is_read_only);
+        let write_order = Mutex::default();
+        Transaction { session, engine, retries, write_order, name: None, is_read_only, function }
     }
 
     /// Begins the next attempt, which keeps the age and the name of this one.
     fn begin_again(&self, retries: RetryState) -> Result<Transaction> {
         let session = self.session.again()?;
         self.check_name_unused()?;
-        let (engine, name) = (self.engine.clone(), self.name.clone());
-        Ok(Transaction { session, engine, retries, write_order: Mutex::default(), name })
+        let next = Transaction::new(session, self.engine.clone(), retries, self.is_read_only);
+        Ok(Transaction { name: self.name.clone(), ..next })
     }
 
     /// Runs `body` as the transaction's function, and commits.
@@ -324,11 +364,18 @@ impl Transaction {
     }
 
     /// Marks the current thread as running the transaction's function. Until [`Transaction::leave`], calls of
-    /// this thread through the database or a collection are refused with `invalid_argument` if they would
+    /// this thread through the database or a collection are refused with `invalid_argument` if they write, or would
     /// wait for the transaction's locks. Use this only for functions that run on one thread from start to
     /// end. [`Db::transaction`] does it automatically.
     #[cfg_attr(doc, doc(hidden))]
     pub fn enter(&self) {
+        self.session.enter();
+        self.function.enter();
+    }
+
+    /// [`Transaction::enter`] for the call of a client, which itself decides whether it may write.
+    #[doc(hidden)]
+    pub fn enter_for_client(&self) {
         self.session.enter();
     }
 
@@ -336,6 +383,7 @@ impl Transaction {
     #[cfg_attr(doc, doc(hidden))]
     pub fn leave(&self) {
         self.session.leave();
+        self.function.leave();
     }
 
     /// Returns the list of running functions for the function of this transaction: the list of the current
@@ -392,7 +440,7 @@ impl Transaction {
         self.commit_with_id(Some(id))
     }
 
-    fn commit_with_id(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
+    pub(in crate::api) fn commit_with_id(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
         let info = self.commit_session(true, request)?;
         let info = info.expect("commit returns its info if it is asked to");
         // A client may have repeated the commit, and received the stored result.
@@ -420,6 +468,7 @@ impl Transaction {
 
     /// Rolls the transaction back. A second call does nothing.
     pub fn rollback(&self) {
+        self.function.end();
         self.session.rollback();
     }
 }

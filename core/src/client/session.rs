@@ -31,8 +31,8 @@ use crate::shard::read::KeyRange;
 use crate::transaction::locks::EnclosingTransactions;
 use crate::transaction::{TransactionOptions, TransactionState};
 
-/// How often the lease of a transaction is renewed. It lasts for ten seconds.
-const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the lease of a transaction is renewed. If the connection closes, the next renewal makes a new one in time.
+const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A transaction, identified by its id. Calls within it are never repeated, because the server may have
 /// executed them.
@@ -116,21 +116,17 @@ async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
         if transport.check_open().is_err() {
             return;
         }
-        let renew = || {
-            let request = enclosing_transactions::request_in_transactions(&id, probe_request());
-            let list =
-                |mut client: GrpcClient| async move { client.list_collections(request).await };
-            transport.call_once(&CallDestination::CURRENT_NODE, list)
+        let request = enclosing_transactions::request_in_transactions(&id, probe_request());
+        let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
+        let Err(status) = transport.call_once(&CallDestination::CURRENT_NODE, list).await else {
+            continue;
         };
-        let renewal_result = match renew().await {
-            // Only the connection may be lost, and the lease still lasts.
-            Err(status) if !is_server_error(&status) && !transport.can_fail_over() => renew().await,
-            renewal_result => renewal_result,
+        let can_continue = match is_server_error(&status) {
+            true => error_from_grpc_status(&status).code() == Code::RateLimited,
+            // Only the connection may be lost. But another server would not know the transaction.
+            false => !transport.can_fail_over(),
         };
-        // The next server does not know the transaction.
-        if renewal_result
-            .is_err_and(|status| error_from_grpc_status(&status).code() != Code::RateLimited)
-        {
+        if !can_continue {
             return;
         }
     }
@@ -164,6 +160,7 @@ impl RemoteSession {
         let request = v1::BeginRequest {
             options: Some(wire::encode_transaction_options(&options)),
             again: previous_id,
+            ends_with_connection: true,
         };
         let retry =
             if request.again.is_none() { RetryPolicy::Idempotent } else { RetryPolicy::Never };

@@ -9,13 +9,13 @@ use crate::api::info::BlockInfo;
 use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
-use crate::api::request::RequestId;
+use crate::api::request::{RequestId, RequestName};
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
-use crate::limits::REQUEST_NAME_RETENTION_SECONDS;
+use crate::limits::REQUEST_RESULT_SECONDS_MAX;
 use crate::proof::Hash;
 use crate::query::{Filter, QueryWarnings, Warning};
 use crate::shard::read::KeyRange;
@@ -161,6 +161,11 @@ pub fn encode_request_id(id: &RequestId) -> v1::RequestId {
         lane: Bytes::copy_from_slice(&id.lane),
         number: id.number,
         keep_seconds: id.keep_seconds,
+        request_hash: id.name.and_then(|name| name.content),
+        updated_lane: id
+            .name
+            .and_then(|name| name.updated_hash)
+            .map_or_default(|hash| Bytes::copy_from_slice(&hash)),
     }
 }
 
@@ -170,10 +175,23 @@ pub fn decode_request_id(
     keep_seconds: u32,
 ) -> Result<Option<RequestId>> {
     let Some(id) = id else { return Ok(None) };
-    let slot_id = <[u8; 16]>::try_from(&id.lane[..])
-        .map_err(|_| Error::invalid("the lane of a request id must have 16 bytes"))?;
-    let keep_seconds = id.keep_seconds.min(REQUEST_NAME_RETENTION_SECONDS).max(keep_seconds);
-    Ok(Some(RequestId::new(slot_id, id.number, keep_seconds)))
+    let parse_lane = |lane: &[u8]| {
+        <[u8; 16]>::try_from(lane)
+            .map_err(|_| Error::invalid("the lane of a request id must have 16 bytes"))
+    };
+    let lane = parse_lane(&id.lane)?;
+    let updated_hash =
+        (!id.updated_lane.is_empty()).then(|| parse_lane(&id.updated_lane)).transpose()?;
+    let is_name = id.number == 0 && id.keep_seconds >= REQUEST_RESULT_SECONDS_MAX;
+    if !is_name && (id.request_hash.is_some() || updated_hash.is_some()) {
+        return Err(Error::invalid(
+            "`request_hash` and `updated_lane` need a name, which has the number 0 and 86,400 `keep_seconds`",
+        ));
+    }
+    let name = RequestName { content: id.request_hash, updated_hash, ..RequestName::new(lane) };
+    let keep_seconds = id.keep_seconds.min(REQUEST_RESULT_SECONDS_MAX).max(keep_seconds);
+    let numbered = RequestId::new(lane, id.number, keep_seconds);
+    Ok(Some(RequestId { name: is_name.then_some(name), ..numbered }))
 }
 
 /// Converts a range of keys.

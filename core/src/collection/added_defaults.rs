@@ -78,7 +78,7 @@ impl AddedDefault {
         }
     }
 
-    /// In the path, null stands for the items of an array.
+    /// In the path, null means the items of an array.
     fn to_value(&self) -> Value {
         let to_value = |step: &PathStep| match step {
             PathStep::Field(name) => name.as_str().into(),

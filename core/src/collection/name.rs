@@ -4,6 +4,9 @@
 use crate::error::{Error, Result};
 use crate::limits::COLLECTION_NAME_BYTES_MAX;
 
+/// The collection with the names of writes.
+pub const NAMES_COLLECTION: &str = "_requests";
+
 /// Returns `invalid_argument` for an invalid name. Names that start with `_` are reserved for the
 /// engine.
 pub fn validate_collection_name(name: &str) -> Result<()> {

@@ -284,9 +284,7 @@ pub(crate) fn check_not_reserved(name: &str, action: &str) -> Result<()> {
     if is_reserved_name(name) {
         Err(Error::new(
             Code::PermissionDenied,
-            format!(
-                "collection {name:?} cannot be {action}: it records changes of the other collections"
-            ),
+            format!("collection {name:?} cannot be {action}: only the database changes it"),
         ))
     } else {
         Ok(())

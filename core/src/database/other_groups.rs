@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::api::engine::Engine;
 use crate::backup::BackupReport;
 use crate::backup::direct::{BackupAttempt, UploadedBackup};
 use crate::backup::retention::BackupRetention;
@@ -14,6 +15,7 @@ use crate::database::archive::garbage_collection::ArchiveUsage;
 use crate::database::proofs::timestamps::StoredTimestamp;
 use crate::document::Document;
 use crate::error::Result;
+use crate::named_writes::written::{FoundPart, WrittenPart};
 use crate::shard::entry::Actor;
 use crate::shard::placement::transfer::TransferLeaf;
 
@@ -63,6 +65,12 @@ pub trait OtherGroups: Debug + Send + Sync {
 
     /// Returns the newest document of a key, from the leader of its group.
     fn read_document(&self, collection: &str, key: &str) -> Result<Option<Document>>;
+
+    /// Returns the engine of all groups, which writes as `actor`.
+    fn whole_database(&self, actor: &Actor) -> Result<Arc<dyn Engine>>;
+
+    /// Reads the records of a committed transaction in one collection, from the leader of its group.
+    fn read_written_part(&self, part: &WrittenPart, transaction: &str) -> Result<FoundPart>;
 
     /// Purges the dropped collections with this name in all groups. Returns the last one of each group.
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Vec<Tombstone>>;

@@ -13,7 +13,6 @@ use crate::collection::name::is_reserved_name;
 use crate::collection::{CollectionOptions, DEFAULT_COLLECTION_NAME};
 use crate::database::Database;
 use crate::document::{Document, Timestamp, key_from_value, validate_key};
-use crate::embedded::idempotency;
 use crate::embedded::log_positions::{seq_after, validated_first_seq_after};
 use crate::embedded::replica_lag::AppliedHorizon;
 use crate::embedded::soft_delete::SoftDeleteFilter;
@@ -22,7 +21,7 @@ use crate::host::suspension::{self, run_suspendable};
 use crate::host::{non_blocking, supervision};
 use crate::ledger::StoredLeaf;
 use crate::shard::entry::Actor;
-use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::metrics::CountedOp;
 use crate::shard::read::{KeyRange, ViewLeaves};
 use crate::shard::state::CollectionView;
@@ -194,21 +193,18 @@ impl CollectionRef<'_> {
         let Some(request_id) = request_id else {
             return run_suspendable(|| self.execute_insert(item, None));
         };
-        let idempotency_key = self.insert_idempotency_key(&item, request_id);
-        let replay = |stored: &RequestResult| idempotency::stored_record(self.database, stored);
-        let insert = || self.execute_insert(item, Some(idempotency_key));
-        idempotency_key.execute_once(&self.database.shard, request_id.wait_ms, replay, insert)
+        self.write_once(
+            &self.id_with_insert(&item, request_id),
+            |idempotency_key| self.execute_insert(item.clone(), Some(idempotency_key)),
+            |collection| collection.insert(item.clone()),
+        )
     }
 
     /// The request id with a hash of the insert's content.
-    pub fn insert_idempotency_key(
-        &self,
-        item: &KeyedDocument,
-        request_id: &RequestId,
-    ) -> IdempotencyKey {
+    pub fn id_with_insert(&self, item: &KeyedDocument, request_id: &RequestId) -> RequestId {
         let key = item.key.as_deref().unwrap_or_default();
         let content = [b"insert", self.name.as_bytes(), key.as_bytes(), item.document.as_bytes()];
-        idempotency::idempotency_key(request_id, &content)
+        request_id.with_content_hash(&content)
     }
 
     fn execute_insert(
@@ -275,10 +271,11 @@ impl CollectionRef<'_> {
             document.as_bytes(),
             &expected_revision_bytes,
         ];
-        let idempotency_key = idempotency::idempotency_key(request_id, &content);
-        let replay = |stored: &RequestResult| idempotency::stored_record(self.database, stored);
-        let put = || self.execute_put(key, document, expected_revision, Some(idempotency_key));
-        idempotency_key.execute_once(&self.database.shard, request_id.wait_ms, replay, put)
+        self.write_once(
+            &request_id.with_content_hash(&content),
+            |once| self.execute_put(key, document.clone(), expected_revision, Some(once)),
+            |collection| collection.put(key, document.clone(), expected_revision),
+        )
     }
 
     fn execute_put(

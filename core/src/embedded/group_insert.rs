@@ -10,6 +10,7 @@ use crate::api::request::RequestId;
 use crate::collection::name::is_reserved_name;
 use crate::database::Database;
 use crate::embedded::collection::CollectionRef;
+use crate::embedded::idempotency::idempotency_key;
 use crate::error::Result;
 use crate::shard::commit::committer::{CommitOutcome, CommitWork, CommitterRole};
 use crate::shard::entry::Actor;
@@ -110,8 +111,13 @@ fn validate_inserts(
     let mut items = Vec::with_capacity(inserts.len());
     for (index, insert) in inserts.iter().enumerate() {
         let Ok(InsertWithRequestId { item, request }) = insert else { continue };
+        // A named insert is a transaction.
+        if request.is_some_and(|id| target.database.lasting_name(&id).is_some()) {
+            continue;
+        }
         let Ok(write_item) = target.assign_key(view, item.clone()) else { continue };
-        let idempotency_key = request.as_ref().map(|id| target.insert_idempotency_key(item, id));
+        let idempotency_key =
+            request.map(|id| idempotency_key(&target.id_with_insert(item, &id), &[]));
         candidates.push(GroupedInsert { index, idempotency_key });
         items.push(write_item);
     }

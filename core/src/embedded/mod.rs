@@ -54,6 +54,7 @@ use crate::document::{Document, Object};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::host::suspension::{run_blocking, run_suspendable};
+use crate::named_writes::{self, NAMES_COLLECTION, Names};
 use crate::shard::entry::Actor;
 use crate::shard::entry::idempotency::RequestResult;
 use crate::shard::read::KeyRange;
@@ -162,13 +163,24 @@ impl Engine for EmbeddedEngine {
         let shard = &self.database.shard;
         let content = list.to_json();
         let id = id.with_content_hash(&[b"run", content.as_bytes()]);
-        let replay = |stored: &RequestResult| {
-            let commit = idempotency::commit_info_from_stored_result(&self.database, stored)?;
-            list.replay(commit, |name, key| self.get(name, key, None))
+        let replay = |commit| list.replay(commit, |name, key| self.get(name, key, None));
+        let execute = || match self.database.lasting_name(&id) {
+            Some(_) => {
+                let engine: Arc<dyn Engine> = Arc::new(self.clone());
+                let run = |begin: &dyn Fn() -> Result<Transaction>| list.run(begin, Some(&id));
+                named_writes::execute_once(&engine, &id, options, run, replay)
+            }
+            None => run_blocking(|| list.run(begin, Some(&id))),
         };
-        let idempotency_key = idempotency::idempotency_key(&id, &[]);
-        idempotency_key
-            .execute_once(shard, id.wait_ms, replay, || run_blocking(|| list.run(begin, Some(&id))))
+        let replay_stored = |stored: &RequestResult| {
+            replay(idempotency::commit_info_from_stored_result(&self.database, stored)?)
+        };
+        idempotency::idempotency_key(&id, &[]).execute_once(
+            shard,
+            id.wait_ms,
+            replay_stored,
+            execute,
+        )
     }
 
     // Returns the stored result of the transaction that was committed under the id `request`.
@@ -176,19 +188,18 @@ impl Engine for EmbeddedEngine {
         self.database.check_open()?;
         let database = self.database.current()?;
         let stored = idempotency::idempotency_key(request, &[]).stored_result(&database.shard)?;
-        stored
-            .map(|stored| idempotency::commit_info_from_stored_result(&database, &stored))
-            .transpose()
-    }
-
-    // This engine has no other node on which an abandoned transaction could still commit.
-    fn find_commit(&self, request: &RequestId, _: Option<&str>) -> Result<Option<CommitInfo>> {
-        let commit = self.outcome(request)?;
-        if commit.is_none() {
-            idempotency::idempotency_key(request, &[])
-                .warn_if_forgotten_early(&self.database.shard);
+        match (stored, request.name) {
+            (Some(stored), _) => {
+                idempotency::commit_info_from_stored_result(&database, &stored).map(Some)
+            }
+            (None, Some(name)) => {
+                let names =
+                    CollectionRef { database: &database, ..self.collection(NAMES_COLLECTION) };
+                Names { database: &database, actor: self.actor.as_deref() }
+                    .find(&name, &|key| names.get(key, None))
+            }
+            (None, None) => Ok(None),
         }
-        Ok(commit)
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {

@@ -6,7 +6,7 @@ use crate::api::engine::{self, Records};
 use crate::api::find::{FindQuery, ParsedQuery};
 use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
-use crate::api::request::RequestId;
+use crate::api::request::{RequestId, RequestName};
 use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::database::Database;
@@ -16,6 +16,8 @@ use crate::embedded::idempotency;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
 use crate::host::suspension::{self, run_suspendable};
+use crate::named_writes::written::StagedPart;
+use crate::named_writes::{NAMES_COLLECTION, Names};
 use crate::query::Projection;
 use crate::shard::entry::Actor;
 use crate::shard::metrics::CountedOp;
@@ -24,6 +26,7 @@ use crate::shard::state::CollectionView;
 use crate::transaction::locks::{LockMode, LockOwner};
 use crate::transaction::{
     KeyPrecondition, MergedRecords, TransactionOptions, TransactionSession, TransactionState,
+    WriteItem,
 };
 
 /// An open transaction, with the options that it was begun with.
@@ -77,6 +80,17 @@ impl EmbeddedSession {
             None,
         )?;
         Ok(EmbeddedSession { database: database.clone(), session, options, actor, _file_pin: None })
+    }
+
+    /// Locks a name, and writes its record. `parts` are the writes of the transaction in all groups.
+    pub(crate) fn claim_name(&self, name: &RequestName, parts: Vec<StagedPart>) -> Result<()> {
+        Names { database: &self.database, actor: self.actor.as_deref() }.claim(self, name, parts)
+    }
+
+    /// Inserts the record of a name, which no caller may write.
+    pub(crate) fn insert_name(&self, key: String, document: Document) -> Result<()> {
+        let view = self.view(NAMES_COLLECTION)?;
+        self.session.write(&view, WriteItem { key, document }, KeyPrecondition::MustNotExist)
     }
 
     fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
@@ -195,10 +209,21 @@ impl engine::TransactionSession for EmbeddedSession {
 
     fn commit(&self, needs_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
-        // To repeat the request, the caller asks for the stored result, because a transaction commits only
-        // once.
-        let idempotency_key = request.map(|id| idempotency::idempotency_key(id, &[]));
-        let commit = run_suspendable(|| self.session.commit(idempotency_key))?;
+        let name = request.and_then(|id| self.database.lasting_name(id));
+        let commit = match name.filter(|_| !self.options.read_only) {
+            // The claim must not run again because of a wait.
+            Some(name) => suspension::run_cancellable(|| {
+                let claim = self.claim_name(&name, self.session.staged_parts()?);
+                claim.inspect_err(|_| self.session.rollback())?;
+                self.session.commit(None)
+            }),
+            // To repeat the request, the caller asks for the stored result, because a transaction commits only
+            // once.
+            None => {
+                let idempotency_key = request.map(|id| idempotency::idempotency_key(id, &[]));
+                run_suspendable(|| self.session.commit(idempotency_key))
+            }
+        }?;
         Ok(needs_info.then(|| CommitInfo::from_commit(self.id(), commit)))
     }
 

@@ -11,10 +11,9 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::Document;
 use crate::embedded::collection::CollectionRef;
-use crate::embedded::idempotency;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
-use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::state::CollectionView;
 
 /// One revision of a key in one log.
@@ -156,10 +155,14 @@ pub fn put_if(
         document.as_bytes(),
         condition_text.as_bytes(),
     ];
-    let idempotency_key = idempotency::idempotency_key(id, &content);
-    let replay = |stored: &RequestResult| idempotency::stored_record(database, stored);
-    idempotency_key
-        .execute_once(&database.shard, id.wait_ms, replay, || put(document, Some(idempotency_key)))
+    target.write_once(
+        &id.with_content_hash(&content),
+        |idempotency_key| put(document.clone(), Some(idempotency_key)),
+        |collection| {
+            let required_revision = expected_revision(&target.writable_view()?, key, condition)?;
+            collection.put(key, document.clone(), required_revision)
+        },
+    )
 }
 
 /// Returns the revision that must be the newest of `key` in the log of `view`; `None` if any revision is

@@ -27,6 +27,8 @@ thread_local! {
     static CALL: RefCell<Option<Arc<ResumableCall>>> = const { RefCell::new(None) };
     /// Whether the thread is inside an operation that can run again.
     static IS_SUSPENDABLE: Cell<bool> = const { Cell::new(false) };
+    /// Whether the thread is inside [`run_cancellable`], where no operation can run again.
+    static MUST_BLOCK: Cell<bool> = const { Cell::new(false) };
     /// Whether the current run has committed records of its caller. Only debug builds set it.
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
@@ -179,6 +181,7 @@ impl CallGuard {
 struct SavedThreadState {
     call: Option<Arc<ResumableCall>>,
     is_suspendable: bool,
+    must_block: bool,
     /// It belongs to this thread.
     _thread: PhantomData<*const ()>,
 }
@@ -187,7 +190,8 @@ impl SavedThreadState {
     fn replace(call: Option<Arc<ResumableCall>>) -> SavedThreadState {
         let call = CALL.with(|current| current.replace(call));
         let is_suspendable = IS_SUSPENDABLE.with(|flag| flag.replace(false));
-        SavedThreadState { call, is_suspendable, _thread: PhantomData }
+        let must_block = MUST_BLOCK.with(|flag| flag.replace(false));
+        SavedThreadState { call, is_suspendable, must_block, _thread: PhantomData }
     }
 }
 
@@ -196,6 +200,7 @@ impl Drop for SavedThreadState {
         let previous = self.call.take();
         drop(CALL.with(|call| call.replace(previous)));
         IS_SUSPENDABLE.with(|flag| flag.set(self.is_suspendable));
+        MUST_BLOCK.with(|flag| flag.set(self.must_block));
     }
 }
 
@@ -207,13 +212,21 @@ pub(crate) fn run_suspendable<T>(body: impl FnOnce() -> T) -> T {
             IS_SUSPENDABLE.with(|flag| flag.set(self.0));
         }
     }
-    let _restore = RestoreOnDrop(IS_SUSPENDABLE.with(|flag| flag.replace(true)));
+    let is_suspendable = !MUST_BLOCK.with(Cell::get);
+    let _restore = RestoreOnDrop(IS_SUSPENDABLE.with(|flag| flag.replace(is_suspendable)));
     body()
 }
 
 /// Runs code that must not run again, inside a call that otherwise could. Its waits block the thread.
 pub fn run_blocking<T>(body: impl FnOnce() -> T) -> T {
     let _saved = SavedThreadState::replace(None);
+    body()
+}
+
+/// Like [`run_blocking`], but a cancellation of the call still ends a wait for a lock, and prevents a commit.
+pub(crate) fn run_cancellable<T>(body: impl FnOnce() -> T) -> T {
+    let _saved = SavedThreadState::replace(CALL.with(|call| call.borrow().clone()));
+    MUST_BLOCK.with(|flag| flag.set(true));
     body()
 }
 

@@ -60,14 +60,16 @@ impl EventTime {
         })
     }
 
-    /// How a query reads the times in the other fields of a collection: in its zone, and without its format.
+    /// How a query reads the times in the other fields of a collection: without its format, and in the query's zone. So a time
+    /// without an offset is on the day that it names, as in groups.
     pub(super) fn for_other_fields(time: Option<&Arc<Self>>, query_zone: Option<TimeZone>) -> Self {
-        let zone = time.map_or(TimeZone::UTC, |time| time.local_zone());
+        let zone =
+            query_zone.unwrap_or_else(|| time.map_or(TimeZone::UTC, |time| time.local_zone()));
         EventTime {
             field: FieldPath::from_names([""]),
             format: None,
             zone_name: time.and_then(|time| time.zone_name.clone()),
-            query_zone: query_zone.unwrap_or_else(|| zone.clone()),
+            query_zone: zone.clone(),
             zone,
         }
     }

@@ -22,6 +22,8 @@ mod tests;
 mod time_conditions;
 pub(super) mod type_mismatch;
 
+pub(crate) use coercion::is_same_in_other_notation;
+
 use std::cmp::Ordering;
 use std::sync::Arc;
 

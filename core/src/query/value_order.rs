@@ -57,7 +57,7 @@ enum TextKind<'a> {
     Instant(i128),
     /// A day, or a time without an offset.
     LocalTime(DateTime),
-    /// It begins like an amount, but is none of the above.
+    /// It begins like an amount, but is no amount, id or time.
     OtherNumeric,
     High,
 }

@@ -93,7 +93,7 @@ pub struct LeftOut {
 /// an id: if it gets no response, roll the transaction back and run it again.
 ///
 /// To name a write, for example by the id of a payment, use 16 bytes of a hash of the name as `lane`, the number 0, and
-/// 86,400 `keep_seconds`.
+/// 86,400 `keep_seconds`. A name does not expire.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestId {
     /// 16 random bytes. A client uses a separate lane for each write that is in progress at the same time.
@@ -106,6 +106,13 @@ pub struct RequestId {
     /// How long the result is stored: at least an hour, which is the default, and at most 24 hours.
     #[prost(uint32, tag = "3")]
     pub keep_seconds: u32,
+    /// For the name of a commit: a hash of the request that the transaction executes. With another hash, the same name
+    /// fails with the reason `request_id_reused`. Other writes are compared by their own content.
+    #[prost(fixed64, optional, tag = "4")]
+    pub request_hash: ::core::option::Option<u64>,
+    /// Client packages give an `update` a lane of its own. This is the lane that its name has in other calls.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub updated_lane: ::prost::bytes::Bytes,
 }
 /// A document to insert.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -759,6 +766,10 @@ pub struct BeginRequest {
     /// priority over newer ones. It also keeps its options, and `options` is ignored.
     #[prost(string, optional, tag = "2")]
     pub again: ::core::option::Option<::prost::alloc::string::String>,
+    /// Roll the transaction back if the connection of its last call has closed, and this call is 1.5 seconds old. Otherwise
+    /// it ends after ten seconds without a call.
+    #[prost(bool, tag = "3")]
+    pub ends_with_connection: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeginResponse {
@@ -1064,6 +1075,7 @@ pub mod block_db_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -2301,6 +2313,7 @@ pub mod block_db_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BlockDbServer.

@@ -166,6 +166,9 @@ pub fn general_advice(error: &Error, global: &GlobalOptions) -> Option<String> {
         Code::DuplicateKey if error.reason() == Some(Reason::UniqueValue) => {
             format!("{command_prefix} index list NAME shows the indexes of a collection")
         }
+        Code::DuplicateKey if error.reason() == Some(Reason::AlreadyCommitted) => {
+            "a repetition needs nothing more; a new write needs another --request-id".to_owned()
+        }
         Code::DuplicateKey => format!(
             "records are never overwritten; {command_prefix} put appends a revision if the collection has revisions"
         ),

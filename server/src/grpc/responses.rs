@@ -103,9 +103,9 @@ pub fn decode_request_id(app: &App, id: Option<v1::RequestId>) -> Result<Option<
     Ok(id.map(|id| restrict_to_caller(app, id)))
 }
 
-/// No other caller gets the stored response of the returned id.
+/// No other caller gets the stored response of a numbered request, and no other tenant that of a name.
 fn restrict_to_caller(app: &App, id: RequestId) -> RequestId {
-    if app.caller.is_some() { id.by(app.caller_name()) } else { id }
+    app.restrict_to_tenant(if app.caller.is_some() { id.of_token(app.caller_name()) } else { id })
 }
 
 /// Runs `work` on a thread for blocking work and returns its result as a response.

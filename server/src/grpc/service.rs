@@ -48,6 +48,8 @@ impl ClientService {
         let transaction_ids =
             request.metadata().get(ENCLOSING_TRANSACTIONS_HEADER).and_then(|ids| ids.to_str().ok());
         app.enclosing_transactions = transaction_ids.map(Arc::from);
+        app.transactions.connection =
+            app.client.as_ref().and_then(|it| it.connection.get().cloned());
         let parse_slot_header =
             |name: &str| request_slots::read(request.metadata().get(name)?.to_str().ok()?);
         // The header lists the ranges of write numbers that the client has cancelled.

@@ -99,7 +99,8 @@ pub async fn begin(grpc_request: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1
             None => app.db.begin(wire::decode_transaction_options(request.options))?,
         };
         let started_us = new_transaction.started_at().micros();
-        let transaction = app.transactions.register(new_transaction)?;
+        let transaction =
+            app.transactions.register_with(new_transaction, request.ends_with_connection)?;
         Ok(v1::BeginResponse { transaction, started_us })
     })
     .await

@@ -260,8 +260,7 @@ impl HttpCall {
         quality(media) > 0.0 && quality(media) >= quality(JSON)
     }
 
-    /// The idempotency id of this request. Each authenticated user has separate names; without authentication all
-    /// clients share them.
+    /// The idempotency id of this request. Each tenant has separate names.
     pub fn request_id(&self) -> Result<Option<RequestId>> {
         let Some(name) = self.header(IDEMPOTENCY_KEY)? else { return Ok(None) };
         // The value is a string as in RFC 9651. Some clients leave out the quotes.
@@ -272,7 +271,7 @@ impl HttpCall {
                 format!("an Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters");
             return Err(Error::invalid(detail));
         }
-        let id = RequestId::named(self.app.caller_name(), name);
+        let id = self.app.restrict_to_tenant(RequestId::of_header(self.app.caller_name(), name));
         Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
 

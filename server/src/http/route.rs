@@ -234,7 +234,7 @@ impl Route {
         self.with_header_param(
             "Idempotency-Key",
             json!({ "type": "string", "minLength": 1, "maxLength": IDEMPOTENCY_KEY_BYTES_MAX }),
-            "A name that you choose for this request. If you send it again within 24 hours, it \
+            "A name that you choose for this request. If you send it again, it \
              has no second effect and returns the first response.",
         )
         // The first request is still running.

@@ -33,6 +33,7 @@ pub fn routes() -> Vec<Route> {
         .json_body(strict_object_schema(json!({
             "filter?": schema_ref_or_null("Filter"),
             "time?": nullable_text_schema(),
+            "time_zone?": nullable_text_schema(),
             "since?": or_null(time_schema()),
             "until?": or_null(time_schema()),
             "as_of?": or_null(time_schema()),
@@ -58,6 +59,7 @@ struct AnomalyRequestBody<'a> {
     #[serde(borrow)]
     filter: Option<&'a RawValue>,
     time: Option<String>,
+    time_zone: Option<String>,
     since: Option<String>,
     until: Option<String>,
     as_of: Option<String>,
@@ -76,6 +78,7 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     let AnomalyRequestBody {
         filter: raw_filter,
         time,
+        time_zone,
         since,
         until,
         as_of,
@@ -87,7 +90,8 @@ fn detect_anomalies(app: &App, name: &str, body: &str) -> Result<Value> {
     let time =
         time.or(collection.describe()?.settings.time_field).filter(|it| it != COMMIT_TIME_FIELD);
     // Without a field for the time, the commit time counts.
-    let aggregate = Aggregate { filter, time, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
+    let aggregate =
+        Aggregate { filter, time, time_zone, as_of, as_of_seq, all_revisions, ..Aggregate::new() };
     let parse_time =
         |text: &str| Timestamp::parse_loosely(text).map_or_else(|| Timestamp::parse(text), Ok);
     let optional_time = |text: Option<String>| text.as_deref().map(parse_time).transpose();

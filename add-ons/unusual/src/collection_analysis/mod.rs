@@ -241,11 +241,16 @@ fn count_per_hour(
     since: Option<Timestamp>,
 ) -> Result<HourlyCounts> {
     let mut query = records.per(Period::Hour);
+    query.filter = query.filter_with_zone();
     // Commit times are ordered, so the engine can skip older records.
     if let Some(since) = since.filter(|_| query.time.is_none()) {
         let first = hour_start(hour_of(since) - DETECTOR_MEMORY_HOURS);
+        let zone = query.filter.remove("$zone");
         query.filter =
             doc! { "$and": [query.filter], "$time": { "$gte": first } }.try_to_object()?;
+        if let Some(zone) = zone {
+            query.filter.insert("$zone", zone);
+        }
     }
     // The defaults would be those of the collection's event time.
     query.time.get_or_insert_with(|| "$time".to_owned());

@@ -15,16 +15,16 @@ use crate::output::{Output, print_note};
 #[command(after_help = "\
 Example:
   blockdb txn transfer.json
-  echo '[{\"op\": \"get\", \"collection\": \"accounts\", \"key\": \"ada\"},
-         {\"op\": \"put\", \"collection\": \"accounts\", \"key\": \"ada\", \"expect\": 3,
-          \"document\": {\"cents\": 300}},
+  echo '[{\"op\": \"update\", \"collection\": \"accounts\", \"key\": \"ada\",
+          \"add\": {\"cents\": -200}},
          {\"op\": \"insert\", \"collection\": \"transfers\",
           \"document\": {\"from\": \"ada\", \"cents\": 200}}]' | blockdb txn -
 
-FILE is a JSON array of operations. The field op is insert, put or get. Operations run in order. If
-one fails, nothing is written, and the error names the operation. Results are printed in the same
-order, one per line: sequence number and revision of a written record, the record that was read, or
-null for a missing key.")]
+FILE is a JSON array of operations. The field op is insert, put, update or get. An update adds the
+amounts in add to the newest revision, and sets the fields in set. Operations run in order. If one
+fails, nothing is written, and the error names the operation. Results are printed in the same order,
+one per line: sequence number and revision of a written record, the record that was read, or null
+for a missing key.")]
 pub struct TxnCommand {
     /// File with the operations, or - for standard input
     file: PathBuf,

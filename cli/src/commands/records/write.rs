@@ -13,7 +13,7 @@ use crate::output::Output;
 /// The option of the commands that make exactly one write.
 #[derive(Args, Debug)]
 pub struct RequestIdOption {
-    /// Unique name of this write. A repeat within 24 hours stores nothing, and prints the first result
+    /// Unique name of this write. A repeat stores nothing, and prints the first result
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
 }

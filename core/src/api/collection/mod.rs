@@ -22,6 +22,7 @@ use crate::api::range::{IntoItem, ItemConverter, KeyBounds, KeyedDocument};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
+use crate::api::transaction::check_outside_of_function;
 use crate::api::trust::Trust;
 use crate::api::watch::Watch;
 use crate::document::Document;
@@ -77,6 +78,15 @@ impl Collection {
         operation::perform(&*self.engine, operation, &OperationControl::default())
     }
 
+    /// Refuses a write from the function of a transaction.
+    #[inline]
+    fn engine_for_write(&self) -> Result<&Arc<dyn Engine>> {
+        check_outside_of_function(&self.engine, || {
+            format!("it through `tx.collection({:?})`", self.name)
+        })?;
+        Ok(&self.engine)
+    }
+
     /// The collection's name.
     pub fn name(&self) -> &str {
         &self.name
@@ -86,20 +96,20 @@ impl Collection {
     /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`. Without that
     /// setting, a new UUIDv7 is generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, None)
+        self.engine_for_write()?.insert(&self.name, KeyedDocument::try_from_item(item)?, None)
     }
 
     /// [`Collection::insert`] with the request id `id`. If the request is repeated, it has no second effect
     /// and returns the first result. Errors: `invalid_argument` if the id was used for a different request.
     pub fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        self.engine.insert(&self.name, KeyedDocument::try_from_item(item)?, Some(id))
+        self.engine_for_write()?.insert(&self.name, KeyedDocument::try_from_item(item)?, Some(id))
     }
 
     /// Appends the next revision of `key`, or revision 1 of a new key. The collection needs the setting
     /// `revisions`. If `expect` is given, the newest revision must be `expect`; 0 means that the key must not
     /// exist. Errors: `unsupported`, `precondition_failed`, `collection_not_found`.
     pub fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<Record> {
-        self.engine.put(&self.name, key, document, expect, None)
+        self.engine_for_write()?.put(&self.name, key, document, expect, None)
     }
 
     /// [`Collection::put`] with a request id, as in [`Collection::insert_once`].
@@ -110,7 +120,7 @@ impl Collection {
         expect: Option<u64>,
         id: &RequestId,
     ) -> Result<Record> {
-        self.engine.put(&self.name, key, document, expect, Some(id))
+        self.engine_for_write()?.put(&self.name, key, document, expect, Some(id))
     }
 
     /// Inserts many documents in batches of 1,000. Each batch is committed atomically. The first rejected
@@ -154,7 +164,7 @@ impl Collection {
         options: InsertMany,
         on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
-        self.engine.insert_many(&self.name, &mut items, options, on_commit)
+        self.engine_for_write()?.insert_many(&self.name, &mut items, options, on_commit)
     }
 
     /// [`Collection::insert_bulk_input`] with the options that only servers set.
@@ -165,7 +175,7 @@ impl Collection {
         options: BulkInsertOptions,
         on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
-        self.engine.insert_by_rules(&self.name, &mut items, options, on_commit)
+        self.engine_for_write()?.insert_by_rules(&self.name, &mut items, options, on_commit)
     }
 
     /// Notes that an import begins. In a folder, its columns are then made without pauses.

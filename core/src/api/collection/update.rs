@@ -51,7 +51,8 @@ impl Collection {
     }
 
     /// [`Collection::update`] or [`Collection::update_or`] with the request id `id`. If the request is repeated, `change`
-    /// does not run, and the result is the first one. Errors: `invalid_argument` if the id was used for another key.
+    /// does not run, and the result is the first one. Errors: `invalid_argument` if the id was used for another key, or was
+    /// [bound](RequestId::bound_to) to another request.
     pub fn update_once(
         &self,
         key: &str,
@@ -83,7 +84,7 @@ impl Collection {
         })
         // The failure of these reads must not look as if the update were not stored.
         .map_err(|error| match error.reason() {
-            Some(Reason::RequestIdReused) => error,
+            Some(Reason::RequestIdReused | Reason::AlreadyCommitted) => error,
             _ => error.with_unknown_outcome().of_named_write(),
         })
     }
@@ -91,9 +92,10 @@ impl Collection {
     /// Begins the transaction of an update.
     pub(in crate::api) fn begin_update(&self, id: Option<&RequestId>) -> Result<Transaction> {
         let options = TransactionOptions::default();
+        let engine = self.engine_for_write()?;
         match id {
             Some(id) => self.db().begin_once(options, &id.of_update()),
-            None => Transaction::begin_on(self.engine.clone(), options),
+            None => Transaction::begin_on(engine.clone(), options),
         }
     }
 
@@ -156,6 +158,16 @@ impl Transaction {
     /// [`Transaction::commit_by_ref`]. Returns the newest record that the transaction has written under `key`.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
+        self.commit_record_once(collection, key, None)
+    }
+
+    /// [`Transaction::commit_record`] with an optional request id.
+    pub(crate) fn commit_record_once(
+        &self,
+        collection: &str,
+        key: &str,
+        id: Option<&RequestId>,
+    ) -> Result<Record> {
         // A suspended call keeps values for its next run with `keep_until_resumed`, and gets them back with `take_kept_value`.
         let staged = match suspension::run_suspendable(suspension::take_kept_value) {
             Some(StagedRecord(record)) => record,
@@ -166,7 +178,7 @@ impl Transaction {
                     .ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
             }
         };
-        let commit_info = self.commit_by_ref().inspect_err(|_| {
+        let commit_info = self.commit_with_id(id).inspect_err(|_| {
             suspension::run_suspendable(|| {
                 if suspension::is_suspended() {
                     suspension::keep_until_resumed(StagedRecord(staged.clone()));

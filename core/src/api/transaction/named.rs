@@ -1,10 +1,8 @@
 //! Transactions with a request id. Of all transactions with the same id, only one commits.
 //!
-//! The committer refuses a second commit with the id. The id is also looked up at three points:
+//! The commit locks the name, and refuses a used one (`named_writes`). The id is also looked up at two points:
 //! - before the function runs, so that a repetition does not run it;
-//! - before the commit, because the function may have read the writes of its twin, and then have written nothing, or to
-//!   another group;
-//! - after a failure, because these writes may also have caused it.
+//! - after a failure, because the writes of a twin may have caused it.
 
 use std::sync::Arc;
 
@@ -28,8 +26,8 @@ impl TransactionName {
         match self.engine.find_commit(&self.id, None) {
             Ok(None) => Ok(()),
             Ok(Some(commit)) => Err(already_committed_error(&commit)),
-            // There is a commit, but its records were erased or dropped since.
-            Err(error) if matches!(error.code(), Code::Erased | Code::NotFound) => {
+            // A numbered request has a commit, whose records were erased since.
+            Err(error) if error.code() == Code::Erased => {
                 let detail = format!("already committed: {}", error.detail());
                 Err(Error::because(Reason::AlreadyCommitted, detail))
             }
@@ -86,7 +84,7 @@ impl Db {
         })
     }
 
-    /// Returns the result of the transaction that was committed with the request id `id`, as long as it is stored. The
+    /// Returns the result of the transaction that was committed with the request id `id`. The
     /// records are grouped by collection.
     pub fn committed(&self, id: &RequestId) -> Result<Option<CommitInfo>> {
         self.engine.outcome(id)
@@ -116,10 +114,15 @@ impl Transaction {
                 "the transaction was begun with another request id; commit it without one",
             ));
         }
-        // A server looks the name up as a part of the commit.
-        if let Some(name) = name.filter(|name| name.engine.embedded().is_some()) {
+        // The function may have read the writes of its twin, and then have written nothing, or to another group. A server
+        // and the commit of a name check this themselves.
+        let needs_check = |name: &&TransactionName| {
+            name.engine.embedded().is_some_and(|it| it.lasting_name(&name.id).is_none())
+        };
+        if let Some(name) = name.filter(needs_check) {
             name.check_unused().inspect_err(|_| self.rollback())?;
         }
+        self.function.end();
         match name.map(|name| &name.id).or(request) {
             Some(id) => self.session.commit(wants_info, Some(id)).map_err(Error::of_named_write),
             None => self.session.commit(wants_info, None),

@@ -263,6 +263,14 @@ impl Options {
                 // Its last checkpoint is for more leaves.
                 ids_without_checkpoint.push(*id);
             }
+            let generation_in = |descriptors: &BTreeMap<CollectionId, CollectionDescriptor>| {
+                descriptors.get(id).map(CollectionDescriptor::log_generation)
+            };
+            if is_purged_since && generation_in(&descriptors) != generation_in(&latest_descriptors)
+            {
+                // Its last checkpoint has an origin that the restored catalog does not know.
+                ids_without_checkpoint.push(*id);
+            }
             if let Some(descriptor) = descriptor.filter(|_| end_seq == 0) {
                 abandoned_descriptors.push(CollectionDescriptor {
                     status: CollectionStatus::Moved,

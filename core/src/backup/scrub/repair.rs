@@ -57,17 +57,18 @@ impl BackupManager<'_> {
         KeyFileStatus::read(vfs, dir, &restart_path)?.repair(vfs)?;
         let mut restart_point = self.repair_metadata(dir)?;
 
+        // The checkpoints cannot be verified while the system collection is damaged. This mark stays until they are.
+        DamageMark::Metadata.add(vfs, dir)?;
         // The damage of one ledger must not keep the others from being repaired.
         let mut outcome = Ok(());
         for mark in DamageMark::list(vfs, dir)? {
-            let repair_result = match mark {
-                DamageMark::Ledger(id) => self.repair_ledger(dir, id, &mut restart_point),
-                DamageMark::Metadata => Ok(()),
-            };
+            let DamageMark::Ledger(id) = mark else { continue };
+            let repair_result = self.repair_ledger(dir, id, &mut restart_point);
             outcome = outcome.and(repair_result.and_then(|()| mark.remove(vfs, dir)));
         }
-        // The checkpoints cannot be verified while the system collection is damaged.
-        outcome.and_then(|()| self.repair_metadata(dir).map(drop))
+        outcome?;
+        self.repair_metadata(dir)?;
+        DamageMark::Metadata.remove(vfs, dir)
     }
 
     fn ledger_copies(&self, dir: &Path) -> LedgerCopies {

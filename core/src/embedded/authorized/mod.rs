@@ -25,12 +25,13 @@ use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
 use crate::api::server_engine::ServerEngine;
-use crate::api::transaction::CommitInfo;
+use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{BulkStop, Code, Error, Result};
+use crate::shard::entry::idempotency::request_id_reused_error;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
@@ -74,6 +75,21 @@ impl AuthorizedEngine {
         let mut writes = PlannedWrites::default();
         writes.add(&self.guard, name, document.len_bytes())?;
         writes.check(&self.database)
+    }
+
+    /// Runs `write` if `quota` has room for it. The repetition of a named write needs none.
+    fn write_within<T>(
+        &self,
+        quota: Result<()>,
+        request: Option<&RequestId>,
+        write: impl FnOnce(Option<&RequestId>) -> Result<T>,
+    ) -> Result<T> {
+        let Err(refusal) = quota else { return write(request) };
+        let Some(id) = request.filter(|id| self.database.lasting_name(id).is_some()) else {
+            return Err(refusal);
+        };
+        write(Some(&id.only_as_repetition()))
+            .map_err(|error| if error.code() == Code::StorageFull { refusal } else { error })
     }
 }
 
@@ -141,9 +157,17 @@ impl Engine for AuthorizedEngine {
         self.guard.check("run", required_permission!(Database, "run"), None)?;
         let mut writes = PlannedWrites::default();
         for (operation, name, document) in list.operations() {
+            // Whether an update succeeds depends on the stored record.
+            if operation == "update" {
+                self.guard.check(
+                    operation,
+                    required_permission!(Transaction, "get"),
+                    Some(name),
+                )?;
+            }
             let permission = match operation {
                 "get" => required_permission!(Transaction, "get"),
-                "put" => required_permission!(Transaction, "put"),
+                "put" | "update" => required_permission!(Transaction, "put"),
                 _ => required_permission!(Transaction, "insert"),
             };
             self.guard.check(operation, permission, Some(name))?;
@@ -151,8 +175,8 @@ impl Engine for AuthorizedEngine {
                 writes.add(&self.guard, name, document.len_bytes())?;
             }
         }
-        writes.check(&self.database)?;
-        self.engine.run(list, options, request).map_err(|error| {
+        let run = |request: Option<&RequestId>| self.engine.run(list, options, request);
+        self.write_within(writes.check(&self.database), request, run).map_err(|error| {
             let names = list.operations().map(|(_, name, _)| name);
             names.fold(error, |error, name| self.guard.redact_error(name, error))
         })
@@ -170,7 +194,18 @@ impl Engine for AuthorizedEngine {
         abandoned_id: Option<&str>,
     ) -> Result<Option<CommitInfo>> {
         self.guard.check("begin", required_permission!(Database, "begin"), None)?;
-        self.engine.find_commit(request, abandoned_id)
+        let commit = self.engine.find_commit(request, abandoned_id)?;
+        // Another token can have stored an equal request.
+        let may_write = |record: &WrittenInfo| {
+            self.guard.principal.has_permission(Permission::Write, &record.collection)
+        };
+        if commit.as_ref().is_some_and(|commit| !commit.records.iter().all(may_write)) {
+            return Err(request_id_reused_error(
+                "it has written to a collection that your token cannot write to; use a new name, or add \
+                 what distinguishes this write to its request",
+            ));
+        }
+        Ok(commit)
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
@@ -216,9 +251,8 @@ impl Engine for AuthorizedEngine {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         check!(self, "insert", name);
-        self.check_quota(name, &item.document)?;
-        self.engine
-            .insert(name, item, request)
+        let quota = self.check_quota(name, &item.document);
+        self.write_within(quota, request, |request| self.engine.insert(name, item, request))
             .map_err(|error| self.guard.redact_error(name, error))
     }
 
@@ -231,10 +265,11 @@ impl Engine for AuthorizedEngine {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         check!(self, "put", name);
-        self.check_quota(name, &document)?;
-        self.engine
-            .put(name, key, document, expected_revision, request)
-            .map_err(|error| self.guard.redact_error(name, error))
+        let quota = self.check_quota(name, &document);
+        self.write_within(quota, request, |request| {
+            self.engine.put(name, key, document, expected_revision, request)
+        })
+        .map_err(|error| self.guard.redact_error(name, error))
     }
 
     // A bulk insert whose options include the rules for skipping items, which only servers set.

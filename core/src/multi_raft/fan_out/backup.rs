@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use super::scatter_gather::GetRecordCall;
 use super::timestamps::RecordTimestampCall;
+use crate::api::engine::Engine;
 use crate::backup::direct::coordinator::run_direct_backup;
 use crate::backup::direct::{BackupAttempt, UploadedBackup};
 use crate::backup::mirror::BackupMirror;
@@ -31,6 +32,8 @@ use crate::multi_raft::placement::collection_mover::ReadLeavesCall;
 use crate::multi_raft::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::multi_raft::rpc::router::{GroupRouter, upgrade_router};
 use crate::multi_raft::transactions::consistent_snapshot::ConsistentSnapshot;
+use crate::multi_raft::transactions::named_writes::ReadWrittenPartCall;
+use crate::named_writes::written::{FoundPart, WrittenPart};
 use crate::proof::LeafKind;
 use crate::shard::entry::Actor;
 use crate::shard::log_generation::SealedSnapshot;
@@ -251,6 +254,16 @@ impl OtherGroups for Weak<GroupRouter> {
             }
         }
         outcome
+    }
+
+    fn whole_database(&self, actor: &Actor) -> Result<Arc<dyn Engine>> {
+        Ok(upgrade_router(self)?.cluster_engine(actor.clone()))
+    }
+
+    fn read_written_part(&self, part: &WrittenPart, transaction: &str) -> Result<FoundPart> {
+        let router = upgrade_router(self)?;
+        let call = ReadWrittenPartCall { part: part.clone(), transaction: transaction.to_owned() };
+        router.with_group_of(&part.collection, |group| router.call(group, &call))
     }
 
     fn read_document(&self, collection: &str, key: &str) -> Result<Option<Document>> {

@@ -39,12 +39,16 @@ use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::erasure::expire::ExpiryReport;
 use crate::error::{Code, Error, Result};
+use crate::limits::REQUEST_RESULT_SECONDS_MAX;
 use crate::multi_raft::rpc::router::GroupRouter;
 use crate::multi_raft::transactions::coordinator::TxnCoordinator;
+use crate::multi_raft::transactions::named_writes::FindNameCall;
 use crate::multi_raft::transactions::request_outcome::{RequestOutcomeCall, RunOperationsCall};
+use crate::named_writes::{self, NAMES_COLLECTION};
 use crate::shard::entry::Actor;
 use crate::shard::prepared::TxnId;
 use crate::shard::read::KeyRange;
+use crate::shard::state::CollectionView;
 use crate::transaction::TransactionOptions;
 
 /// The collections of all groups, as one caller uses them.
@@ -57,8 +61,13 @@ struct ClusterEngine {
 impl GroupRouter {
     /// Returns a handle of the whole database.
     pub fn cluster_db(self: &Arc<Self>) -> Result<Db> {
-        let engine = Arc::new(ClusterEngine { router: self.clone(), actor: None });
+        let engine = self.cluster_engine(None);
         Ok(Db { engine, ..Db::of_database(self.group_zero_database.clone())? })
+    }
+
+    /// Returns the engine of the whole database, which writes as `actor`.
+    pub(super) fn cluster_engine(self: &Arc<Self>, actor: Actor) -> Arc<dyn Engine> {
+        Arc::new(ClusterEngine { router: self.clone(), actor })
     }
 }
 
@@ -129,6 +138,15 @@ impl ServerEngine for ClusterEngine {
     }
 }
 
+/// Whether the groups can still have results of names from before the upgrade that made names last.
+fn may_have_expiring_names(database: &Database) -> bool {
+    let state = database.shard.snapshot();
+    let expiry_us = 2 * i64::from(REQUEST_RESULT_SECONDS_MAX) * 1_000_000;
+    let has_expired =
+        |view: &CollectionView| view.descriptor.created_us + expiry_us < state.last_time_us;
+    !state.by_name(NAMES_COLLECTION).is_ok_and(has_expired)
+}
+
 fn misdirected_error<T>(name: &str) -> Result<T> {
     Err(Error::new(
         Code::Internal,
@@ -168,6 +186,17 @@ impl Engine for ClusterEngine {
         let actor = &self.actor;
         let with_name =
             |error: Error| if request.is_some() { error.of_named_write() } else { error };
+        if let Some(id) = request.filter(|id| router.group_zero_database.lasting_name(id).is_some())
+        {
+            let id = id.with_content_hash(&[b"run", list.to_json().as_bytes()]);
+            return named_writes::execute_once(
+                &router.cluster_engine(actor.clone()),
+                &id,
+                options,
+                |begin| list.run(begin, Some(&id)),
+                |commit| list.replay(commit, |name, key| self.get(name, key, None)),
+            );
+        }
         let directory = router.directory();
         let groups: BTreeSet<u32> =
             list.operations().map(|(_, name, _)| directory.group_of(name)).collect();
@@ -214,6 +243,9 @@ impl Engine for ClusterEngine {
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
+        if request.name.is_some() {
+            return self.find_commit(request, None);
+        }
         RequestOutcomeCall { request: *request, should_fence: true, branch_to_end: None }
             .gather_from_groups(&self.router, None)
     }
@@ -223,6 +255,14 @@ impl Engine for ClusterEngine {
         request: &RequestId,
         abandoned_id: Option<&str>,
     ) -> Result<Option<CommitInfo>> {
+        let database = &self.router.group_zero_database;
+        if let Some(name) = database.lasting_name(request) {
+            let actor = self.actor.as_deref().map(str::to_owned);
+            let commit = self.router.call(0, &FindNameCall { name, actor })?;
+            if commit.is_some() || !may_have_expiring_names(database) {
+                return Ok(commit);
+            }
+        }
         // A fence would also refuse the next transaction with this name.
         let branch_to_end = abandoned_id.and_then(TxnId::parse);
         RequestOutcomeCall { request: *request, should_fence: false, branch_to_end }

@@ -19,7 +19,7 @@ use crate::multi_raft::healing;
 use crate::multi_raft::placement::{collection_lookup, collection_mover, node_state_survey};
 use crate::multi_raft::recovery::{directory_repair, loss_assessment, reconcile};
 use crate::multi_raft::transactions::{
-    branch_calls, consistent_snapshot, in_doubt, request_outcome,
+    branch_calls, consistent_snapshot, in_doubt, named_writes, request_outcome,
 };
 use crate::shard::Shard;
 use crate::shard::epoch::EpochWritePermit;
@@ -132,6 +132,8 @@ pub fn may_wait_for_lock(name: &str) -> bool {
         BranchSearchCall::NAME,
         BranchWriteCall::NAME,
         GetRecordCall::NAME,
+        named_writes::ClaimNameCall::NAME,
+        named_writes::FindNameCall::NAME,
         PerformOperationCall::NAME,
         RunOperationsCall::NAME,
     ]
@@ -195,6 +197,7 @@ impl GroupRouter {
             purge { PurgeDroppedCall }
             reconcile { ReconcileGroupCall }
             collection_mover { GetDescriptorCall GetLeafCountCall ReadLeavesCall PrepareMoveTargetCall ConfirmFilesDeletedCall PullBlocksCall StopWritesCall AdoptCollectionCall CancelMoveCall ResumeWritesCall DeleteFromSourceCall }
+            named_writes { ListStagedPartsCall ClaimNameCall FindNameCall ReadWrittenPartCall }
             request_outcome { RunOperationsCall RequestOutcomeCall }
             collection_lookup { GetAppliedIndexCall LocateCollectionCall AwaitAppliedIndexCall IsDroppedCall }
             erasure_confirmation { ConfirmRemovalCall }

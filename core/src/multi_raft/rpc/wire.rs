@@ -52,7 +52,6 @@ pub fn from_json<T: DeserializeOwned>(json: &str) -> Result<T> {
 
 impl_binary_field! {
     Record { collection, key, seq, revision, timestamp, schema, transaction, actor, document }
-    RequestId { lane, number, keep_seconds, content_hash, wait_ms }
     WrittenInfo { collection, key, seq, revision }
     CommitInfo { transaction, timestamp, records }
     OperationResults { transaction, timestamp, results }
@@ -61,6 +60,18 @@ impl_binary_field! {
     PrepareParams { txn, attempt, primary_shard, local_shard, participants }
     PreparedInfo { params, prepared_at_us, digest }
     TenantUsage { collections, records, bytes }
+}
+
+/// Names have calls of their own, so they are left out.
+impl BinaryField for RequestId {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        (self.lane, self.number, self.keep_seconds, self.content_hash, self.wait_ms).encode_to(out);
+    }
+
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        let (lane, number, keep_seconds, content_hash, wait_ms) = BinaryField::decode_from(from)?;
+        Some(RequestId { lane, number, keep_seconds, content_hash, wait_ms, name: None })
+    }
 }
 
 impl BinaryField for () {

@@ -95,7 +95,7 @@ define_rpc_messages! {
 
 impl BranchScope {
     /// Runs `action` on the branch.
-    fn run<T>(
+    pub(super) fn run<T>(
         &self,
         context: &CallContext<'_>,
         action: impl FnOnce(&EmbeddedSession, &str) -> Result<T>,

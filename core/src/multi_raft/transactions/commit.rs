@@ -50,8 +50,9 @@ impl TxnCoordinator {
         request: Option<RequestId>,
     ) -> Result<DecidedTxn> {
         // Step 1 is only needed for a transaction that writes and has several branches.
-        let write_groups: Vec<u32> =
-            progress.write_groups.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let groups =
+            progress.write_groups.iter().copied().chain(progress.has_name_record.then_some(0));
+        let write_groups = Vec::from_iter(groups.collect::<BTreeSet<u32>>());
         let needs_check = !write_groups.is_empty() && progress.branches.len() > 1;
         // Only a transaction that revises the journal of a follower may write to its collections.
         if needs_check && !progress.journals.is_empty() {
@@ -255,6 +256,14 @@ impl TxnCoordinator {
         } else {
             self.router.call_leaders(calls, LEADER_WAIT_TIMEOUT)
         };
+        // The primary may have only the record of a name. Then the time is that of the caller's records.
+        let has_primary_records = !primary_records.1.is_empty();
+        let participant_times =
+            resolved.iter().flatten().flatten().map(|committed| committed.time_us);
+        let timestamp = match participant_times.min().filter(|_| !has_primary_records) {
+            Some(time_us) => Some(Timestamp::from_micros(time_us).to_string()),
+            None => info.timestamp,
+        };
         let mut records = BTreeMap::from([(primary_records.0, primary_records.1.into_iter())]);
         for ((group, mut prepared_writes), resolved) in prepared.into_iter().zip(resolved) {
             let resolved = resolved.map_err(|error| {
@@ -278,7 +287,8 @@ impl TxnCoordinator {
         };
         Ok(CommitInfo {
             records: write_groups.iter().map(next_record).collect::<Result<_>>()?,
-            ..info
+            timestamp,
+            transaction: info.transaction,
         })
     }
 }

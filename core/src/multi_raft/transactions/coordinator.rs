@@ -15,11 +15,12 @@ use super::branch_calls::{
     NextPageCall, RollbackBranchCall, SearchPage,
 };
 use super::consistent_snapshot::{BeginSnapshotReadCall, ConsistentSnapshot};
+use super::named_writes::{ClaimNameCall, ListStagedPartsCall};
 use crate::api::engine::{Records, TransactionSession};
 use crate::api::find::FindQuery;
 use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
-use crate::api::request::{RequestId, unknown_unless_refused};
+use crate::api::request::{RequestId, RequestName, unknown_unless_refused};
 use crate::api::retries::{RetryTimer, is_retryable_abort};
 use crate::api::transaction::CommitInfo;
 use crate::client::wire;
@@ -29,6 +30,7 @@ use crate::host::call_timeout;
 use crate::host::sync::Mutex;
 use crate::multi_raft::rpc::calls::GroupCall;
 use crate::multi_raft::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_outcome_unknown};
+use crate::named_writes::NAMES_COLLECTION;
 use crate::proof::answer::followed::{JOURNAL_POSITION_KEY, is_journal_name};
 use crate::shard::entry::Actor;
 use crate::shard::prepared::TxnId;
@@ -103,6 +105,8 @@ pub(in crate::multi_raft) struct TxnProgress {
     pub branches: BTreeMap<u32, u64>,
     /// The group of each write, in the order of the calls.
     pub write_groups: Vec<u32>,
+    /// Whether it also writes the record of its name, in group 0.
+    pub has_name_record: bool,
     /// The journals of followers that it revises.
     pub journals: Vec<String>,
     /// The group of each collection that it has used.
@@ -144,6 +148,7 @@ impl TxnCoordinator {
             failure: None,
             branches,
             write_groups,
+            has_name_record: false,
             journals: Vec::new(),
             collection_groups,
         });
@@ -315,9 +320,29 @@ impl TxnCoordinator {
             .map_err(|error| self.translate_branch_error(error, lock_timeout_ms))
     }
 
+    /// Lets group 0 lock the name of the transaction, and write its record.
+    fn claim_name(&self, progress: &mut TxnProgress, name: RequestName) -> Result<()> {
+        let writers =
+            progress.branches.iter().filter(|(group, _)| progress.write_groups.contains(group));
+        let calls: Vec<_> = writers
+            .map(|(group, node)| (*node, *group, ListStagedPartsCall { txn: self.txn }))
+            .collect();
+        let parts: Result<Vec<_>> = self.router.call_nodes(&calls).into_iter().collect();
+        let parts = parts.map_err(conflict_if_branch_lost)?.concat();
+        let claim = |scope| ClaimNameCall { scope, name, parts: parts.clone() };
+        self.send_to(progress, 0, NAMES_COLLECTION, &claim)?;
+        progress.has_name_record = !parts.is_empty();
+        Ok(())
+    }
+
     fn commit_with(&self, needs_records: bool, request: Option<&RequestId>) -> Result<CommitInfo> {
         let mut progress = self.progress.lock();
         self.check_active(&mut progress)?;
+        let name = request.and_then(|id| self.router.group_zero_database.lasting_name(id));
+        let name = name.filter(|_| !self.options.read_only);
+        let claim = name.map_or(Ok(()), |name| self.claim_name(&mut progress, name));
+        claim.map_err(|error| self.fail(&mut progress, error))?;
+        let request = request.filter(|_| name.is_none());
         let decided = match self.run_to_commit_point(&mut progress, request.copied()) {
             Ok(decided) => decided,
             Err(error) => return Err(self.fail(&mut progress, unknown_unless_refused(error))),

@@ -7,4 +7,5 @@ pub(super) mod commit;
 pub(super) mod consistent_snapshot;
 pub(super) mod coordinator;
 pub(super) mod in_doubt;
+pub(super) mod named_writes;
 pub(super) mod request_outcome;

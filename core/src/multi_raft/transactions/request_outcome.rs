@@ -106,10 +106,6 @@ impl GroupCall for RequestOutcomeCall {
         context.linearizable_read(|| {
             let idempotency_key = idempotency::idempotency_key(&self.request, &[]);
             let stored_result = idempotency_key.final_result(context.shard())?;
-            // The id of a single transaction is fenced, and a name is not.
-            if stored_result.is_none() && !self.should_fence {
-                idempotency_key.warn_if_forgotten_early(context.shard());
-            }
             let state = context.shard().snapshot();
             let local_part = |stored_result: RequestResult| {
                 let is_local = |id| {

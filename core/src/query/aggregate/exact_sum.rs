@@ -41,6 +41,27 @@ pub(super) struct ExactSum {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SumOverflow;
 
+/// Adds `amount` to `stored` without rounding. A text stays a text, and a number a number. The error is the cause.
+pub(crate) fn add_exactly(stored: &Value, amount: &Value) -> Result<Value, &'static str> {
+    const NO_EXACT_NUMBER: &str =
+        "no number holds the sum exactly; store the field as decimal text";
+    let mut sum = ExactSum::default();
+    for (value, cause) in [
+        (stored, "its value is neither a number nor a decimal text"),
+        (amount, "the amount is neither a number nor a decimal text"),
+    ] {
+        if value.as_str() == Some("") || !sum.add(value) {
+            return Err(cause);
+        }
+    }
+    match (stored, sum.sum().map_err(|SumOverflow| NO_EXACT_NUMBER)?) {
+        (Value::Int(_) | Value::Float(_), Value::String(text)) => {
+            Decimal::parse(&text).and_then(|it| it.to_exact_number()).ok_or(NO_EXACT_NUMBER)
+        }
+        (_, sum) => Ok(sum),
+    }
+}
+
 impl ExactSum {
     /// Adds a number or a decimal text. Returns false for other values.
     #[inline]

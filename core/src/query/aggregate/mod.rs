@@ -34,6 +34,7 @@ use crate::document::{Object, Timestamp};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{AGGREGATE_VALUES_MAX, GROUP_FIELDS_MAX};
 
+pub(crate) use exact_sum::add_exactly;
 pub use groups::{Aggregator, GroupWriter};
 pub use period::Period;
 
@@ -130,7 +131,8 @@ impl Aggregate {
     }
 
     /// The filter, with days that begin in `time_zone`.
-    pub(crate) fn filter_with_zone(&self) -> Object {
+    #[doc(hidden)]
+    pub fn filter_with_zone(&self) -> Object {
         let mut filter = self.filter.clone();
         let zone = self.time_zone.as_deref().filter(|_| !filter.contains(ZONE_OPERATOR));
         filter.extend(zone.map(|zone| (ZONE_OPERATOR, zone)));

@@ -81,6 +81,16 @@ pub(super) fn compare_amounts(value: &Value, operand: &Value) -> Option<Ordering
     Some(parsed_value.compare(&operand))
 }
 
+/// Whether two values are equal, or are the same amount or the same instant.
+pub(crate) fn is_same_in_other_notation(a: &Value, b: &Value) -> bool {
+    let is_time = |it: &Value| {
+        it.as_timestamp().is_some() || it.as_str().and_then(Timestamp::nanos_of_text).is_some()
+    };
+    a == b
+        || compare_amounts(a, b).is_some_and(Ordering::is_eq)
+        || is_time(a) && is_time(b) && to_unix_nanos(a) == to_unix_nanos(b)
+}
+
 /// Whether a value stands for one of the timestamps or decimals among the sorted `operands`.
 #[inline]
 pub(super) fn equals_any_coerced(value: &Value, operands: &[Value]) -> bool {

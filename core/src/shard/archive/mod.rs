@@ -11,6 +11,7 @@ mod timer;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Archive, ArchiveSettings};
+use crate::collection::name::NAMES_COLLECTION;
 use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancellation;
@@ -19,7 +20,7 @@ use crate::host::sync::{Mutex, MutexGuard};
 use crate::ledger::{ArchiveDestination, OldestLocalSegment, SegmentUploadOptions};
 use crate::shard::Shard;
 use crate::shard::environment::{EventCount, ShardEnv};
-use crate::shard::state::CollectionView;
+use crate::shard::state::{CollectionView, ShardState};
 use crate::sorting::SizeOptimizedSort;
 
 use removal::PendingArchiveRemoval;
@@ -75,6 +76,14 @@ pub enum ArchiveProgress {
     SegmentMoved,
 }
 
+/// The system collection is never archived, because each opening reads all of it. Nor are the names, because named writes must
+/// go on while the archive is away.
+fn archivable_views(state: &ShardState) -> impl Iterator<Item = &CollectionView> {
+    state.collections.values().filter(|view| {
+        view.collection.id != state.system_collection_id && view.descriptor.name != NAMES_COLLECTION
+    })
+}
+
 /// While this exists, no further segment begins to move.
 #[derive(Debug)]
 pub struct ArchivePause<'a>(&'a Archiver);
@@ -103,13 +112,9 @@ impl Archiver {
         let _round_guard = self.round_lock.lock();
         shard.env.check_healthy()?;
         let state = shard.snapshot();
-        // The system collection is never archived, because each opening reads all of it.
         let has_closed_segment =
             |view: &&CollectionView| view.collection.ledger.position().segment_number > 1;
-        let user_views = state
-            .collections
-            .values()
-            .filter(|view| view.collection.id != state.system_collection_id);
+        let user_views = archivable_views(&state);
         let mut views: Vec<&CollectionView> = user_views.filter(has_closed_segment).collect();
         views.size_optimized_sort_by_key(|view| view.collection.id);
         let store_check = check_object_store(&shard.env.archive, &views);

@@ -126,11 +126,7 @@ impl Archiver {
     pub(crate) fn unencrypted_segment_count_and_bytes(&self, shard: &Shard) -> Result<(u64, u64)> {
         let state = shard.snapshot();
         let mut totals = (0, 0);
-        for view in state
-            .collections
-            .values()
-            .filter(|view| view.collection.id != state.system_collection_id)
-        {
+        for view in super::archivable_views(&state) {
             if view.pending_master_key_id(&shard.env)?.is_some() {
                 let (segments, bytes) = view
                     .collection

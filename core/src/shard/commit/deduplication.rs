@@ -6,14 +6,10 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Condvar, Mutex};
-use crate::host::{Clock, supervision, warnings};
-use crate::limits::{REQUEST_NAME_RETENTION_SECONDS, STORED_REQUEST_RESULTS_MAX};
+use crate::host::{Clock, supervision};
 use crate::shard::Shard;
 use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
 use crate::shard::prepared::TxnId;
-
-/// Time between two warnings about results that are removed early.
-const WARNING_INTERVAL_US: i64 = 3_600_000_000;
 
 impl IdempotencyKey {
     /// Executes the request with this id. If it was executed before, calls `on_duplicate` with the stored result.
@@ -31,34 +27,7 @@ impl IdempotencyKey {
             shard.request_slot_locks.acquire(self.request_slot, wait_ms, &*shard.env.host.clock)?;
         match self.stored_result(shard)? {
             Some(result) => on_duplicate(&result),
-            None => {
-                self.warn_if_forgotten_early(shard);
-                execute().map_err(Error::of_named_write)
-            }
-        }
-    }
-
-    /// Warns that an earlier result of this request may have been removed to make room. Call it after a lookup has found
-    /// none. Only names are meant to last so long.
-    pub fn warn_if_forgotten_early(&self, shard: &Shard) {
-        if self.ttl_seconds < REQUEST_NAME_RETENTION_SECONDS {
-            return;
-        }
-        let state = shard.snapshot();
-        let Some(retention_us) = state.request_results.retention_if_full_us(state.last_time_us)
-        else {
-            return;
-        };
-        let is_short = retention_us < i64::from(REQUEST_NAME_RETENTION_SECONDS) * 1_000_000;
-        let mut next_warning_us = shard.request_slot_locks.next_warning_us.lock();
-        if is_short && state.last_time_us >= *next_warning_us {
-            *next_warning_us = state.last_time_us + WARNING_INTERVAL_US;
-            warnings::warn(&format!(
-                "request ids are remembered for only {} minutes instead of 24 hours, because at most \
-                 {STORED_REQUEST_RESULTS_MAX} results are kept; a later repetition is stored again, unless its id is \
-                 also the key of a record",
-                retention_us / 60_000_000
-            ));
+            None => execute().map_err(Error::of_named_write),
         }
     }
 
@@ -97,7 +66,7 @@ impl IdempotencyKey {
     pub fn try_reserve<'s>(&self, shard: &'s Shard) -> Option<RequestSlotGuard<'s>> {
         let slot_guard = shard.request_slot_locks.try_acquire(self.request_slot)?;
         let is_new = matches!(shard.snapshot().request_results.find(self), Ok(None));
-        is_new.then_some(slot_guard).inspect(|_| self.warn_if_forgotten_early(shard))
+        is_new.then_some(slot_guard)
     }
 }
 
@@ -108,8 +77,6 @@ pub struct RequestSlotLocks {
     busy_slots: Mutex<HashSet<[u8; 16]>>,
     /// Wakes all waiting requests whenever any request slot is released.
     slot_released: Condvar,
-    /// The commit time before which no further warning about removed results is given.
-    next_warning_us: Mutex<i64>,
 }
 
 /// Exclusive use of a request slot. Dropping it releases the request slot.

@@ -31,7 +31,7 @@ pub fn request_id_reused_error(hint: &str) -> Error {
 /// The digest of a transaction, whose content is not hashed. It also replaces the hash of a request whose documents were
 /// erased.
 const NO_DIGEST: u64 = 0;
-/// Results of automatically numbered requests expire within this time. Those with an id from the caller are kept
+/// Results of automatically numbered requests expire within this time. Those of transactions are kept
 /// longer.
 const SHORT_TTL_US: i64 = 2 * 3600 * 1_000_000;
 /// Encoded size of a request id in a log frame.
@@ -190,13 +190,6 @@ impl RequestResults {
             return None;
         }
         self.oldest(time_us)
-    }
-
-    /// Returns how far back from `time_us` the results reach, if a further one would displace the oldest.
-    pub(in crate::shard) fn retention_if_full_us(&self, time_us: i64) -> Option<i64> {
-        let is_full = self.results.len() >= STORED_REQUEST_RESULTS_MAX;
-        let (_, request_slot) = is_full.then(|| self.oldest(time_us))??;
-        Some(time_us - self.results.get(&request_slot)?.time_us)
     }
 
     /// Returns the entry of `by_expiry` for the oldest result.
@@ -402,8 +395,6 @@ mod tests {
         for request_slot in 0..STORED_REQUEST_RESULTS_MAX {
             requests.store(&long_lived_key(request_slot), request_slot as i64, None, Arc::new([]));
         }
-        assert_eq!(RequestResults::default().retention_if_full_us(60_000_000), None);
-        assert_eq!(requests.retention_if_full_us(60_000_000), Some(60_000_000));
         let newest = key(STORED_REQUEST_RESULTS_MAX, 3600);
         requests.store(&newest, 60_000_000, None, Arc::new([]));
         let is_stored = |key: IdempotencyKey| requests.find(&key).unwrap().is_some();

@@ -28,8 +28,10 @@ impl FeatureLevel {
     pub const OLDEST: FeatureLevel = FeatureLevel(5);
     /// Defaults for older records in descriptors, and `$zone` and `$text(…)` in the filters of legal holds.
     pub const ONE_ORDER: FeatureLevel = FeatureLevel(6);
+    /// The collection `_requests`, and the calls between groups that use it.
+    pub const NAMES: FeatureLevel = FeatureLevel(7);
     /// The level of this program.
-    pub const CURRENT: FeatureLevel = FeatureLevel::ONE_ORDER;
+    pub const CURRENT: FeatureLevel = FeatureLevel::NAMES;
 
     /// The number in records and messages. Those of later programs can be higher than all that this one knows.
     pub const fn number(self) -> u64 {

@@ -98,7 +98,7 @@ fn add_key(
 ) -> Option<usize> {
     let bounds = fields.prefix_len(key, field_index).zip(fields.prefix_len(key, field_index + 1));
     let Some((start, end)) = bounds else {
-        // The key stands for an array, or for values that are too long.
+        // The key replaces an array, or values that are too long.
         *notations = Notations::UNKNOWN;
         return None;
     };

@@ -2,12 +2,15 @@
 //! the function of a transaction, a call that it makes outside of the transaction must not wait for
 //! the transaction's locks: the transaction cannot end before the call returns.
 //!
+//! A write outside of the transaction is refused in any case, because a rollback would not take it back.
+//!
 //! Each thread has a list of the transactions whose functions it runs. A worker thread that does the
 //! work of a call takes over the caller's list ([`EnclosingTransactions::run_within`]). A server does the same for its
 //! clients, which send the ids of their transactions with each call. An asynchronous function runs
 //! on several threads, so its language binding keeps the list and passes it with each call.
 
 use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::LockManager;
@@ -17,7 +20,7 @@ use crate::host::sync::thread_local;
 
 thread_local! {
     static CURRENT_TRANSACTIONS: RefCell<EnclosingTransactions> =
-        const { RefCell::new(EnclosingTransactions { embedded_owners: Vec::new(), remote_ids: Vec::new() }) };
+        const { RefCell::new(EnclosingTransactions { embedded_owners: Vec::new(), remote_ids: Vec::new(), functions: Vec::new() }) };
 }
 
 /// The transactions whose functions a thread runs, outermost first.
@@ -27,9 +30,67 @@ pub struct EnclosingTransactions {
     embedded_owners: Vec<(Weak<LockManagerInner>, OwnerId)>,
     /// The ids of transactions that this process has opened on servers.
     remote_ids: Vec<String>,
+    /// The transactions that the program in this process has begun.
+    functions: Vec<Weak<TransactionFunction>>,
+}
+
+/// The function of a transaction that can write.
+#[derive(Debug)]
+pub struct TransactionFunction {
+    /// The address that identifies the transaction's database.
+    database: usize,
+    /// False for a read-only transaction, and from the commit or the rollback on.
+    refuses_other_writes: AtomicBool,
+}
+
+impl TransactionFunction {
+    /// The function of a transaction of the database with this address.
+    pub fn new(database: usize, is_read_only: bool) -> Arc<Self> {
+        Arc::new(TransactionFunction { database, refuses_other_writes: (!is_read_only).into() })
+    }
+
+    /// Records that the current thread starts to run this function.
+    pub fn enter(self: &Arc<Self>) {
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let functions = &mut transactions.borrow_mut().functions;
+            functions.retain(|function| function.strong_count() > 0);
+            functions.push(Arc::downgrade(self));
+        });
+    }
+
+    /// Records that the current thread has left it. Does nothing on another thread.
+    pub fn leave(self: &Arc<Self>) {
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let functions = &mut transactions.borrow_mut().functions;
+            if let Some(index) = functions.iter().rposition(|it| it.as_ptr() == Arc::as_ptr(self)) {
+                functions.remove(index);
+            }
+        });
+    }
+
+    /// Records that the transaction takes no more writes. Tasks that the function has started can then write again.
+    pub fn end(&self) {
+        self.refuses_other_writes.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the current thread runs the function of an open transaction of the database with this address.
+    #[inline]
+    pub fn is_running_on(database: impl Fn() -> usize) -> bool {
+        CURRENT_TRANSACTIONS.with(|transactions| {
+            let functions = &transactions.borrow().functions;
+            functions.iter().filter_map(Weak::upgrade).any(|it| {
+                it.database == database() && it.refuses_other_writes.load(Ordering::Relaxed)
+            })
+        })
+    }
 }
 
 impl EnclosingTransactions {
+    /// The same list for a log handler, whose writes must stay after a rollback.
+    pub fn allowing_writes(self) -> Self {
+        EnclosingTransactions { functions: Vec::new(), ..self }
+    }
+
     /// Copies the list of the current thread, for a worker thread that does its work.
     pub fn current() -> EnclosingTransactions {
         CURRENT_TRANSACTIONS.with(|transactions| transactions.borrow().clone())

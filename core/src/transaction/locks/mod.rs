@@ -79,7 +79,7 @@ mod waiter;
 #[cfg(test)]
 mod tests;
 
-pub use enclosing::EnclosingTransactions;
+pub use enclosing::{EnclosingTransactions, TransactionFunction};
 pub use manager::{LockManager, LockStats};
 pub use owner::{LockOwner, LockTarget, PredicateConflict};
 pub use predicates::{PendingWrite, Predicate};

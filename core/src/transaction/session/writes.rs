@@ -4,9 +4,12 @@
 //! A refused write has read the record that caused the refusal. This record stays locked for shared
 //! use, so conclusions from the refusal stay true until the transaction ends.
 
+use sha2::{Digest, Sha256};
+
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::suspension::check_not_cancelled;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
+use crate::named_writes::written::{StagedPart, WrittenPart};
 use crate::shard::state::CollectionView;
 use crate::transaction::duplicates;
 use crate::transaction::locks::LockMode;
@@ -31,6 +34,28 @@ impl TransactionSession {
             return Err(Error::new(Code::ReadOnly, "the transaction was begun read-only"));
         }
         self.run_call(|inner| self.stage_write(inner, view, item, precondition))
+    }
+
+    /// Describes the writes so far, for the record of a name.
+    pub(crate) fn staged_parts(&self) -> Result<Vec<StagedPart>> {
+        self.run_call(|inner| {
+            inner.write_set.remove_empty_collections();
+            let state = self.shard.snapshot();
+            let describe = |writes: &CollectionWrites| {
+                let id = writes.collection.id;
+                let mut salts = Sha256::new();
+                writes.writes.iter().for_each(|staged| salts.update(staged.prepared.salt));
+                let part = WrittenPart {
+                    collection: writes.name.clone(),
+                    id: WrittenPart::short_id(id),
+                    // The commit refuses a collection that is gone.
+                    from: state.live_view(id).map_or(0, |view| view.end_seq),
+                    count: writes.writes.len() as u64,
+                };
+                StagedPart { part, salts_hash: salts.finalize().into() }
+            };
+            Ok(inner.write_set.iter().map(describe).collect())
+        })
     }
 
     /// Checks a write and keeps it until the commit.

@@ -185,7 +185,8 @@ fn log_deletion_counts(server: &ServerContext) {
 /// Rolls back abandoned transactions, and records repeated refusals, until the future is dropped.
 pub async fn roll_back_abandoned_transactions(server: Arc<ServerContext>) {
     loop {
-        sleep(LEASE_CHECK_INTERVAL).await;
+        let checks_per_interval = if server.app.transactions.count() > 0 { 4 } else { 1 };
+        sleep(LEASE_CHECK_INTERVAL / checks_per_interval).await;
         let is_shutdown = false;
         server.app.authenticator.clone().audit_repeated_refusals(is_shutdown).await;
         let transactions = server.app.transactions.clone();

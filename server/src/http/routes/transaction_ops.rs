@@ -3,8 +3,8 @@
 
 use blockdb::unstable::limits::PAGE_BYTES_MAX;
 use blockdb::{
-    Aggregate, Document, Error, KeyRange, KeyedDocument, Object, Records, Result, Transaction,
-    Value,
+    Aggregate, Document, Error, FieldChanges, KeyRange, KeyedDocument, Object, Records, Result,
+    Transaction, Value,
 };
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,6 +22,8 @@ pub enum TransactionOp {
     Insert { collection: String, key: Option<String>, document: Document },
     /// Appends a revision of a key. `expect` is the revision that must be the newest one.
     Put { collection: String, key: String, document: Document, expect: Option<u64> },
+    /// Appends the newest revision of a key with changed fields.
+    Update { collection: String, key: String, changes: FieldChanges, expect: Option<u64> },
     /// Reads a record. With `for_update`, its key is locked for writing.
     Get { collection: String, key: String, for_update: bool },
     /// Reads records in the order of their keys.
@@ -51,6 +53,21 @@ struct WriteOpFields<'a> {
     #[serde(borrow)]
     document: &'a RawValue,
     /// The revision that must be the newest one.
+    expect: Option<u64>,
+}
+
+/// The fields of `update`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UpdateOpFields<'a> {
+    #[serde(rename = "op")]
+    _op: IgnoredAny,
+    collection: String,
+    key: String,
+    #[serde(borrow)]
+    add: Option<&'a RawValue>,
+    #[serde(borrow)]
+    set: Option<&'a RawValue>,
     expect: Option<u64>,
 }
 
@@ -143,6 +160,12 @@ impl TransactionOp {
                     expect: write.expect,
                 }
             }
+            "update" => {
+                let UpdateOpFields { collection, key, add, set, expect, .. } =
+                    parse_json_body(text)?;
+                let changes = FieldChanges::from_json(add, set)?;
+                TransactionOp::Update { collection, key, changes, expect }
+            }
             "get" => {
                 let get: GetOpFields = parse_json_body(text)?;
                 TransactionOp::Get {
@@ -179,7 +202,7 @@ impl TransactionOp {
                 )
             }
             other => {
-                let known_ops = "insert, put, get, scan, find, count and aggregate";
+                let known_ops = "insert, put, update, get, scan, find, count and aggregate";
                 return Err(Error::invalid(format!("unknown op {other:?}; there are {known_ops}")));
             }
         })
@@ -198,6 +221,13 @@ impl TransactionOp {
             }
             TransactionOp::Put { collection: name, key, document, expect } => {
                 let key = transaction.collection(&name).put(&key, document, expect)?;
+                Ok(write_result(name, key))
+            }
+            TransactionOp::Update { collection: name, key, changes, expect } => {
+                let collection = transaction.collection(&name);
+                let document =
+                    changes.next_document(&name, &key, collection.get_for_update(&key)?)?;
+                let key = collection.put(&key, document, expect)?;
                 Ok(write_result(name, key))
             }
             TransactionOp::Get { collection: name, key, for_update } => {

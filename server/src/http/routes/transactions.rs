@@ -147,15 +147,18 @@ pub fn routes() -> Vec<Route> {
 /// lists and objects are nullable, because a Java client sends any other list or object that is not set as an empty one.
 pub fn components() -> Value {
     let operation = json!({
-        "op": { "enum": ["insert", "put", "get"] },
+        "op": { "enum": ["insert", "put", "update", "get"] },
         "collection": collection_name_schema(),
-        "key?": only_for("insert, put and get", nullable_text_schema()),
+        "key?": only_for("insert, put, update and get", nullable_text_schema()),
         "document?": schema_ref_or_null("Document"),
-        "expect?": only_for("put", nullable_count_schema()),
+        "add?": schema_ref_or_null("Document"),
+        "set?": schema_ref_or_null("Document"),
+        "expect?": only_for("put and update", nullable_count_schema()),
     });
     // A step is an operation in an open transaction, which can also scan, find, count and aggregate.
     let mut step = operation.clone();
-    step["op"] = json!({ "enum": ["insert", "put", "get", "scan", "find", "count", "aggregate"] });
+    step["op"] =
+        json!({ "enum": ["insert", "put", "update", "get", "scan", "find", "count", "aggregate"] });
     step["for_update?"] = only_for("get", bool_schema());
     step["prefix?"] = only_for("scan", text_schema());
     step["start?"] = only_for("scan", nullable_text_schema());

@@ -139,7 +139,11 @@ fn spawn_grpc_insert_each(app: &App, names: &[String]) -> JoinHandle<()> {
         collection: name.clone(),
         item: Some(wire::encode_item(&KeyedDocument { key: None, document: doc! {} })),
         transaction: None,
-        request: Some(v1::RequestId { lane: vec![slot; 16].into(), number: 1, keep_seconds: 0 }),
+        request: Some(v1::RequestId {
+            lane: vec![slot; 16].into(),
+            number: 1,
+            ..Default::default()
+        }),
     };
     let request = v1::InsertEachRequest { inserts: (1..).zip(names).map(insert).collect() };
     let mut client = BlockDbClient::new(grpc::routes(app.clone(), &Default::default(), None));

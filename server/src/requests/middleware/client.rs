@@ -1,7 +1,7 @@
 //! Whether the client of a request is connected, and whether its token is still valid. Long operations end otherwise.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use blockdb::unstable::access::AccessGuard;
@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use crate::requests::admission::memory::WorkMemory;
 use crate::requests::cancelled_writes::NumberedWrite;
 use crate::requests::traffic::{RequestSubjects, TrafficCounters};
+use crate::transport::connections::ConnectionActivity;
 
 /// How often the token of a request in progress is checked. The request ends within a second after a revocation.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,6 +32,8 @@ pub struct RequestClient {
     revocation: OnceLock<Error>,
     /// Wakes the callers of `wait_for_cancellation` after `is_gone` or `revocation` was set.
     changed: Notify,
+    /// The connection on which the request has arrived.
+    pub(crate) connection: OnceLock<Weak<ConnectionActivity>>,
     /// The token and the collection for which the request counts.
     pub(crate) traffic_account: RequestSubjects,
     /// Reserves the memory that the calls of the request need.

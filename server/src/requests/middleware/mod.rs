@@ -131,6 +131,7 @@ impl RequestHandler for Middleware {
         let deadline = deadline::parse_timeout(&class, request.headers())
             .map(|time_limit| started_at + time_limit);
         let client_guard = ClientGuard::default();
+        client_guard.0.connection.get_or_init(|| Arc::downgrade(in_flight.connection_activity()));
         request.extensions_mut().insert(client_guard.0.clone());
         let add_ons = &self.server.app.add_ons;
         let converter = add_ons.iter().find_map(|add_on| add_on.response_converter(&request));

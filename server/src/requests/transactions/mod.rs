@@ -1,11 +1,11 @@
 //! Transactions that clients hold open. Each has a lease: if its client sends no request for [`LEASE_DURATION`], the
 //! transaction is rolled back, which frees its locks. The engine's own timeout ends a transaction even if its client
-//! stays active.
+//! stays active. A client can also let its transaction end with its connection, so that a killed process blocks no other one.
 
 mod outcomes;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blockdb::api::transaction::already_committed_error;
@@ -18,9 +18,13 @@ use blockdb::{
 use tokio::time::Instant;
 
 use self::outcomes::{RecentOutcome, RecentOutcomes};
+use crate::transport::connections::ConnectionActivity;
 
 /// A transaction is rolled back after this time without a call.
 pub const LEASE_DURATION: Duration = Duration::from_secs(10);
+/// The lease of a transaction whose connection has closed. Packages make a call twice a second, so they have a second to
+/// connect again.
+const LEASE_WITHOUT_CONNECTION: Duration = Duration::from_millis(1500);
 /// Limit on open transactions of all callers together.
 const OPEN_TRANSACTIONS_MAX: usize = 10_000;
 
@@ -35,6 +39,8 @@ pub struct OpenTransactions {
     access_guard: Option<Arc<AccessGuard>>,
     /// Whether the transactions can use several groups. Then they do not end with the lead of this node.
     spans_groups: bool,
+    /// The connection of the current gRPC call.
+    pub(crate) connection: Option<Weak<ConnectionActivity>>,
 }
 
 /// The open transactions by id, and the outcomes of recent ones.
@@ -64,6 +70,15 @@ struct LeasedTransaction {
     renewed_at: Instant,
     /// The leader's write epoch when the transaction was registered. It cannot commit in another epoch.
     write_permit: Option<EpochWritePermit>,
+    /// The connection of the last call, if the transaction ends with it.
+    connection: Option<Weak<ConnectionActivity>>,
+}
+
+impl LeasedTransaction {
+    fn has_lost_its_client(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| connection.strong_count() == 0)
+            && self.renewed_at.elapsed() > LEASE_WITHOUT_CONNECTION
+    }
 }
 
 /// An open transaction while a call uses it. Dropping this renews the lease.
@@ -83,6 +98,7 @@ impl OpenTransactions {
             caller: None,
             access_guard: None,
             spans_groups: false,
+            connection: None,
         }
     }
 
@@ -108,8 +124,8 @@ impl OpenTransactions {
     fn commit_request_id(&self, id: &str) -> RequestId {
         match &self.caller {
             // The first argument is the scope in which the id is valid.
-            None => RequestId::named("transaction", id),
-            Some(caller) => RequestId::named(&format!("transaction of {caller}"), id),
+            None => RequestId::expiring("transaction", id),
+            Some(caller) => RequestId::expiring(&format!("transaction of {caller}"), id),
         }
     }
 
@@ -133,6 +149,15 @@ impl OpenTransactions {
 
     /// Registers a transaction and returns its id. `rate_limited` if too many are open.
     pub fn register(&self, transaction: Transaction) -> Result<String> {
+        self.register_with(transaction, false)
+    }
+
+    /// Like [`OpenTransactions::register`], for a transaction that may end with the connection of its client.
+    pub fn register_with(
+        &self,
+        transaction: Transaction,
+        ends_with_connection: bool,
+    ) -> Result<String> {
         self.roll_back_abandoned();
         let mut open = self.registry.open.lock();
         if open.len() >= OPEN_TRANSACTIONS_MAX {
@@ -153,6 +178,7 @@ impl OpenTransactions {
             active_calls: 0,
             renewed_at: Instant::now(),
             write_permit,
+            connection: self.connection.clone().filter(|_| ends_with_connection),
         };
         open.insert(id.clone(), leased);
         Ok(id)
@@ -174,7 +200,7 @@ impl OpenTransactions {
             }
             if self.recent_outcome(id).is_none() {
                 let detail = format!(
-                    "there is no open transaction {id}: the server may have restarted; begin again"
+                    "there is no open transaction {id}: the server may have restarted, or lost the connection; begin again"
                 );
                 return Err(Error::because(Reason::TransactionLost, detail));
             }
@@ -191,6 +217,9 @@ impl OpenTransactions {
         let mut open = self.registry.open.lock();
         let leased = open.get_mut(id).filter(|leased| leased.caller == self.caller)?;
         leased.active_calls += 1;
+        if leased.connection.is_some() {
+            leased.connection.clone_from(&self.connection);
+        }
         let transaction = leased.transaction.clone();
         drop(open);
         Some(TransactionInUse { transactions: self.clone(), transaction })
@@ -213,7 +242,7 @@ impl OpenTransactions {
         // Transactions that have ended hold no locks.
         let entered = EnteredTransactions(ids.filter_map(|id| self.try_acquire(id)).collect());
         for transaction in &entered.0 {
-            transaction.enter();
+            transaction.enter_for_client();
         }
         work()
     }
@@ -252,11 +281,17 @@ impl OpenTransactions {
             }
         };
         // The transaction may have read the writes of its twin, and then have written nothing, or to another group.
-        let twin = name.map(|name| db.find_commit(name, None)).transpose()?.flatten();
-        if let Some(twin) = twin.filter(|twin| twin.transaction != id) {
+        let refusal = match name.map_or(Ok(None), |name| db.find_commit(name, None)) {
+            Ok(twin) => {
+                twin.filter(|it| it.transaction != id).map(|it| already_committed_error(&it))
+            }
+            Err(error) if error.retryable() => return Err(error),
+            Err(error) => Some(error),
+        };
+        if let Some(refusal) = refusal {
             in_use.rollback();
             self.remove_if_ended(&in_use);
-            return Err(already_committed_error(&twin));
+            return Err(refusal);
         }
         let commit_result = match needs_records {
             true => in_use.commit_once(&request_id),
@@ -341,8 +376,8 @@ impl OpenTransactions {
     }
 
     /// Rolls back transactions whose lease has run out, those whose caller has lost its token, and those from before
-    /// this node lost the lead. Their locks would block writers if the node leads again. Must be called about once a
-    /// second.
+    /// this node lost the lead. Their locks would block writers if the node leads again. Must be called several times a
+    /// second while transactions are open.
     pub fn roll_back_abandoned(&self) {
         let abandoned: Vec<LeasedTransaction> = {
             let mut open = self.registry.open.lock();
@@ -356,6 +391,7 @@ impl OpenTransactions {
             };
             let is_expired = |leased: &LeasedTransaction| {
                 leased.renewed_at.elapsed() > LEASE_DURATION
+                    || leased.has_lost_its_client()
                     || leased.write_permit != permit
                     || is_revoked(leased)
             };
@@ -370,6 +406,10 @@ impl OpenTransactions {
         };
         for leased in abandoned {
             leased.transaction.rollback();
+            // Without an outcome, a client that comes back gets `transaction_lost`, and runs its function again.
+            if leased.has_lost_its_client() {
+                continue;
+            }
             self.record_outcome(
                 &leased.transaction,
                 &leased.caller,

@@ -51,6 +51,7 @@ fn compare_with_descending_scan(collection: &Collection, seed: u64) -> bool {
         let sort_field = *FIELDS.choose(&mut generator.0).unwrap();
         (generator.filter(&FIELDS, 0), generator.aggregate(), sort_field)
     };
+    let filter = Aggregate { filter, ..request.clone() }.filter_with_zone();
     let all_revisions = generator.0.random_ratio(1, 3);
     let as_of_seq =
         generator.0.random_ratio(1, 3).then(|| generator.0.random_range(0..RECORD_COUNT));
