@@ -33,10 +33,6 @@ class TransferOrder(Transfer):
     """The client chooses it, and sends it again with each repeat of the request."""
 
 
-class MissingFunds(Exception):
-    """The payer has less than the amount of a transfer."""
-
-
 @dataclass
 class Ledger:
     db: aio.Database
@@ -97,28 +93,17 @@ async def read_account(name: str, ledger: CurrentLedger) -> Account:
 
 @app.post("/transfers", status_code=201)
 async def create_transfer(order: TransferOrder, ledger: CurrentLedger) -> dict[str, Any]:
-    transfer = Transfer(payer=order.payer, payee=order.payee, cents=order.cents)
-
-    def withdraw(account: Account) -> None:
-        if account.cents < transfer.cents:
-            raise MissingFunds(f"{account.name} has only {account.cents} cents")
-        account.cents -= transfer.cents
-
-    def deposit(account: Account) -> None:
-        account.cents += transfer.cents
-
-    async def move(tx: aio.Transaction) -> None:
-        await tx[ledger.transfers].insert(transfer, key=order.id)
-        await tx[ledger.accounts].update(transfer.payer, withdraw)
-        await tx[ledger.accounts].update(transfer.payee, deposit)
-
+    payer, payee, cents = order.payer, order.payee, order.cents
+    transfer = Transfer(payer=payer, payee=payee, cents=cents)
+    operations: list[blockdb.Operation] = [
+        {"op": "insert", "collection": "transfers", "key": order.id, "document": transfer},
+        {"op": "update", "collection": "accounts", "key": payer, "add": {"cents": -cents}},
+        {"op": "update", "collection": "accounts", "key": payee, "add": {"cents": cents}},
+    ]
     try:
-        await ledger.db.transaction(move, request_id=f"transfer/{order.id}")
-    except blockdb.DuplicateKey:
-        # This is `AlreadyCommitted`, or the key's own error after the request id has expired.
-        first = await ledger.transfers.get(order.id)
-        if first is None or first.document != transfer:
-            raise HTTPException(409, "another transfer has this id") from None
+        await ledger.db.run(operations, request_id=f"transfer/{order.id}")
+    except blockdb.SchemaViolation:
+        raise HTTPException(422, f"{payer} has less than {cents} cents") from None
     return {"key": order.id, **transfer.model_dump()}
 
 
@@ -166,11 +151,12 @@ async def not_found(_: Request, error: Exception) -> Response:
     return JSONResponse({"detail": str(error)}, 404)
 
 
-@app.exception_handler(MissingFunds)
 @app.exception_handler(blockdb.InvalidArgument)
 @app.exception_handler(blockdb.PreconditionFailed)
 @app.exception_handler(blockdb.TooLarge)
-async def refused(_: Request, error: Exception) -> Response:
+async def refused(_: Request, error: blockdb.Error) -> Response:
+    if error.reason == "request_id_reused":
+        return JSONResponse({"detail": "another transfer has this id"}, 409)
     return JSONResponse({"detail": str(error)}, 422)
 
 

@@ -87,7 +87,7 @@ def told(value: Any) -> Any:
         shown = {name: getattr(value, name) for name in ("collection", "key", "seq", "revision")}
         if value.schema is not None:
             shown["schema"] = value.schema
-        return {**shown, "document": document(value.document)}
+        return {**shown, "document": document(value.stored)}
     if dataclasses.is_dataclass(value):
         shown = {each.name: getattr(value, each.name) for each in dataclasses.fields(value)}
         if isinstance(value, results.Checked):

@@ -148,7 +148,7 @@ async def test_calls_that_wait_for_a_lock_hold_up_no_other_call(db: aio.Database
         await wait_for_lock_waiters_async(db, 1000)
         # The holder may read through the database, and other calls run.
         assert await db["events"].get("other") is None
-        await db["events"].put("other", {})
+        await asyncio.create_task(db["events"].put("other", {}))
         # On a busy machine, a burst of calls starts more threads. They end when they are idle.
         await wait_until_async("the waiting calls have no threads", lambda: threads() < 200)
     await asyncio.gather(*waiting)

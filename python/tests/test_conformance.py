@@ -4,6 +4,7 @@ Each is played with blocking and with awaited calls.
 """
 
 import asyncio
+import dataclasses
 import inspect
 import json
 from collections.abc import Callable, Iterator
@@ -19,11 +20,33 @@ from waiting import (
 
 import blockdb
 from blockdb import aio
+from blockdb.models import build
 
 SCENARIOS = list(scenarios(CHECKOUT / "tests/conformance"))
 
 # Arguments that have another name in Python than in the scenarios.
 RENAMED = {"dir": "path", "from": "backup", "to": "path"}
+
+
+@dataclasses.dataclass
+class Customer:
+    name: str
+
+
+@dataclasses.dataclass
+class Line:
+    sku: str
+    count: int
+
+
+@dataclasses.dataclass
+class Order:
+    status: str
+    customer: Customer
+    lines: list[Line]
+
+
+MODELS = {"order": Order}
 
 
 class Play:
@@ -42,7 +65,9 @@ class Play:
             value = self.wait(self.call(command))
         except blockdb.Error as error:
             if command.fields[:1] == ["code"]:
-                shown = {name: getattr(error, name) for name in command.fields[1:]}
+                names = ("reason", "outcome_unknown", "retryable", "commit")
+                known = {name: told(getattr(error, name, None)) for name in names}
+                shown = {name: part(known, name) for name in command.fields[1:]}
                 return [f"! {error.code}", *([f"> {json.dumps(shown)}"] if shown else [])]
             broken = [json.dumps(each._asdict()) for each in error.errors]
             kind = f"{error.code}/{error.reason}" if error.reason else error.code
@@ -95,6 +120,10 @@ class Play:
         if operation == "update":
             fields = arguments.pop("set")
             arguments["function"] = lambda document: {**document, **fields}
+        if "model" in arguments:
+            model = MODELS[arguments.pop("model")]
+            target = self.db.collection(command.target, model)
+            arguments["function"] = lambda it: build(model, dataclasses.asdict(it) | fields)
         if operation == "next":
             arguments["timeout_ms"] = TIMEOUT * 1000
         if operation in ("check", "check_answer"):

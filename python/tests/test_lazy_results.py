@@ -1,15 +1,10 @@
 """Lazy results of a transaction's function keep their values, and their writes are committed."""
 
 import asyncio
-import contextvars
-import csv
-import functools
 import io
 import itertools
 import operator
-import sqlite3
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
-from contextlib import closing
 from typing import Any, NamedTuple
 from unittest import mock
 
@@ -32,8 +27,15 @@ def twice(value: object) -> list[object]:
     return [value, value]
 
 
-def ignore_transaction(result: object, _: blockdb.Transaction) -> object:
-    return result
+class Steps:
+    def __init__(self, step: Step) -> None:
+        self._results = map(step, range(3))
+
+    def __iter__(self) -> Steps:
+        return self
+
+    def __next__(self) -> Any:
+        return next(self._results)
 
 
 async def asynchronous(step: Step) -> AsyncGenerator[object]:
@@ -54,6 +56,7 @@ ITERATORS: dict[str, Callable[[Step], Iterator[Any]]] = {
     "enumerate": lambda step: enumerate(map(step, range(3))),
     "chain": lambda step: itertools.chain(map(step, [0]), map(step, [1, 2])),
     "islice": lambda step: itertools.islice(map(step, itertools.count()), 3),
+    "class": Steps,
 }
 
 # How the function wraps the iterator, and how its caller takes it out.
@@ -91,18 +94,12 @@ def test_a_lazy_result_has_its_values_and_its_writes_are_committed(
         assert list(unwrap(result)) == list(ITERATORS[kind](name)), (kind, container)
 
 
-def test_the_rest_stays_lazy_and_cannot_use_the_transaction(
+def test_an_endless_iterator_is_refused_also_if_it_does_not_write(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
-    def endless(tx: blockdb.Transaction) -> Iterator[int]:
-        tx[notes].count()
-        yield from range(2 * ITEMS_MAX)
-        yield tx[notes].count()
-
-    result = db.transaction(endless)
-    assert list(itertools.islice(result, 2 * ITEMS_MAX)) == [*range(2 * ITEMS_MAX)]
-    with pytest.raises(blockdb.InvalidArgument, match="committed"):
-        next(result)
+    with pytest.raises(blockdb.InvalidArgument, match="more than 10,000 items"):
+        db.transaction(lambda tx: (tx[notes].insert({}), itertools.count()))
+    assert notes.count() == 0
 
 
 def test_a_generator_that_writes_is_committed_as_a_whole_or_not_at_all(
@@ -129,59 +126,31 @@ def test_a_started_generator_and_the_loop_over_a_query_are_read_too(
     assert [list(keys) for keys in db.transaction(write)] == [["b"], ["a", "b"]]
 
 
-def test_an_iterator_that_cannot_use_the_transaction_is_not_read(
+_current: list[blockdb.Transaction] = []
+
+
+def write_through_global() -> Iterator[str]:
+    yield _current.pop()["notes"].insert({})
+
+
+def test_an_iterator_is_read_however_it_gets_the_transaction(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
-    for kind, container in itertools.product(ITERATORS, CONTAINERS):
-        wrap, unwrap = CONTAINERS[container]
-        iterator = ITERATORS[kind](lambda _: pytest.fail("the iterator was read"))
-        assert (
-            unwrap(db.transaction(functools.partial(ignore_transaction, wrap(iterator))))
-            is iterator
-        )
+    def write(tx: blockdb.Transaction) -> Iterator[str]:
+        _current.append(tx)
+        return write_through_global()
 
-    def write(tx: blockdb.Transaction) -> Iterator[object]:
-        return (notes[key].key for key in tx[notes].insert_many([("a", {})]))
-
-    assert list(db.transaction(write)) == ["a"]
+    db.transaction(write)
+    assert notes.count() == 1
 
 
-def test_neither_a_large_source_nor_a_context_variable_hides_what_an_iterator_uses(
+def test_files_and_feeds_are_returned_unchanged(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
-    rows: list[dict[str, Any]] = [{"tags": [[]]} for _ in range(110_000)]
-    unrelated = (row for row in rows)
-    assert db.transaction(lambda _: unrelated) is unrelated
-
-    def first_rows(rows: list[Any], context: dict[str, Any]) -> Iterator[str]:
-        for row in rows[:2]:
-            yield context["collections"][0].insert(row)
-
-    db.transaction(lambda tx: first_rows(rows, {"collections": [tx[notes]]}))
-    assert notes.count() == 2
-
-    current: contextvars.ContextVar[blockdb.Transaction] = contextvars.ContextVar("current")
-    file = io.BytesIO()
-
-    def write(tx: blockdb.Transaction) -> tuple[object, object]:
-        current.set(tx)
-        return file, (current.get()[notes].insert({}) for _ in "a")
-
-    assert contextvars.copy_context().run(db.transaction, write)[0] is file
-    assert notes.count() == 3
-
-
-def test_other_iterators_are_returned_unchanged(
-    db: blockdb.Database, notes: blockdb.Collection
-) -> None:
-    started = (n for n in range(3))
-    next(started)
-    with notes.watch() as feed, closing(sqlite3.connect(":memory:")) as other:
+    with notes.watch() as feed:
         file = io.StringIO("a,b\n")
-        iterators = [feed, file, csv.reader(file), other.execute("select 1"), started]
-        iterators += [iter([1]), itertools.count(), itertools.groupby("aab")]
-        assert db.transaction(lambda _: list(iterators)) == iterators
-        assert (file.tell(), next(started)) == (0, 1)
+        assert db.transaction(lambda _: [feed, file]) == [feed, file]
+        assert file.tell() == 0
 
 
 def test_a_mock_that_has_seen_the_transaction_is_returned_unchanged(db: blockdb.Database) -> None:
@@ -199,7 +168,6 @@ def test_a_conflict_while_reading_runs_the_function_again(
     db: blockdb.Database, notes: blockdb.Collection
 ) -> None:
     attempts = itertools.count(1)
-    shared = (n for n in range(3))
 
     def keys(tx: blockdb.Transaction) -> Iterator[str]:
         attempt = next(attempts)
@@ -207,28 +175,18 @@ def test_a_conflict_while_reading_runs_the_function_again(
         if attempt == 1:
             raise blockdb.Conflict("try again")
 
-    numbers, written = db.transaction(lambda tx: (shared, keys(tx)))
-    assert (list(numbers), list(written), notes.count()) == ([0, 1, 2], ["2"], 1)
+    assert (list(db.transaction(keys)), notes.count()) == (["2"], 1)
 
 
-def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) -> None:
-    ended: list[int] = []
-
-    def numbers(tx: blockdb.Transaction, count: int) -> Generator[int, object, str]:
-        try:
-            yield from range(count)
-        finally:
-            ended.append(count)
+def test_a_generator_keeps_its_return_value(db: blockdb.Database) -> None:
+    def numbers(count: int) -> Generator[int, object, str]:
+        yield from range(count)
         return "end"
 
     with pytest.raises(StopIteration, match="end"):
-        next(db.transaction(lambda tx: numbers(tx, 0)))
-    long = db.transaction(lambda tx: numbers(tx, 2 * ITEMS_MAX))
-    assert (next(long), ended) == (0, [0])
-    long.close()
-    assert ended == [0, 2 * ITEMS_MAX]
+        next(db.transaction(lambda _: numbers(0)))
 
-    short = db.transaction(lambda tx: numbers(tx, 2))
+    short = db.transaction(lambda _: numbers(2))
     assert short.send(None) == 0
     with pytest.raises(blockdb.InvalidArgument, match="cannot receive a value"):
         short.send(1)
@@ -244,6 +202,7 @@ def test_a_generator_keeps_its_return_value_and_is_closed(db: blockdb.Database) 
         lambda notes: (map(notes.insert, [{}]) for _ in "a"),
         lambda notes: {map(notes.insert, [{}])},
         lambda notes: asynchronous(notes.insert),
+        lambda notes: itertools.groupby("aab"),
     ],
 )
 def test_work_that_cannot_be_read_ahead_is_refused(
@@ -259,13 +218,12 @@ def test_work_that_cannot_be_read_ahead_is_refused(
 
 
 def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
-    async def numbers(tx: aio.Transaction) -> AsyncGenerator[int]:
-        for n in itertools.count():
-            yield n
+    async def endless(tx: aio.Transaction) -> object:
+        return (await asyncio.sleep(0, n) for n in itertools.count())
 
     async def write(tx: aio.Transaction) -> tuple[Any, ...]:
         keys = (await tx["notes"].insert({}, key) for key in "ab")
-        return keys, (n for n in [1, 2]), numbers(tx)
+        return keys, (n for n in [1, 2])
 
     async def fail(tx: aio.Transaction) -> object:
         return (await tx["notes"].insert({}, key) for key in "ca")
@@ -276,10 +234,10 @@ def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
     async def run() -> None:
         async with aio.open(":memory:") as db:
             notes = await db.create_collection("notes")
-            keys, plain, endless = await db.transaction(write)
+            keys, plain = await db.transaction(write)
             assert ([key async for key in keys], list(plain)) == (["a", "b"], [1, 2])
-            assert [await anext(endless) for _ in range(ITEMS_MAX + 9)] == [*range(ITEMS_MAX + 9)]
-            await endless.aclose()
+            with pytest.raises(blockdb.InvalidArgument, match="more than 10,000 items"):
+                await db.transaction(endless)
             with pytest.raises(blockdb.DuplicateKey):
                 await db.transaction(fail)
             with pytest.raises(blockdb.InvalidArgument, match="a coroutine"):

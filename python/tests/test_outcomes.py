@@ -111,9 +111,11 @@ def test_a_repeat_of_a_named_write_stores_nothing(wait: Style, remote: Any) -> N
 def test_a_function_that_fails_because_of_its_twin_ends_as_already_committed(
     db: blockdb.Database, events: blockdb.Collection
 ) -> None:
+    twin = db.begin(request_id="t")
+
     def lose_the_race(tx: blockdb.Transaction) -> None:
-        with db.transaction(request_id="t") as twin:
-            twin[events].insert({})
+        twin[events].insert({})
+        twin.commit()
         raise LookupError
 
     with pytest.raises(blockdb.AlreadyCommitted):

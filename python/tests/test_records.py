@@ -204,31 +204,26 @@ NEWER: dict[str, Any] = {
     "cards": [card("1", 1), card("2", 2), card("3", 3)],
     "notes": {"a": "b"},
 }
-ANY_OBJECT = {"type": "object"}
 
 
 def deposit(wallet: Wallet) -> None:
     wallet.cents += 1
 
 
-def test_an_update_keeps_the_unknown_fields_that_a_schema_has_checked(db: blockdb.Database) -> None:
+def test_an_update_keeps_unknown_fields(db: blockdb.Database) -> None:
     def change(wallet: Wallet) -> None:
         del wallet.notes["a"], wallet.cards[0]
-        wallet.cards[0].number = "22"
 
     def add(wallet: Wallet) -> None:
         wallet.cards.insert(0, Card(number="4"))
 
-    db.create_collection("wallets", schema=ANY_OBJECT, revisions=True).put("w", NEWER)
+    db.create_collection("wallets", revisions=True).put("w", NEWER)
     wallets = db.collection("wallets", Wallet)
     copied = wallets.update("w", lambda it: replace(copy.deepcopy(it), cents=2))
     assert copied.stored == {**NEWER, "cents": 2}
     db.transaction(lambda tx: [tx[wallets].update("w", each) for each in (deposit, change, add)])
-    cards = [{"number": "4"}, card("22", 2), card("3", 3)]
+    cards = [{"number": "4"}, card("2", 2), card("3", 3)]
     assert wallets["w"].stored == {**NEWER, "cents": 3, "cards": cards, "notes": {}}
-
-    db.create_collection("unchecked", revisions=True).put("w", NEWER)
-    assert "frozen" not in db.collection("unchecked", Wallet).update("w", deposit).stored
 
 
 def test_an_awaited_update_keeps_unknown_fields() -> None:
@@ -236,7 +231,6 @@ def test_an_awaited_update_keeps_unknown_fields() -> None:
         async with aio.open(":memory:") as db:
             newer = await db.create_collection("wallets", revisions=True)
             await newer.insert_many([("v", NEWER), ("w", NEWER)])
-            await db.create_collection("wallets", schema=ANY_OBJECT, if_not_exists=True)
             wallets = db.collection("wallets", Wallet)
             assert (await wallets.update("v", deposit)).stored == {**NEWER, "cents": 2}
             await db.transaction(lambda tx: tx[wallets].update("w", deposit))
@@ -245,37 +239,23 @@ def test_an_awaited_update_keeps_unknown_fields() -> None:
     asyncio.run(run())
 
 
-def test_an_update_keeps_unknown_fields_that_are_older_than_the_schema(
-    db: blockdb.Database,
-) -> None:
-    db.create_collection("wallets", revisions=True).insert_many([("v", NEWER), ("w", NEWER)])
-    wallets = db.create_collection("wallets", Wallet, schema=ANY_OBJECT, if_not_exists=True)
-    wallets.update("v", deposit)
-    db.transaction(lambda tx: tx[wallets].update("w", deposit))
-    assert wallets["v"].stored == wallets["w"].stored == {**NEWER, "cents": 2}
-
-
 @pytest.mark.parametrize(
     "clone", [lambda it: it, copy.copy, lambda it: pickle.loads(pickle.dumps(it))]
 )
-def test_a_write_of_a_record_follows_its_objects(
+def test_a_write_of_a_record_keeps_the_unknown_fields_of_its_items(
     db: blockdb.Database, clone: Callable[[Any], Any]
 ) -> None:
-    stored = {**NEWER, "cards": [card("1", 1), card("1", 2), card("1", 3)]}
-    db.create_collection("wallets", revisions=True).put("w", stored)
+    db.create_collection("wallets", revisions=True).put("w", NEWER)
     wallets = db.collection("wallets", Wallet)
     record = wallets["w"]
     record.document.cards.reverse()
-    assert wallets.put("v", clone(record)).stored["cards"] == stored["cards"][::-1]
+    assert wallets.put("v", clone(record)).stored["cards"] == NEWER["cards"][::-1]
     del record.document.cards[0]
-    record = clone(record)
-    record.document.cards[0].number = "2"
-    db.transaction(lambda tx: tx[wallets].put("v", record))
+    db.transaction(lambda tx: tx[wallets].put("v", clone(record)))
     assert wallets["v"].stored == {**NEWER, "cards": [card("2", 2), card("1", 1)]}
     record = wallets["w"]
     del record["cards"][0]
-    record["cards"][0]["number"] = "2"
-    assert wallets.put("v", clone(record)).stored["cards"] == [card("2", 2), card("1", 3)]
+    assert wallets.put("v", clone(record)).stored["cards"] == NEWER["cards"][1:]
 
 
 class Giro(Card):
@@ -290,12 +270,12 @@ class Purse(pydantic.BaseModel):
 @pytest.mark.parametrize(
     ("change", "main", "cards"),
     [
-        (lambda it: setattr(it, "main", it.cards.pop()), card("1", 1), []),
-        (lambda it: it.cards.append(it.main), card("0", 0), [card("1", 1), card("0", 0)]),
+        (lambda it: setattr(it, "main", it.cards.pop()), card("1", 0), []),
+        (lambda it: it.cards.append(it.main), card("0", 0), [card("1", 1), {"number": "0"}]),
         (lambda it: setattr(it, "main", Card(number="2")), card("2", 0), [card("1", 1)]),
         (
             lambda it: setattr(it, "main", Giro(number="2", kind="giro")),
-            {"number": "2", "kind": "giro"},
+            {**card("2", 0), "kind": "giro"},
             [card("1", 1)],
         ),
         (
@@ -308,7 +288,7 @@ class Purse(pydantic.BaseModel):
 def test_the_rules_for_the_unknown_fields_of_nested_objects(
     db: blockdb.Database, change: Callable[[Purse], None], main: Any, cards: Any
 ) -> None:
-    plain = db.create_collection("purses", schema=ANY_OBJECT, revisions=True)
+    plain = db.create_collection("purses", revisions=True)
     plain.put("p", {"main": card("0", 0), "cards": [card("1", 1)]})
     purses = db.collection("purses", Purse)
     record = purses["p"]
@@ -323,12 +303,29 @@ def test_an_update_does_not_keep_fields_that_its_model_reads(db: blockdb.Databas
         name: str = pydantic.Field(validation_alias=pydantic.AliasChoices("login", "name"))
 
     stored = {"login": "ada", "token": "t", "hash": "h"}
-    db.create_collection("users", schema=ANY_OBJECT, revisions=True).put("ada", stored)
+    db.create_collection("users", revisions=True).put("ada", stored)
     users = db.collection("users", Renamed)
     with pytest.raises(blockdb.InvalidArgument, match="field token: .* would be lost"):
         users.update("ada", lambda it: it)
     record = users.update("ada", lambda it: it.model_copy(update={"name": "Ada", "token": None}))
     assert record.stored == {"name": "Ada", "role": "guest", "cards": [], "hash": "h"}
+
+
+def test_an_update_removes_an_excluded_field_that_is_set_to_its_default(
+    db: blockdb.Database,
+) -> None:
+    class Team(pydantic.BaseModel):
+        lead: User
+        members: list[User]
+
+    def forget_tokens(team: Team) -> None:
+        for user in (team.lead, *team.members):
+            user.token = None
+
+    stored = {"lead": STORED, "members": [{"name": "bo", "token": "t"}]}
+    db.create_collection("teams", revisions=True).put("a", stored)
+    found = db.collection("teams", Team).update("a", forget_tokens).stored
+    assert "token" not in str(found) and found["lead"]["hash"] == "h"
 
 
 class Line(pydantic.BaseModel):
@@ -355,15 +352,15 @@ class WrittenSorted(Order):
 
 
 def orders_with(db: blockdb.Database, model: type[Order], lines: list[Any]) -> Any:
-    db.create_collection("orders", schema=ANY_OBJECT, revisions=True).put("o", {"lines": lines})
+    db.create_collection("orders", revisions=True).put("o", {"lines": lines})
     return db.collection("orders", model)
 
 
-def assert_refused(orders: Any, change: Callable[[Order], None], name: str) -> None:
+def assert_refused(orders: Any, change: Callable[[Order], None]) -> None:
     record = orders["o"]
     change(record.document)
     for write, argument in ((orders.update, change), (orders.put, record)):
-        with pytest.raises(blockdb.InvalidArgument, match=f"field lines: .*'{name}'") as raised:
+        with pytest.raises(blockdb.InvalidArgument, match='the list "lines"') as raised:
             write("o", argument)
         assert "secret" not in str(raised.value)
 
@@ -372,15 +369,14 @@ def copy_first(order: Order) -> None:
     order.lines[0] = order.lines[0].model_copy(update={"count": 2}, deep=True)
 
 
-@pytest.mark.parametrize(
-    ("more", "name"), [({"tax": "secret"}, "tax"), ({"card": card("1", 1)}, "pin")]
-)
-def test_a_changed_copy_of_an_item_with_unknown_fields_is_refused(
-    db: blockdb.Database, more: dict[str, Any], name: str
+@pytest.mark.parametrize("more", [{"tax": "secret"}, {"card": card("1", 1)}])
+def test_a_change_of_an_item_with_unknown_fields_is_refused(
+    db: blockdb.Database, more: dict[str, Any]
 ) -> None:
     lines = [{"sku": 1, **more}, {"sku": 2}]
     orders = orders_with(db, Order, lines)
-    assert_refused(orders, copy_first, name)
+    assert_refused(orders, copy_first)
+    assert_refused(orders, lambda it: setattr(it.lines[0], "count", 2))
     assert orders["o"].stored == {"lines": lines}
     orders.update("o", lambda it: it.lines.reverse())
     first, second = orders.update("o", copy_first).stored["lines"]
@@ -388,44 +384,20 @@ def test_a_changed_copy_of_an_item_with_unknown_fields_is_refused(
 
 
 @pytest.mark.parametrize("model", [Sorted, WrittenSorted])
-def test_unknown_fields_follow_the_items_that_a_model_sorts_and_filters(
+def test_items_that_a_model_sorts_and_filters_are_read_and_kept(
     db: blockdb.Database, model: type[Order]
 ) -> None:
-    def change(order: Order) -> None:
-        next(line for line in order.lines if line.sku == 4).count = 0
-        order.lines.append(Line(sku=1))
-
-    lines = [{"sku": sku, "tax": int(sku)} for sku in ("3", 4, "2")]
-    orders = orders_with(db, model, [{"sku": 5, "count": 0, "tax": 5}, *lines])
-    record = orders["o"]
-    assert record["lines"][2]["tax"] == 4
-    change(record.document)
-    updated = orders.update("o", change)
-    assert [line["sku"] for line in updated.stored["lines"]] == [1, "2", "3"]
-    for result in (updated, orders.put("o", record)):
-        taxes = [(int(line["sku"]), line.get("tax")) for line in result.stored["lines"]]
-        assert taxes == [(1, None), (2, 2), (3, 3)]
+    lines = [{"sku": 5, "count": 0, "tax": 5}, *({"sku": n, "tax": n} for n in (3, 4, 2))]
+    orders = orders_with(db, model, lines)
+    assert [(line["sku"], line["tax"]) for line in orders["o"]["lines"]] == [(2, 2), (3, 3), (4, 4)]
+    assert_refused(orders, lambda it: it.lines.__delitem__(1))
+    added = orders.update("o", lambda it: it.lines.append(Line(sku=9))).stored["lines"]
+    assert added == [*lines, {"sku": 9, "count": 1, "card": None}]
 
 
-@pytest.mark.parametrize("model", [Sorted, WrittenSorted])
-@pytest.mark.parametrize("skus", [(2, 2), (3, 2, 2)])
-def test_equal_items_that_a_model_moves_are_read_but_not_written(
-    db: blockdb.Database, model: type[Order], skus: tuple[int, ...]
-) -> None:
-    orders = orders_with(db, model, [{"sku": sku, "tax": tax} for tax, sku in enumerate(skus)])
-    assert [line["sku"] for line in orders["o"]["lines"]] == sorted(skus)
-    assert_refused(orders, lambda it: it.lines.append(Line(sku=1)), "tax")
-
-
-def test_a_change_of_a_shown_list_with_items_in_doubt_is_refused(db: blockdb.Database) -> None:
-    orders = orders_with(db, Sorted, [{"sku": sku, "tax": n} for n, sku in enumerate((3, 2, 2))])
-    record = orders["o"]
-    record["lines"].append({"sku": 4})
-    with pytest.raises(blockdb.InvalidArgument, match="field lines: .*'tax'"):
-        orders.put("o", record)
-
-
-def test_the_items_of_a_returned_record_have_their_own_fields(db: blockdb.Database) -> None:
+def test_a_change_of_a_shown_item_with_unknown_fields_is_refused(db: blockdb.Database) -> None:
     orders = orders_with(db, Order, [{"sku": 1, "tax": 1}])
-    db["orders"].put("p", {"lines": [{"sku": 2, "tax": 2}]})
-    assert orders.update("o", lambda _: orders["p"]).stored["lines"][0]["tax"] == 2
+    record = orders["o"]
+    record["lines"][0]["count"] = 2
+    with pytest.raises(blockdb.InvalidArgument, match='the list "lines"'):
+        orders.put("o", record)

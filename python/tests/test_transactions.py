@@ -164,16 +164,13 @@ def test_a_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
 ) -> None:
     def calls() -> None:
         """Runs on the main thread, where a helper thread makes the calls, and on another thread."""
+        other = db.begin()
         # The commit fails if a call is refused only after a wait; see `locks.py`.
         with db.transaction() as tx:
             tx["accounts"].put("ada", {"cents": 5})
-            for refused in (
-                lambda: accounts.put("ada", {"cents": 6}),
-                lambda: accounts.insert_many([("ada", {"cents": 6})]),
-                lambda: db.transaction(lambda inner: inner["accounts"].get("ada")),
-            ):
-                with pytest.raises(blockdb.InvalidArgument, match="own handle"):
-                    refused()
+            with pytest.raises(blockdb.InvalidArgument, match="own handle"):
+                other["accounts"].put("ada", {"cents": 6})
+            other.rollback()
             record = accounts.get("ada")
             assert record is not None and record.document != {"cents": 6}
 
@@ -186,11 +183,12 @@ def test_a_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
 def test_a_server_refuses_a_call_that_would_wait_for_its_own_transaction(server: Server) -> None:
     with blockdb.connect(server.url) as db:
         accounts = db.create_collection("accounts", revisions=True)
+        other = db.begin()
         # The commit fails if a call is refused only after a wait; see `locks.py`.
         with db.transaction() as tx:
             tx["accounts"].put("ada", {"cents": 5})
             with pytest.raises(blockdb.InvalidArgument, match="own handle"):
-                accounts.put("ada", {"cents": 6})
+                other["accounts"].put("ada", {"cents": 6})
         assert accounts["ada"].document == {"cents": 5}
 
 
@@ -203,7 +201,7 @@ def test_a_server_does_not_commit_a_transaction_that_has_expired(server: Server)
         assert events.get("e-1") is None
 
 
-def test_an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_once(
+def test_an_awaited_write_is_refused_in_its_own_transaction_and_waits_in_another_task(
     folder: Path,
 ) -> None:
     async def main() -> None:
@@ -212,9 +210,8 @@ def test_an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_o
 
             async def pay(tx: aio.Transaction) -> None:
                 await tx["accounts"].put("ada", {"cents": 5})
-                with pytest.raises(blockdb.InvalidArgument, match="own handle"):
+                with pytest.raises(blockdb.InvalidArgument, match="inside of a transaction"):
                     await accounts.put("ada", {"cents": 6})
-                await accounts.put("bo", {"cents": 7})
 
             # The commit fails if a call is refused only after a wait; see `locks.py`.
             async with db.transaction() as tx:
@@ -225,7 +222,7 @@ def test_an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_o
                 await wait_for_lock_waiters_async(db)
             assert (await other).revision == 2
             await db.transaction(pay)
-            assert await accounts.count() == 2
+            assert len(await accounts.history("ada")) == 3
 
     asyncio.run(main())
 
@@ -269,7 +266,7 @@ def test_a_thread_of_a_pool_can_wait_for_a_transaction_that_it_began_for_another
         await asyncio.to_thread(wait_for_lock_waiters, db)
         await anyio.to_thread.run_sync(tx.__exit__, None)
         assert (await other).revision == 3
-        with pytest.raises(blockdb.InvalidArgument, match="through its own handle"):
+        with pytest.raises(blockdb.InvalidArgument, match="inside of a transaction"):
             await anyio.to_thread.run_sync(waits_for_itself)
 
     asyncio.run(requests())

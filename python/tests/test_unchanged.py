@@ -75,7 +75,7 @@ def updated(db: blockdb.Database, model: Any, stored: Any, change: Callable[[Any
 
 def random_order(pick: Callable[[list[Any]], Any]) -> dict[str, Any]:
     def line(id: int) -> dict[str, Any]:
-        at = pick([AT, "2026-01-01T01:00:00+01:00", 1767225600])
+        at = pick([AT, "2026-01-01T01:00:00+01:00"])
         return {"id": id, "weight": pick([12, 12.0, "12"]), "at": at, **pick([{}, {"new": 1.0}])}
 
     return {
@@ -87,7 +87,7 @@ def random_order(pick: Callable[[list[Any]], Any]) -> dict[str, Any]:
         "tags": pick([["b", "a"], ["a", "b"]]),
         "sizes": pick([[1, 2.0], [1.0]]),
         "first": line(0),
-        "lines": [line(pick([1, 2])) for _ in range(4)],
+        "lines": [line(id) for id in range(1, 5)],
         "card": pick(["4111111111111111", "****1111"]),
         "steps": [pick(["open", "unknown", "paid", "refunded"]) for _ in range(3)],
         "by_name": {"a": pick(["open", "paid"])},
@@ -97,8 +97,8 @@ def random_order(pick: Callable[[list[Any]], Any]) -> dict[str, Any]:
 
 def random_changes(chance: random.Random, order: Order, expected: dict[str, Any]) -> None:
     """Changes the object, and makes the same changes to the exact stored fields."""
-    as_read = {id(each): dict(each) for each in (order, order.first, *order.lines)}
-    originals = {id(it): dict(it) for it in (expected, expected["first"], *expected["lines"])}
+    as_read = {id(each): dict(each) for each in (order, order.first)}
+    originals = {id(it): dict(it) for it in (expected, expected["first"])}
     for _ in range(chance.randrange(6)):
         random_change(chance, order, expected, as_read, originals)
 
@@ -107,9 +107,7 @@ def random_change(
     chance: random.Random, order: Order, expected: dict[str, Any], as_read: Any, originals: Any
 ) -> None:
     place = chance.randrange(len(order.lines))
-    line, fields = chance.choice(
-        [(order.first, expected["first"]), (order.lines[place], expected["lines"][place])]
-    )
+    line, fields = order.first, expected["first"]
 
     def assign(target: BaseModel, stored: dict[str, Any], name: str, value: Any) -> None:
         setattr(target, name, value)
@@ -135,12 +133,11 @@ def random_change(
         case 7:
             order.sizes.append(3.0)
             expected["sizes"].append(3.0)
-        case 8:
+        case 8 if "c" not in order.tags:
             order.tags.add("c")
-            expected["tags"] = sorted(order.tags)
-        case 9 if order.ratio == 0.54:
-            # The model writes 0.5 for both values.
-            order.ratio = expected["ratio"] = 0.5
+            expected["tags"].append("c")
+        case 9:
+            order.ratio = expected["ratio"] = 0.7
         case 10:
             order.steps += [Step.OPEN]
             expected["steps"].append("open")
@@ -208,35 +205,6 @@ def test_an_equal_value_changes_nothing_and_put_stores_the_values_of_the_model(
     assert updated(db, PlainTask, plain, changes[0]) == plain
 
 
-@dataclasses.dataclass(eq=False)
-class Job:
-    step: Step
-    note: str = "none"
-
-
-@dataclasses.dataclass(eq=False)
-class Plan:
-    jobs: list[Job]
-    steps: list[Step]
-
-
-def test_items_keep_their_stored_values_if_it_is_certain_which_they_are(
-    db: blockdb.Database,
-) -> None:
-    jobs = [{"step": step, "note": "none"} for step in ("paid", "refunded", "open")]
-    stored = {"jobs": [{"step": "paid"}, {"step": "refunded"}], "steps": ["paid", "refunded"]}
-
-    def change(plan: Plan) -> None:
-        plan.jobs.reverse()
-        plan.jobs += [Job(Step.OPEN)]
-        plan.steps.insert(0, Step.OPEN)
-
-    found = updated(db, Plan, stored, change)
-    assert found == {"jobs": [jobs[1], jobs[0], jobs[2]], "steps": ["open", "paid", "refunded"]}
-    assert updated(db, Plan, stored, copy.deepcopy) == {**stored, "jobs": jobs[:2]}
-    assert updated(db, Plan, stored, lambda it: it.steps.__delitem__(0))["steps"] == ["unknown"]
-
-
 def test_an_unchanged_list_or_dict_keeps_what_the_model_filters(db: blockdb.Database) -> None:
     def without_old(given: Any) -> Any:
         if isinstance(given, dict):
@@ -251,25 +219,25 @@ def test_an_unchanged_list_or_dict_keeps_what_the_model_filters(db: blockdb.Data
     old, new = {"state": "x", "weight": 1, "note": "old"}, {"state": "y", "weight": 2}
     stored = {"n": 0, "tasks": [old, new], "counts": {"old": 1, "new": 2}}
     found = updated(db, Board, stored, lambda it: setattr(it, "n", 1))
-    assert found == {**stored, "n": 1, "tasks": [old, {**new, "note": "none"}]}
+    assert found == {**stored, "n": 1, "tasks": [old, new]}
 
 
 class Tasks(BaseModel):
-    tasks: list[Task]
+    task: Task
 
 
-OLD_TASKS = {"tasks": [{"state": "on hold", "weight": "1"}]}
-NEW_TASKS = {"tasks": [{"note": "done", "state": "on hold", "weight": 1.0}]}
+OLD_TASKS = {"task": {"state": "on hold", "weight": "1", "new": 1}}
+NEW_TASKS = {"task": {"note": "done", "state": "other", "weight": 1.0, "new": 1}}
 DONE = {"properties": {"weight": {"type": "number"}, "note": {"const": "done"}}}
 RULE = {"anyOf": [{"not": {"required": ["note"]}}, DONE]}
-SCHEMA = {"properties": {"tasks": {"items": RULE}}}
+SCHEMA = {"properties": {"task": RULE}}
 
 
 def finish(document: Tasks) -> None:
-    document.tasks[0].note = "done"
+    document.task.note = "done"
 
 
-def test_only_the_value_that_the_schema_refuses_is_replaced(db: blockdb.Database) -> None:
+def test_a_refusal_of_the_schema_leads_to_the_values_of_the_model(db: blockdb.Database) -> None:
     stored = db.create_collection("tasks", revisions=True)
     for key in "abc":
         stored.put(key, OLD_TASKS)
@@ -314,29 +282,31 @@ class Amount(BaseModel):
         return {**given, "unit": "cent", "value": given["value"] * 100}
 
 
-def test_a_stored_value_is_replaced_if_it_would_change_the_meaning_of_a_new_one(
-    db: blockdb.Database,
+class Renamed(BaseModel):
+    value: int
+
+    @model_validator(mode="before")
+    @classmethod
+    def _rename(cls, given: Any) -> Any:
+        return {"value": given["amount"]} if "amount" in given else given
+
+
+@pytest.mark.parametrize(
+    ("model", "stored"),
+    [(Amount, {"unit": "euro", "value": 2, "weight": 1}), (Renamed, {"amount": 2})],
+)
+def test_a_stored_value_never_changes_the_meaning_of_a_new_one(
+    db: blockdb.Database, model: Any, stored: dict[str, Any]
 ) -> None:
-    stored = {"unit": "euro", "value": 2, "weight": 1}
-    found = updated(db, Amount, stored, lambda it: setattr(it, "value", 250))
-    assert repr(found) == repr({"unit": "cent", "value": 250, "weight": 1})
+    def change(document: Any) -> None:
+        document.value = 250
 
-
-class Sorted(BaseModel):
-    lines: Annotated[list[Line], AfterValidator(lambda it: sorted(it, key=lambda line: line.id))]
-    sizes: Annotated[list[float], AfterValidator(lambda it: [each for each in it if each > 0])]
-
-
-def test_a_list_that_the_model_sorts_or_filters_loses_no_change(db: blockdb.Database) -> None:
-    later = AT + timedelta(microseconds=1)
-    stored = {"lines": [{"id": id, "weight": id, "at": AT} for id in (2, 1)], "sizes": [-1, 1]}
-
-    def change(order: Sorted) -> None:
-        order.lines[0].at = later
-        order.sizes.clear()
-
-    lines = [{"id": 1, "weight": 1, "at": later}, {"id": 2, "weight": 2, "at": AT}]
-    assert updated(db, Sorted, stored, change) == {"lines": lines, "sizes": []}
+    with pytest.raises(blockdb.InvalidArgument, match=r"put\(key, record.document\)"):
+        updated(db, model, stored, change)
+    orders = db.collection("orders", model)
+    assert orders["a"].stored == stored
+    orders.put("a", orders["a"].document)
+    assert orders.update("a", change).document.value == 250
 
 
 class Item(BaseModel):
@@ -347,95 +317,34 @@ class Item(BaseModel):
 
 class Cart(BaseModel):
     items: list[Item]
-    done: list[Item] = []
 
 
-PAID, SENT = {"id": 1, "step": "paid", "count": 1}, {"id": 2, "step": "sent", "count": 1}
-
-
-def test_a_changed_copy_of_an_item_keeps_its_stored_values(db: blockdb.Database) -> None:
-    def change(cart: Cart) -> None:
-        cart.items = [each.model_copy(update={"count": 2}) for each in reversed(cart.items)]
-
-    found = updated(db, Cart, {"items": [PAID, SENT]}, change)
-    assert found["items"] == [{**SENT, "count": 2}, {**PAID, "count": 2}]
-
-
-def test_an_item_in_doubt_is_refused_only_if_it_could_lose_a_value(db: blockdb.Database) -> None:
-    stored = {"items": [PAID, SENT], "done": []}
-    new = {"id": 7, "step": "unknown", "count": 1}
-
-    def replace(step: Step) -> Callable[[Cart], None]:
-        return lambda it: it.items.__setitem__(0, Item(id=7, step=step))
-
-    def move(cart: Cart) -> None:
-        cart.done.append(cart.items.pop())
-        cart.items.append(Item(id=7, step=Step.UNKNOWN))
-
-    with pytest.raises(blockdb.InvalidArgument, match=r"items\.0\.step: .* in place"):
-        updated(db, Cart, stored, replace(Step.UNKNOWN))
+def test_a_list_that_is_read_with_a_loss_can_only_grow(db: blockdb.Database) -> None:
+    paid, new = {"id": 1, "step": "paid"}, {"id": 7, "step": "open", "count": 1}
+    stored = {"items": [paid]}
+    found = updated(db, Cart, stored, lambda it: it.items.append(Item(id=7, step=Step.OPEN)))
+    assert found == {"items": [paid, new]}
+    with pytest.raises(blockdb.InvalidArgument, match='the list "items"'):
+        updated(db, Cart, stored, lambda it: setattr(it.items[0], "count", 2))
     assert db["orders"]["a"].stored == stored
-    assert updated(db, Cart, stored, replace(Step.OPEN))["items"] == [{**new, "step": "open"}, SENT]
-    assert updated(db, Cart, stored, move) == {"items": [PAID, new], "done": [SENT]}
-    assert updated(db, Cart, stored, lambda it: Cart(items=it.items[1:]))["items"] == [SENT]
 
 
-def test_copies_that_exchange_their_only_plain_value_are_refused(db: blockdb.Database) -> None:
-    class Entry(BaseModel):
-        is_default: bool
-        number: Card
-
-    class Wallet(BaseModel):
-        cards: list[Entry]
-
-    def flip(wallet: Wallet) -> None:
-        wallet.cards = [
-            Entry(is_default=not it.is_default, number=it.number) for it in wallet.cards
-        ]
-
-    cards = [
-        {"is_default": True, "number": "11112222"},
-        {"is_default": False, "number": "33334444"},
-    ]
-    with pytest.raises(blockdb.InvalidArgument, match="in place"):
-        updated(db, Wallet, {"cards": cards}, flip)
+def test_an_item_that_is_read_fully_can_be_changed(db: blockdb.Database) -> None:
+    stored = {"items": [{"id": 1, "step": "open"}]}
+    found = updated(db, Cart, stored, lambda it: setattr(it.items[0], "count", 2))
+    assert found == {"items": [{"id": 1, "step": "open", "count": 2}]}
 
 
 def test_an_assigned_value_is_a_change_even_if_its_mask_is_the_same(db: blockdb.Database) -> None:
     class Wallet(BaseModel):
         card: Card
-        cards: Annotated[list[Card], AfterValidator(sorted)]
+        other: Card
 
-    def change(wallet: Wallet) -> None:
-        wallet.card = wallet.cards[0] = "99994242"
-        wallet.cards.append("99990000")
-
-    found = updated(db, Wallet, {"card": "11114242", "cards": ["11114242", "11115555"]}, change)
-    assert found == {"card": "****4242", "cards": ["****0000", "****4242", "11115555"]}
+    stored = {"card": "11114242", "other": "11115555"}
+    found = updated(db, Wallet, stored, lambda it: setattr(it, "card", "99994242"))
+    assert found == {"card": "****4242", "other": "11115555"}
 
 
 def test_a_value_that_the_model_cannot_write_can_be_replaced(db: blockdb.Database) -> None:
     stored = {"id": 1, "weight": "1", "at": "2026-01-01 10:00:00", "new": 1}
     assert updated(db, Line, stored, lambda it: setattr(it, "at", AT)) == {**stored, "at": AT}
-
-
-def test_the_number_of_reads_does_not_grow_with_a_list(db: blockdb.Database) -> None:
-    reads = []
-
-    def counted(card: str) -> str:
-        reads.append(card)
-        return card
-
-    class Bill(BaseModel):
-        amounts: list[Amount]
-        card: Annotated[Card, AfterValidator(counted)]
-
-    def change(bill: Bill) -> None:
-        for each in bill.amounts:
-            each.value = 5
-
-    amounts = [{"unit": "euro", "value": 2, "weight": n} for n in range(100)]
-    found = updated(db, Bill, {"amounts": amounts, "card": "11114242"}, change)
-    assert len(reads) < 80
-    assert found["card"] == "11114242"
-    assert {(each["unit"], each["value"]) for each in found["amounts"]} == {("cent", 5)}

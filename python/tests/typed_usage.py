@@ -146,6 +146,17 @@ def filters(
     db.create_collection("a", indexes={"b": {"fields": "user", "uniqe": True}})  # type: ignore[dict-item]
 
 
+def transfer(db: blockdb.Database, amount: Decimal) -> None:
+    fee: blockdb.Operation = {"op": "update", "collection": "a", "key": "k", "add": {"n": amount}}
+    db.run([fee, {"op": "get", "collection": "a", "key": UUID(int=1)}])
+    try:
+        db.transaction(lambda tx: None, request_id="t-1", request=Payment("ada", 5))
+    except blockdb.AlreadyCommitted as error:
+        assert_type(error.commit, results.CommitInfo | None)
+
+    fee = {"op": "update", "collection": "a", "add": {"n": 1}}  # type: ignore[assignment]
+
+
 @dataclass
 class Event:
     user: str

@@ -87,6 +87,7 @@ NEED_OTHER_SERVERS = {"Backup", "ManageAccess", "PerformOnNode"}
 WITHOUT_EFFECT = {
     r".* in_parts": "it only divides responses above 4 MiB",
     r".*(background|pause|lock_timeout_ms)": "it only decides how long a call waits",
+    r"Begin ends_with_connection": "it only decides what happens after the connection has closed",
     r"Get in a transaction for_update": "only another transaction notices the lock",
     r"(Explain|.* in a transaction) count_left_out": "these calls have no warnings",
     r"Explain (fields|skip)": "the query reads the same records",

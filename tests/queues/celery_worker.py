@@ -36,7 +36,7 @@ def make_transfer(transfer: dict[str, Any]) -> None:
         tx["transfers"].insert(transfer)
 
     try:
-        database().transaction(move, request_id=transfer["id"])
+        database().transaction(move, request_id=transfer["id"], request=transfer)
     except blockdb.AlreadyCommitted:
         counters.hincrby("counts:celery", "already_committed")
     except blockdb.Error as error:

@@ -101,6 +101,19 @@ impl<'a, 'py> FromPyObject<'a, 'py> for RequestIdArg {
     }
 }
 
+impl RequestIdArg {
+    /// Returns the id, bound to the argument `request` if that is given.
+    pub fn bound_to(self, request: Option<&Bound<'_, PyAny>>) -> PyResult<Option<RequestId>> {
+        let Some(request) = request else { return Ok(self.0) };
+        let bind = || -> blockdb::Result<RequestId> {
+            let detail = "request needs a request_id; pass both, or neither";
+            let id = self.0.ok_or_else(|| blockdb::Error::invalid(detail))?;
+            Ok(id.bound_to(&Document::from_value(&value::to_object("request", request)?)?))
+        };
+        bind().map(Some).or_raise(request.py())
+    }
+}
+
 /// Converts an argument. If `name` is `None`, PyO3 adds the name to an error.
 fn convert<'a, 'py, T>(name: Option<&str>, argument: Borrowed<'a, 'py, PyAny>) -> PyResult<T>
 where

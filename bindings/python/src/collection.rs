@@ -148,10 +148,11 @@ impl Collection {
         key: KeyArg<String>,
         timeout_ms: Arg<Option<u64>>,
         request_id: RequestIdArg,
+        request: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
         let missing_id_error = || blockdb::Error::invalid("request_id must be a str, got None");
-        let id = request_id.0.ok_or_else(missing_id_error).or_raise(py)?;
+        let id = request_id.bound_to(request)?.ok_or_else(missing_id_error).or_raise(py)?;
         // The update is stored, so its timeout must not report the opposite.
         let timeout = CallTimeout::new(timeout_ms.0, handle.database.write_effect(true));
         let mode = handle.database.call_mode;

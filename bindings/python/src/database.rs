@@ -21,8 +21,8 @@ use crate::collection::Collection;
 use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
 use crate::fork::ProcessLocal;
+use crate::fork::reopen::{Reopener, absolute_if_file, absolute_path};
 use crate::record::{DocumentModel, Record};
-use crate::reopen_after_fork::{Reopener, absolute_if_file, absolute_path};
 use crate::scan::ResultSet;
 use crate::timeout::{CallTimeout, Effect, TransactionTimeout};
 use crate::transaction::Transaction;
@@ -392,6 +392,7 @@ impl Database {
         timeout_ms: Arg<Option<u64>>,
         lock_timeout_ms: Arg<u64>,
         request_id: RequestIdArg,
+        request: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let database = self.0.get().or_raise(py)?;
         let options = TransactionOptions {
@@ -406,7 +407,7 @@ impl Database {
             }
             None => TransactionTimeout::Unset,
         };
-        Transaction::begin(py, database, options, timeout, request_id.0)
+        Transaction::begin(py, database, options, timeout, request_id.bound_to(request)?)
     }
 
     /// Begins the transaction of `update`, whose `timeout_ms` covers all attempts.
@@ -415,6 +416,7 @@ impl Database {
         py: Python<'_>,
         timeout_ms: Arg<Option<u64>>,
         request_id: RequestIdArg,
+        request: Option<&Bound<'_, PyAny>>,
     ) -> CallResult {
         let mut options = TransactionOptions::default();
         let mut timeout = TransactionTimeout::Unset;
@@ -422,7 +424,7 @@ impl Database {
             options.timeout_ms = timeout_ms.clamp(options.timeout_ms, TRANSACTION_MS_MAX);
             timeout = TransactionTimeout::Total { timeout_ms, started: Instant::now() };
         }
-        let request_id = request_id.0.map(blockdb::RequestId::of_update);
+        let request_id = request_id.bound_to(request)?.map(blockdb::RequestId::of_update);
         Transaction::begin(py, self.0.get().or_raise(py)?, options, timeout, request_id)
     }
 

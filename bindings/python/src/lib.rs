@@ -26,12 +26,13 @@ mod diff;
 mod error;
 mod event_loop;
 mod feed;
+mod first_commit;
 mod fork;
 mod log_outbox;
+mod model_change;
 mod period_files;
 mod proof;
 mod record;
-mod reopen_after_fork;
 mod scan;
 mod shutdown;
 mod timeout;
@@ -78,6 +79,8 @@ mod native {
     use crate::fork::forked;
     #[pymodule_export]
     use crate::log_outbox::Outbox;
+    #[pymodule_export]
+    use crate::model_change::merge;
     #[pymodule_export]
     use crate::period_files::check_period;
     #[pymodule_export]

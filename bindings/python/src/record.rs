@@ -3,13 +3,14 @@
 //! model, it is a mapping of the model's fields (`blockdb/models/view.py`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Document, Error, Timestamp};
 use pyo3::basic::CompareOp;
 use pyo3::exceptions::{PyException, PyKeyError};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBytes, PyDict, PyIterator, PyType};
+use pyo3::types::{PyBytes, PyDict, PyIterator, PyTuple, PyType};
 
 use crate::error::OrRaise;
 use crate::shutdown;
@@ -31,10 +32,9 @@ pub fn fields_to_store<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, 
     };
     let record = record.get();
     let stored_fields = record.fields_with_changes(py)?.into_bound(py);
-    match (record.model.document_converter(), record.places.get(py)) {
-        (Some(converter), Some(places)) => models_module(py)?
-            .call_method1("edited", (converter.bind(py), mapping, places.bind(py))),
-        _ => Ok(stored_fields.into_any()),
+    match record.model.document_converter().filter(|_| record.is_exposed()) {
+        Some(converter) => models_module(py)?.call_method1("edited", (converter.bind(py), mapping)),
+        None => Ok(stored_fields.into_any()),
     }
 }
 
@@ -119,7 +119,7 @@ impl DocumentModel {
             model: self.clone(),
             fields: PyOnceLock::new(),
             document: PyOnceLock::new(),
-            places: PyOnceLock::new(),
+            is_exposed: AtomicBool::new(false),
             view: PyOnceLock::new(),
         }
     }
@@ -140,8 +140,8 @@ pub struct Record {
     fields: PyOnceLock<Py<PyDict>>,
     /// The document as an object of the model.
     document: PyOnceLock<Py<PyAny>>,
-    /// The parts of this object by their paths, as they were when the program received it. From then on, it can change.
-    places: PyOnceLock<Py<PyAny>>,
+    /// Whether the program has received this object. From then on, it can change.
+    is_exposed: AtomicBool,
     /// The `View` with the fields of the model.
     view: PyOnceLock<Py<PyAny>>,
 }
@@ -150,6 +150,10 @@ impl Record {
     /// Returns a record whose document is a `dict`.
     pub fn new(record: blockdb::Record) -> Self {
         DocumentModel::default().wrap_record(record)
+    }
+
+    fn is_exposed(&self) -> bool {
+        self.is_exposed.load(Ordering::Relaxed)
     }
 
     /// Returns the document as a `dict`.
@@ -206,7 +210,7 @@ impl Record {
             shutdown::run_python_callback(py, view).map(Bound::unbind)
         };
         let view = self.view.get_or_try_init(py, create_view)?.bind(py);
-        if self.model.is_projection || self.places.get(py).is_some() {
+        if self.model.is_projection || self.is_exposed() {
             shutdown::run_python_callback(py, || view.call_method1("refresh", (&stored_fields,)))?;
         }
         Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
@@ -289,14 +293,7 @@ impl Record {
             return self.stored(py).map(Py::into_any);
         };
         let object = self.model_object(py, converter)?;
-        if self.places.get(py).is_none() {
-            let models = models_module(py)?;
-            let places = shutdown::run_python_callback(py, || {
-                models.call_method1("places", (object.bind(py),))
-            })?;
-            // If another thread is faster, its result stays.
-            let _ = self.places.set(py, places.unbind());
-        }
+        self.is_exposed.store(true, Ordering::Relaxed);
         Ok(object)
     }
 
@@ -383,9 +380,8 @@ impl Record {
         };
         // The program may have changed what it has received.
         let fields = self.fields.get(py).map(|_| self.fields_with_changes(py)).transpose()?;
-        let exposed_document = self.document.get(py).zip(self.places.get(py));
-        let exposed_document =
-            exposed_document.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
+        let exposed_document = self.document.get(py).filter(|_| self.is_exposed());
+        let exposed_document = exposed_document.map(|object| (object.clone_ref(py),));
         let create = py.import("blockdb._native")?.getattr("unpickled")?;
         Ok((create, (state, self.model.is_projection, fields, exposed_document)))
     }
@@ -481,8 +477,8 @@ pub struct PickledRecord<'py> {
     model: Option<Bound<'py, PyAny>>,
 }
 
-/// The `document` and the `places` of a record, if the program has received its document.
-type ExposedDocument = Option<(Py<PyAny>, Py<PyAny>)>;
+/// A tuple with the `document` of a record, if the program has received it.
+type ExposedDocument = Option<(Py<PyAny>,)>;
 
 /// The arguments of [`unpickled`].
 type UnpickleArgs<'py> = (PickledRecord<'py>, bool, Option<Py<PyDict>>, ExposedDocument);
@@ -495,7 +491,7 @@ pub fn unpickled(
     state: PickledRecord<'_>,
     is_projection: bool,
     fields: Option<Py<PyDict>>,
-    shared: ExposedDocument,
+    shared: Option<Bound<'_, PyTuple>>,
 ) -> PyResult<Record> {
     let document = Document::from_canonical(state.document.as_bytes().to_vec().into());
     let record = blockdb::Record {
@@ -515,9 +511,10 @@ pub fn unpickled(
     if let Some(fields) = fields {
         record.fields.get_or_init(py, || fields);
     }
-    if let Some((object, places)) = shared {
+    if let Some(shared) = shared {
+        let object = shared.get_item(0)?.unbind();
         record.document.get_or_init(py, || object);
-        record.places.get_or_init(py, || places);
+        record.is_exposed.store(true, Ordering::Relaxed);
     }
     Ok(record)
 }

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::api::transaction::EnclosingTransactions;
-use blockdb::{
-    Code, KeyRange, KeyedDocument, RequestId, TransactionOptions, TransactionState, doc,
-};
+use blockdb::{Code, KeyRange, KeyedDocument, RequestId, TransactionOptions, TransactionState};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
@@ -14,7 +12,9 @@ use crate::argument::{Arg, KeyArg};
 use crate::collection::{build_query, parse_aggregate};
 use crate::database::DatabaseHandle;
 use crate::error::{OrRaise, to_json};
+use crate::first_commit::with_first_commit;
 use crate::fork::{ProcessLocal, call_pool};
+use crate::model_change::to_model_change;
 use crate::record::DocumentModel;
 use crate::scan::{ResultSet, min_limit};
 use crate::timeout::{Effect, TransactionTimeout};
@@ -31,8 +31,8 @@ struct TransactionHandle {
     transaction: Arc<blockdb::Transaction>,
     /// Limits each call, so that an absent server does not delay it.
     timeout: TransactionTimeout,
-    /// Whether the transaction has a request id.
-    is_named: bool,
+    /// The name under which the transaction commits.
+    request_id: Option<RequestId>,
     /// Set by the first `mark_ended`, so that the counter is decremented only once.
     has_ended: AtomicBool,
 }
@@ -40,7 +40,7 @@ struct TransactionHandle {
 impl TransactionHandle {
     /// Wraps the next attempt of this transaction.
     fn following(&self, next: blockdb::Transaction) -> Transaction {
-        Transaction::new(self.database.clone(), next, self.timeout, self.is_named)
+        Transaction::new(self.database.clone(), next, self.timeout, self.request_id)
     }
 
     /// Marks the locks as released, so that other writes need not expect to wait for them.
@@ -102,14 +102,14 @@ impl Transaction {
         database: Arc<DatabaseHandle>,
         txn: blockdb::Transaction,
         timeout: TransactionTimeout,
-        is_named: bool,
+        request_id: Option<RequestId>,
     ) -> Self {
         database.open_transactions.fetch_add(1, Ordering::Relaxed);
         Transaction(ProcessLocal::new(TransactionHandle {
             database,
             transaction: Arc::new(txn),
             timeout: timeout.for_new_attempt(),
-            is_named,
+            request_id,
             has_ended: AtomicBool::new(false),
         }))
     }
@@ -125,11 +125,12 @@ impl Transaction {
         let call_timeout = timeout.for_begin_or_commit(Effect::Nothing).or_raise(py)?;
         let shared_database = database.clone();
         let begin = move || {
-            let txn = match &request_id {
-                Some(id) => shared_database.db.begin_once(options, id)?,
-                None => shared_database.db.begin(options)?,
+            let begun = match &request_id {
+                Some(id) => shared_database.db.begin_once(options, id),
+                None => shared_database.db.begin(options),
             };
-            Ok(Transaction::new(shared_database.clone(), txn, timeout, request_id.is_some()))
+            let wrap = |txn| Transaction::new(shared_database.clone(), txn, timeout, request_id);
+            with_first_commit(&shared_database.db, request_id.as_ref(), begun.map(wrap))
         };
         match request_id {
             // Looking up the name blocks the thread.
@@ -167,12 +168,11 @@ impl Transaction {
         mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
-        let effect = txn.database.write_effect(txn.is_named);
+        let effect = txn.database.write_effect(txn.request_id.is_some());
         let timeout = txn.timeout.for_begin_or_commit(effect).or_raise(py)?;
         txn.database.call_mode.call_lightweight(py, timeout, move || {
-            let result = operation(&txn.transaction)?;
-            txn.mark_ended();
-            Ok(result)
+            let result = operation(&txn.transaction).inspect(|_| txn.mark_ended());
+            with_first_commit(&txn.database.db, txn.request_id.as_ref(), result)
         })
     }
 
@@ -184,7 +184,9 @@ impl Transaction {
     ) -> CallResult {
         let txn = self.0.get().or_raise(py)?.clone();
         let timeout = txn.timeout.for_begin_or_commit(Effect::Nothing).or_raise(py)?;
-        txn.database.call_mode.call_within(py, timeout, move || operation(&txn))
+        txn.database.call_mode.call_within(py, timeout, move || {
+            with_first_commit(&txn.database.db, txn.request_id.as_ref(), operation(&txn))
+        })
     }
 }
 
@@ -231,6 +233,22 @@ impl Transaction {
         let document = DocumentModel::new(model).to_document(document)?;
         self.call_lightweight(py, move |txn| {
             txn.collection(&collection.0).put(&key.0, document.clone(), expect.0)
+        })
+    }
+
+    /// Appends `stored` with the difference between `before` and `after`.
+    fn put_change(
+        &self,
+        py: Python<'_>,
+        collection: Arg<String>,
+        key: KeyArg<String>,
+        stored: &Bound<'_, PyAny>,
+        before: &Bound<'_, PyAny>,
+        after: &Bound<'_, PyAny>,
+    ) -> CallResult {
+        let change = to_model_change(stored, before, after)?;
+        self.call_lightweight(py, move |txn| {
+            txn.collection(&collection.0).put_change(&key.0, &change)
         })
     }
 
@@ -319,13 +337,6 @@ impl Transaction {
             let groups = txn.collection(&collection.0).aggregate(&query)?.into_iter();
             Ok(groups.map(value::DocumentDict).collect::<Vec<_>>())
         })
-    }
-
-    /// Describes a collection as JSON text, within the transaction's timeout.
-    fn describe(&self, py: Python<'_>, collection: Arg<String>) -> CallResult {
-        let database = self.0.get().or_raise(py)?.database.clone();
-        let arguments = doc! { "collection": collection.0 };
-        self.call(py, move |_| database.db.perform_named("collection.describe", &arguments))
     }
 
     fn commit(&self, py: Python<'_>) -> CallResult {

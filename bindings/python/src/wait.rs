@@ -113,7 +113,10 @@ impl CallMode {
         operation: impl FnMut() -> Result<T> + Send + 'static,
     ) -> CallResult {
         match self {
-            CallMode::Blocking => run_without_gil(py, operation)?.into_py_any(py),
+            CallMode::Blocking => {
+                let enclosing = enclosing_transactions(py)?;
+                run_without_gil(py, || enclosing.run_within(operation))?.into_py_any(py)
+            }
             // A read from the disk would delay the event loop.
             CallMode::Async => event_loop::start(py, true, None, operation),
         }

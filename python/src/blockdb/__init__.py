@@ -62,6 +62,7 @@ from blockdb.filters import Filter
 from blockdb.indexes import Index
 from blockdb.left_out import QueryWarning
 from blockdb.opening import RecoveryWarning, connect, open, repair, restore, verify_backup
+from blockdb.operations import Operation
 from blockdb.parquet import read_parquet
 from blockdb.periods import check_period
 from blockdb.receipts import ProofWarning, check, check_answer, unpack
@@ -100,6 +101,7 @@ __all__ = [
     "Locked",
     "NotFound",
     "NotLeader",
+    "Operation",
     "PermissionDenied",
     "PreconditionFailed",
     "ProofWarning",

@@ -163,8 +163,8 @@ _inside: ContextVar[tuple[tuple[asyncio.Task[Any] | None, _native.Transaction], 
 def enter(transaction: _native.Transaction) -> None:
     """Records that the current task starts to run the code of `transaction`.
 
-    The engine then rejects calls of this task that would wait for the transaction's own locks.
-    Other tasks can wait for them.
+    The engine then refuses this task's writes through the database, and its calls that would wait
+    for the transaction's own locks. Other tasks can write and wait.
     """
     _inside.set((*_inside.get(), (asyncio.current_task(), transaction)))
 

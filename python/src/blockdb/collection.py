@@ -96,8 +96,8 @@ class Collection[D = dict[str, Any]]:
         >>> events.insert({"user": "u3"}).key == events.insert({"user": "u3"}).key
         False
 
-        `request_id` names the write, so that it is safe to repeat, also from another process. For
-        24 hours, a repeat stores nothing and returns the first result.
+        `request_id` names the write, so that it is safe to repeat, also from another process. A
+        repeat stores nothing and returns the first result.
 
         >>> first = events.insert({"user": "u3"}, request_id="signup-17")
         >>> events.insert({"user": "u3"}, request_id="signup-17") == first
@@ -296,12 +296,13 @@ class Collection[D = dict[str, Any]]:
         *,
         timeout_ms: int | None = None,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Record[D]:
         """Changes a record: calls `function` with its document, and appends the result.
 
         The function returns the new document, or changes the given one and returns `None`.
         A part of the given document is refused as its result. With a model, each field that the
-        function does not change keeps its stored value.
+        model lacks, or that the function does not change, keeps its stored value.
 
         Concurrent updates of a key take turns, so none is lost. If the key does not exist, the
         function gets `default`; without it, `NotFound` is raised. After an abort the function
@@ -309,6 +310,7 @@ class Collection[D = dict[str, Any]]:
 
         `timeout_ms` covers all attempts, but does not interrupt the function. If an update with
         this `request_id` was committed, the function does not run, and its record is returned.
+        `request` binds the name to what the function does, as in `Database.transaction`.
 
         >>> counters = db.create_collection("counters", revisions=True)
         >>> for _ in range(3):
@@ -320,15 +322,12 @@ class Collection[D = dict[str, Any]]:
         def change(tx: Transaction) -> Record[D]:
             found = tx._native.get(self.name, key, True, self._model)
             update = Update(found, default, key, self.name, self._model)
-            if update.needs_schema:
-                update.look_up_schema(tx._native)
-            for attempt in update.attempts(update.call(function)):
-                with attempt as fields:
-                    tx._native.put(self.name, key, fields, None, None)
+            update.write(tx._native, update.call(function))
             return tx._commit_record(self.name, key, self._model)
 
         def begin() -> Transaction:
-            return Transaction(self._database.begin_update(timeout_ms, request_id), self._database)
+            begun = self._database.begin_update(timeout_ms, request_id, request)
+            return Transaction(begun, self._database)
 
         started_s = time.monotonic()
         try:
@@ -336,7 +335,8 @@ class Collection[D = dict[str, Any]]:
         except AlreadyCommitted:
             if request_id is None:
                 raise
-        return self._native.record_of_update(key, remaining_ms(timeout_ms, started_s), request_id)
+        rest_ms = remaining_ms(timeout_ms, started_s)
+        return self._native.record_of_update(key, rest_ms, request_id, request)
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document.

@@ -15,6 +15,7 @@ from blockdb._warnings import DeclarationWarning, warn
 from blockdb.collection import Collection
 from blockdb.indexes import Indexes, declarations
 from blockdb.models.naming import stored_paths
+from blockdb.operations import Operation
 from blockdb.receipts import _verified
 from blockdb.records import Records, Watch, names
 from blockdb.settings import Settings, stored_settings
@@ -229,12 +230,13 @@ class Database(Transfers):
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Transaction:
         """Begins a transaction. With `read_only`, it reads from a snapshot without locks.
 
         The other arguments are those of `transaction`.
         """
-        begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms, request_id)
+        begun = self._native.begin(read_only, timeout_ms, lock_timeout_ms, request_id, request)
         return then(begun, lambda native: Transaction(native, self._native))
 
     @overload
@@ -246,6 +248,7 @@ class Database(Transfers):
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
+        request: object = ...,
     ) -> Transaction: ...
 
     @overload
@@ -257,6 +260,7 @@ class Database(Transfers):
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
+        request: object = ...,
     ) -> T: ...
 
     def transaction[T](
@@ -267,22 +271,25 @@ class Database(Transfers):
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Transaction | T:
         """A transaction for the `with` statement, or one that runs a function.
 
         If a conflict, a deadlock or a restart of the server aborts the transaction, the function
         runs again, whichever exception it has raised. This continues until `timeout_ms` has passed
         since the first attempt, but at least six times. The function must not have side effects
-        outside the transaction.
+        outside the transaction. A write through the database or a collection is refused in it.
 
         `timeout_ms` is the time for each attempt, by default 30,000. If you pass it, it also limits
         the wait for a server. Otherwise the `timeout_ms` of `connect` does.
 
         `request_id` names the transaction, so that it is safe to repeat. If a transaction with this
-        name was committed in the last 24 hours, `AlreadyCommitted` is raised.
+        name was committed, `AlreadyCommitted` is raised, with the first `commit`. `request` says
+        what the transaction does, as a dict or an object of a model. The same name with another
+        `request` raises `InvalidArgument` with the reason `request_id_reused`.
 
-        If the function returns an iterator that can use `tx`, up to 10,000 items are read before
-        the commit. An unfinished awaitable or a query of `tx` is refused.
+        If the function returns an iterator, it is read before the commit. One with more than 10,000
+        items is refused, and so are an unfinished awaitable and a query of `tx`.
 
         >>> db.transaction(lambda tx: tx["events"].count())
         2
@@ -294,13 +301,14 @@ class Database(Transfers):
                 timeout_ms=timeout_ms,
                 lock_timeout_ms=lock_timeout_ms,
                 request_id=request_id,
+                request=request,
             )
 
         return begin() if function is None else transact(begin, function)
 
     def run(
         self,
-        operations: Iterable[Mapping[str, Any]],
+        operations: Iterable[Operation | Mapping[str, Any]],
         *,
         read_only: bool = False,
         timeout_ms: int | None = None,
@@ -317,6 +325,16 @@ class Database(Transfers):
         ... ])
         >>> done.results[0].seq, done.results[1].document["user"]
         (3, 'u1')
+
+        `update` adds to fields of the newest revision, exactly, and sets fields:
+
+        >>> from decimal import Decimal
+        >>> accounts = db.create_collection("accounts", revisions=True)
+        >>> _ = accounts.insert({"balance": Decimal("12.50")}, key="ada")
+        >>> fee = {"add": {"balance": Decimal("-2.40")}, "set": {"last": "fee"}}
+        >>> _ = db.run([{"op": "update", "collection": "accounts", "key": "ada", **fee}])
+        >>> accounts["ada"].document
+        {'last': 'fee', 'balance': '10.10'}
         """
         return then(self._native.run(operations, read_only, timeout_ms, request_id), _ran)
 

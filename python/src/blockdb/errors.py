@@ -4,7 +4,10 @@ The codes are the same in every interface of BlockDB. They are defined in the en
 """
 
 from collections.abc import Iterable
-from typing import Any, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+
+if TYPE_CHECKING:
+    from blockdb.results import CommitInfo
 
 
 class Violation(NamedTuple):
@@ -106,9 +109,11 @@ class DuplicateKey(Error):
 
 
 class AlreadyCommitted(DuplicateKey):
-    """A transaction with this `request_id` was committed earlier. This call has written nothing."""
+    """A write with this `request_id` was committed earlier. This call has written nothing."""
 
     reason = "already_committed"
+    commit: CommitInfo | None = None
+    """The first commit of a transaction. `None` if its records were erased since."""
 
 
 class CollectionExists(Error):

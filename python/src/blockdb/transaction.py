@@ -45,12 +45,6 @@ def keyed(item: Any) -> tuple[str | None, Any]:
     return item[0], item[1]
 
 
-class WriteCounter:
-    """Counts the writes that the collections of a transaction have begun."""
-
-    count = 0
-
-
 class StatementEnd:
     """Wraps `__exit__`, and gives it `is_first`: whether its statement began outside all others.
 
@@ -73,8 +67,8 @@ class Transaction:
 
     If the transaction was already aborted, because of its timeout or a fatal error, the end of the
     `with` statement raises the reason: `TransactionExpired`, `LockTimeout`, `Deadlock` or
-    `Conflict`. Use only `tx` inside the `with` statement. A call through the database that would
-    wait for the transaction's own locks is rejected.
+    `Conflict`. Use only `tx` inside the `with` statement. A write through the database or a
+    collection is refused there, and so is a read that would wait for the transaction's own locks.
 
     An inner `with tx` is not a savepoint. It commits nothing, and an exception that leaves it rolls
     the whole transaction back.
@@ -91,7 +85,6 @@ class Transaction:
         self._native = native
         self._database = database
         self._updates = RunningUpdates()
-        self._write_counter = WriteCounter()
         self._open_statements = 0
         self._is_ended_by_caller = False
         self.id = native.id
@@ -230,7 +223,7 @@ def transact[T](begin: Callable[[], Transaction], function: Callable[[Transactio
     while True:
         try:
             with tx:
-                result = read_ahead(function(tx), tx)
+                result = read_ahead(function(tx), tx._native)
             return result
         except Exception as error:
             following = tx.retry(error)
@@ -247,7 +240,6 @@ class TransactionCollection[D = dict[str, Any]]:
 
     def __init__(self, tx: Transaction, name: str, model: type[D] | None) -> None:
         self._native, self._updates = tx._native, tx._updates
-        self._write_counter = tx._write_counter
         self._kind, self._model = model, reader(model)
         self.name = name
 
@@ -263,7 +255,6 @@ class TransactionCollection[D = dict[str, Any]]:
 
     def insert(self, document: Any, key: Key | None = None) -> str:
         """Inserts a document under a new key. Returns the key."""
-        self._write_counter.count += 1
         return self._native.insert(self.name, document, key, self._model)
 
     @overload
@@ -280,7 +271,6 @@ class TransactionCollection[D = dict[str, Any]]:
     def put(self, key: Key, document: Any, expect: int | None = None) -> str:
         """Appends the next revision; `expect` also counts uncommitted writes of the transaction."""
         refuse_part(document)
-        self._write_counter.count += 1
         return self._native.put(self.name, key, document, expect, self._model)
 
     @overload
@@ -310,13 +300,7 @@ class TransactionCollection[D = dict[str, Any]]:
         """Changes a record, like `Collection.update`. Returns the key."""
         with self._updates.only(self.name, key):
             update = Update(self.get(key, for_update=True), default, key, self.name, self._model)
-            if update.needs_schema:
-                update.look_up_schema(self._native)
-            for attempt in update.attempts(update.call(function)):
-                self._write_counter.count += 1
-                with attempt as fields:
-                    written_key = self._native.put(self.name, key, fields, None, None)
-            return written_key
+            return update.write(self._native, update.call(function))
 
     def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """Returns the newest revision of a key. If there is none, inserts the document."""

@@ -187,6 +187,7 @@ class Collection[D = dict[str, Any]]:
         *,
         timeout_ms: int | None = None,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Record[D]:
         """`blockdb.Collection.update`. The function may be asynchronous."""
         twin = self._twin
@@ -195,17 +196,13 @@ class Collection[D = dict[str, Any]]:
             native = tx._twin._native
             found = await start(native.get, twin.name, key, True, twin._model)
             update = Update(found, default, key, twin.name, twin._model)
-            if update.needs_schema:
-                await start(update.look_up_schema, native)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
-            for attempt in update.attempts(changed):
-                with attempt as fields:
-                    await start(native.put, twin.name, key, fields, None, None)
+            await start(update.write, native, changed)
             return await start(tx._twin._commit_record, twin.name, key, twin._model)
 
         async def begin() -> Transaction:
-            begun = await start(twin._database.begin_update, timeout_ms, request_id)
+            begun = await start(twin._database.begin_update, timeout_ms, request_id, request)
             return Transaction(blockdb.Transaction(begun, twin._database))
 
         started_s = time.monotonic()
@@ -215,7 +212,7 @@ class Collection[D = dict[str, Any]]:
             if request_id is None:
                 raise
         rest_ms = remaining_ms(timeout_ms, started_s)
-        return await start(twin._native.record_of_update, key, rest_ms, request_id)
+        return await start(twin._native.record_of_update, key, rest_ms, request_id, request)
 
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
         """`blockdb.Collection.get_or_insert`"""

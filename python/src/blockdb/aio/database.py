@@ -109,6 +109,7 @@ class Database:
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Transaction:
         """`blockdb.Database.begin`"""
         twin = await start(
@@ -117,6 +118,7 @@ class Database:
             timeout_ms=timeout_ms,
             lock_timeout_ms=lock_timeout_ms,
             request_id=request_id,
+            request=request,
         )
         return Transaction(twin)
 
@@ -129,6 +131,7 @@ class Database:
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
+        request: object = ...,
     ) -> Beginning: ...
 
     @overload
@@ -140,6 +143,7 @@ class Database:
         timeout_ms: int | None = ...,
         lock_timeout_ms: int = ...,
         request_id: Key | None = ...,
+        request: object = ...,
     ) -> Coroutine[Any, Any, T]: ...
 
     def transaction[T](
@@ -150,6 +154,7 @@ class Database:
         timeout_ms: int | None = None,
         lock_timeout_ms: int = 30_000,
         request_id: Key | None = None,
+        request: object = None,
     ) -> Beginning | Coroutine[Any, Any, T]:
         """A transaction for `async with`, or one that runs an async function with retries."""
 
@@ -159,6 +164,7 @@ class Database:
                 timeout_ms=timeout_ms,
                 lock_timeout_ms=lock_timeout_ms,
                 request_id=request_id,
+                request=request,
             )
 
         if function is None:

@@ -106,16 +106,9 @@ class TransactionCollection[D = dict[str, Any]]:
         async with self._twin._updates.in_turn(self.name, key):
             found = await self.get(key, for_update=True)
             update = Update(found, default, key, self.name, self._twin._model)
-            if update.needs_schema:
-                await start(update.look_up_schema, self._twin._native)
             changed = update.call(function)
             changed = await changed if isinstance(changed, Awaitable) else changed
-            self._twin._write_counter.count += 1
-            put = self._twin._native.put
-            for attempt in update.attempts(changed):
-                with attempt as fields:
-                    written_key = await start(put, self.name, key, fields, None, None)
-            return written_key
+            return await start(update.write, self._twin._native, changed)
 
     @_write
     async def get_or_insert(self, key: Key, document: D | Record[Any]) -> Record[D]:
@@ -312,7 +305,7 @@ async def transact[T](
             async with tx:
                 result = await function(tx)
                 await tx._refuse_running_writes()
-                result = await read_ahead_async(result, tx._twin)
+                result = await read_ahead_async(result, tx._twin._native)
             return result
         except Exception as error:
             following = await tx.retry(error)

@@ -8,10 +8,9 @@
 | `building` | converts a document to an object |
 | `changes` | limits a difference to the fields that a model shows |
 | `declared` | limits a record that the model cannot read to the declared fields |
+| `merging` | prepares the change of an object for the engine's three-way merge |
 | `naming` | knows the stored names and the types of a model's fields |
 | `pairing` | finds the items of a list in its stored form |
-| `unchanged` | keeps the stored values of the fields that an update does not change |
-| `unknown` | keeps the stored fields that a model does not know when its object changes |
 | `view` | has the fields that a record with a model shows |
 | `writing` | decides what a write stores, and refuses one that would lose a value |
 
@@ -21,7 +20,6 @@ The native part calls the names of this module.
 from blockdb.models.building import build, is_same_model, reader
 from blockdb.models.building import validate as _validate  # Pickled records have this name.
 from blockdb.models.conversion import fields
-from blockdb.models.unknown import places
 from blockdb.models.view import View
 from blockdb.models.writing import before_update, edited, refuse_lost, validated, whole
 
@@ -33,7 +31,6 @@ __all__ = [
     "edited",
     "fields",
     "is_same_model",
-    "places",
     "reader",
     "refuse_lost",
     "validated",

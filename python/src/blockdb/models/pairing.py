@@ -1,13 +1,15 @@
-"""Finds the items of a list in its stored form. A model can sort, filter and convert them."""
+"""Finds the items of a list in its stored form. A model can sort, filter and convert them.
+
+This decides only what a record or a difference shows. Writes use `merging`.
+"""
 
 import copy
 import functools
 from collections import Counter, deque
-from collections.abc import Hashable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from blockdb import _native
-from blockdb.errors import InvalidArgument
 from blockdb.models.building import reader
 from blockdb.models.conversion import field_name
 from blockdb.models.naming import is_model
@@ -54,67 +56,6 @@ def pair(items: dict[Any, Any], stored: list[Any]) -> dict[Any, int]:
     return found
 
 
-def pair_all(items: dict[int, Any], written: list[Any], stored: list[Any]) -> dict[int, int]:
-    """Like `pair`, also for plain values. The model writes `written` for the items.
-
-    If as many items as stored ones are left, they are paired in their order. The caller must check
-    the result, because the model may have sorted them.
-    """
-    if any(isinstance(each, (dict, list)) for each in stored):
-        found = pair(items, stored)
-    else:
-        is_complete = len(written) == len(stored)
-        found = {at: at for at, each in enumerate(written) if is_complete and each == stored[at]}
-        positions: dict[Any, deque[int]] = {}
-        for position, each in enumerate(stored):
-            if position not in found:
-                positions.setdefault(each, deque()).append(position)
-        for at, each in enumerate(written):
-            if at not in found and isinstance(each, Hashable) and positions.get(each):
-                found[at] = positions[each].popleft()
-    left = [at for at in items if at not in found]
-    free = sorted(set(range(len(stored))) - set(found.values()))
-    return found | dict(zip(left, free, strict=True)) if len(left) == len(free) else found
-
-
-def pair_written(items: dict[int, Any], written: list[Any]) -> dict[int, int]:
-    """Like `pair`, for the list that the model writes for the items. It can sort plain values."""
-    if any(isinstance(each, (dict, list)) for each in written):
-        return pair(items, written)
-    return pair_all(items, _form(list(items.values())), written)
-
-
-def names_in_doubt(items: list[Any], stored: list[Any], paired: dict[Any, int]) -> set[str]:
-    """Returns the unknown fields of the stored items that can belong to an item without a pair."""
-    if len(paired) == len(items):
-        return set()
-    taken = set(paired.values())
-    left = [each for position, each in enumerate(stored) if position not in taken]
-    return _names(left) - _names(_form(items))
-
-
-def refuse_doubt(path: tuple[Any, ...], shown: Any, stored: Any) -> None:
-    """Raises an error if a value that a record shows has a list with unknown fields in doubt."""
-    if isinstance(shown, dict) and isinstance(stored, dict):
-        for name, each in shown.items():
-            refuse_doubt((*path, name), each, stored.get(name))
-    elif isinstance(shown, list) and isinstance(stored, list):
-        paired = pair(dict(enumerate(shown)), stored)
-        if names := names_in_doubt(shown, stored, paired):
-            raise refusal(path, names)
-        for place, position in paired.items():
-            refuse_doubt((*path, place), shown[place], stored[position])
-
-
-def refusal(path: tuple[Any, ...], names: set[str]) -> InvalidArgument:
-    """Returns the error for a list whose unknown fields a write would lose or mix up."""
-    return InvalidArgument(
-        f"field {'.'.join(map(str, path))}: cannot tell to which items of this list the stored "
-        f"fields {sorted(names)} belong, which the model lacks; change an item in place, remove "
-        "and add items in two writes, add the fields to the model, or put a new document"
-    )
-
-
 def _form(value: Any) -> Any:
     """Returns a value as it would be stored by itself."""
     if getattr(value, "__pydantic_root_model__", False):
@@ -155,12 +96,3 @@ def _shared(form: Any, stored: Any) -> set[str]:
     if not (isinstance(form, dict) and isinstance(stored, dict)):
         return set()
     return {name for name in form.keys() & stored.keys() if _agree(form[name], stored[name])}
-
-
-def _names(value: Any) -> set[str]:
-    """Returns the dotted paths of all fields in a value. A path leads through an array."""
-    if isinstance(value, list):
-        return {name for each in value for name in _names(each)}
-    if not isinstance(value, dict):
-        return set()
-    return {*value, *(f"{name}.{inner}" for name in value for inner in _names(value[name]))}

@@ -64,7 +64,8 @@ class View:
         """Applies the program's changes of `fields` to the stored fields."""
         for name, each in self.fields.items():
             if each != self._saved[name]:
-                stored[name] = _merged(stored.get(name), self._saved[name], each)
+                forms = (stored.get(name), self._saved[name], each)
+                stored |= _native.merge(*({name: form} for form in forms))
                 self._saved[name] = copy.deepcopy(each)
 
 
@@ -101,28 +102,3 @@ def _shown(value: Any, stored: Any) -> Any:
     stored = stored if isinstance(stored, dict) else {}
     shown = {name: _shown(each, stored.get(name)) for name, each in value.items()}
     return shown if stored.keys() <= shown.keys() else Part(shown, stored)
-
-
-def _merged(stored: Any, before: Any, after: Any) -> Any:
-    """Applies the change from `before` to `after` to a stored value, which can have more fields."""
-    if before == after and stored is not None:
-        return stored
-    if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
-        # `in` would also find the further stored fields of a `Part`.
-        kept = set(after)
-        result = {name: it for name, it in stored.items() if name in kept or name not in before}
-        for name, each in after.items():
-            if name not in before or before[name] != each:
-                result[name] = _merged(stored.get(name), before.get(name), each)
-        return result
-    return _with_hidden(after)
-
-
-def _with_hidden(value: Any) -> Any:
-    """Copies a shown value. Each of its objects gets its further stored fields back."""
-    if isinstance(value, list):
-        return [_with_hidden(each) for each in value]
-    if not isinstance(value, dict):
-        return copy.deepcopy(value)
-    hidden = copy.deepcopy(value._stored) if isinstance(value, Part) else {}
-    return hidden | {name: _with_hidden(each) for name, each in value.items()}

@@ -10,9 +10,8 @@ from blockdb import _native
 from blockdb.errors import InvalidArgument, NotFound
 from blockdb.models.building import Reader, reader
 from blockdb.models.conversion import field_name, fields
+from blockdb.models.merging import Original
 from blockdb.models.naming import class_of, hidden_names, stored_kinds, stored_names
-from blockdb.models.pairing import refuse_doubt
-from blockdb.models.unknown import Places, UnknownFields, is_rearranged
 
 
 def validated(read: Reader, given: Any) -> tuple[Any, Any]:
@@ -42,11 +41,6 @@ def _plain(value: Any) -> Any:
 
 def whole(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
     """Returns all stored fields of a record, and the model's defaults. The model checks them."""
-    unchanged = _as_read(record)
-    changed = record.stored
-    for name, each in unchanged.stored.items():
-        if changed.get(name, each) != each:
-            refuse_doubt((name,), unchanged[name], each)
     stored = _native.as_stored(record)
     return _native.as_stored(read(copy.deepcopy(stored))) | stored
 
@@ -65,16 +59,12 @@ def _is_part(record: Any) -> bool:
     return bool(is_part)
 
 
-def edited(read: Reader, record: _native.Record[Any], places: Places) -> dict[str, Any]:
-    """Returns the stored fields of a record, with the caller's changes of `record.document`.
-
-    `places` has the parts of the document as the caller has received it.
-    """
+def edited(read: Reader, record: _native.Record[Any]) -> dict[str, Any]:
+    """Returns the stored fields of a record, with the caller's changes of `record.document`."""
     unchanged = _as_read(record)
-    is_in_place = not is_rearranged(record.document, places)
-    if is_in_place and record.document == unchanged.document:
+    if record.document == unchanged.document:
         return record.stored
-    if is_in_place and fields(record.document) == fields(unchanged.document):
+    if fields(record.document) == fields(unchanged.document):
         # The change can be in a field that the model does not write.
         refuse_lost(record.document, unchanged.document, record.stored)
         return record.stored
@@ -84,22 +74,12 @@ def edited(read: Reader, record: _native.Record[Any], places: Places) -> dict[st
             "record.document or record.stored"
         )
 
-    unknown = UnknownFields(read, unchanged.document, record.stored, places, keep_excluded=True)
-    changed = _native.as_stored(record.document)
-    unknown.add_to(changed, record.document)
-
-    # The model validates the changes, and may correct them once.
-    checked = read(copy.deepcopy(changed))
-    refuse_lost(record.document, checked, changed)
-    after = _native.as_stored(checked)
-    corrected = copy.deepcopy(after)
-    unknown.add_to(corrected, record.document)
-    if _native.as_stored(read(copy.deepcopy(corrected))) != after:
-        raise InvalidArgument(
-            "the model changes its own result, so each read would return other values than were "
-            "stored; convert the values before you write them, and let the model only check them"
-        )
-    return corrected
+    original = Original(read, unchanged.document, record.stored, keep_excluded=True)
+    # The object has the values of its excluded fields, so the model checks only the others here.
+    after = _native.as_stored(_native.as_stored(record.document), read)
+    merged = _native.merge(*original.change_to(record.document, after))
+    refuse_lost(record.document, read(copy.deepcopy(merged)), merged)
+    return merged
 
 
 def _as_read(record: Any) -> _native.Record[Any]:

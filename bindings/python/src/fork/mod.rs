@@ -4,6 +4,8 @@
 //! of its parent instead of closing them. Handles of databases and collections get new ones at their first use, and all
 //! others return `closed`.
 
+pub mod reopen;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
