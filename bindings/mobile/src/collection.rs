@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use blockdb::{
-    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Event, InsertMany, OnError,
-    ProveOptions, RequestId,
+    Collection, Cosigned, Document, EraseOptions, ErasedRevisions, Error, Event, InsertMany,
+    OnError, ProveOptions, RequestId,
 };
 
 use crate::database::{NativeDatabase, to_json};
@@ -15,6 +15,7 @@ use crate::page::{
     parse_log_bound,
 };
 use crate::record::{NativeItem, NativeRecord};
+use crate::transaction::NativeName;
 use crate::warning::{ProofWarningGuard, QueryWarningGuard};
 
 /// The revisions to erase, and why.
@@ -90,9 +91,9 @@ impl NativeDatabase {
         &self,
         collection: &str,
         key: &str,
-        request_id: &str,
+        name: NativeName,
     ) -> Result<NativeRecord> {
-        let id = RequestId::from_name(request_id)?;
+        let id = name.parse()?.ok_or_else(|| Error::invalid("the update has no requestId"))?;
         Ok(self.0.collection(collection).record_of_update(key, &id)?.into())
     }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::error::Result;
 use crate::page::{NativePage, NativeWatch, non_negative};
 use crate::receipt::load_verifier_keys;
-use crate::transaction::NativeTransaction;
+use crate::transaction::{CommitLookup, NativeName, NativeTransaction};
 
 /// Options for opening a database.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -262,28 +262,32 @@ impl NativeDatabase {
         read_only: bool,
         timeout_ms: i64,
         lock_timeout_ms: i64,
-        request_id: Option<String>,
+        name: NativeName,
     ) -> Result<Arc<NativeTransaction>> {
         let options = TransactionOptions {
             read_only,
             timeout_ms: non_negative("timeout_ms", timeout_ms)?,
             lock_timeout_ms: non_negative("lock_timeout_ms", lock_timeout_ms)?,
         };
-        let transaction = match request_id {
+        let lookup = CommitLookup { db: self.0.clone(), id: name.parse()? };
+        let transaction = match &lookup.id {
             None => self.0.begin(options)?,
-            Some(name) => self.0.begin_once(options, &RequestId::from_name(&name)?)?,
+            Some(id) => {
+                self.0.begin_once(options, id).map_err(|error| lookup.convert_error(error))?
+            }
         };
-        Ok(Arc::new(NativeTransaction(transaction)))
+        Ok(Arc::new(NativeTransaction { transaction, lookup }))
     }
 
     /// Begins the transaction of an update.
-    pub fn begin_update(&self, request_id: Option<String>) -> Result<Arc<NativeTransaction>> {
+    pub fn begin_update(&self, name: NativeName) -> Result<Arc<NativeTransaction>> {
         let options = TransactionOptions::default();
-        let transaction = match request_id {
+        let transaction = match name.parse()? {
             None => self.0.begin(options)?,
-            Some(name) => self.0.begin_once(options, &RequestId::from_name(&name)?.of_update())?,
+            Some(id) => self.0.begin_once(options, &id.of_update())?,
         };
-        Ok(Arc::new(NativeTransaction(transaction)))
+        let lookup = CommitLookup { db: self.0.clone(), id: None };
+        Ok(Arc::new(NativeTransaction { transaction, lookup }))
     }
 
     /// Runs a JSON list of operations as one atomic transaction.

@@ -30,6 +30,8 @@ pub enum NativeFailure {
         unknown_items: Option<ItemRange>,
         /// The position after which a failed feed can continue.
         cursor: Option<String>,
+        /// The first commit under the name of a repeated transaction, as JSON.
+        commit: Option<String>,
     },
 }
 
@@ -55,13 +57,13 @@ pub struct BrokenRule {
 
 impl From<Error> for NativeFailure {
     fn from(error: Error) -> Self {
-        NativeFailure::with_cursor(&error, None)
+        NativeFailure::new(&error, None, None)
     }
 }
 
 impl NativeFailure {
     /// Converts an error. `cursor` is the position of the feed that has failed.
-    pub(crate) fn with_cursor(error: &Error, cursor: Option<&str>) -> Self {
+    pub(crate) fn new(error: &Error, cursor: Option<&str>, commit: Option<String>) -> Self {
         let errors = error.errors().iter().map(|violation| BrokenRule {
             path: violation.path.clone(),
             rule: violation.rule.clone(),
@@ -79,6 +81,7 @@ impl NativeFailure {
                 .unknown_items()
                 .map(|items| ItemRange { start: items.start as i64, end: items.end as i64 }),
             cursor: cursor.map(str::to_owned),
+            commit,
         }
     }
 }

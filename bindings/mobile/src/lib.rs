@@ -41,6 +41,6 @@ pub use page::{NativePage, NativeQuery, NativeRange, NativeReader, NativeWatch, 
 pub use receipt::{NativeChecked, ReceiptOptions};
 pub use record::{NativeItem, NativeRecord};
 pub use resumable_call::NativeResumableCall;
-pub use transaction::NativeTransaction;
+pub use transaction::{NativeName, NativeTransaction};
 
 uniffi::setup_scaffolding!("blockdb");

@@ -129,7 +129,7 @@ impl NativeWatch {
             // The app has got all earlier pages, so the cursor of the feed is also its own.
             let (events, warning) = watch
                 .page_or_warning(Duration::MAX)
-                .map_err(|error| NativeFailure::with_cursor(&error, watch.cursor()))?;
+                .map_err(|error| NativeFailure::new(&error, watch.cursor(), None))?;
             drop(watch);
             match warning {
                 Some(warning) => crate::warning::report_warnings([warning]),

@@ -2,6 +2,7 @@
 plugins {
     id("com.android.application") version "8.13.2"
     kotlin("android") version "2.5.0"
+    kotlin("plugin.serialization") version "2.5.0"
 }
 
 val root = file("../../../../..")

@@ -25,7 +25,7 @@ public struct Collection: Sendable {
     /// Inserts a document under a new key. Without `key`, the key is taken from the collection's `keyField`, or
     /// generated. Fails with `duplicate_key` if it exists: records are never overwritten.
     ///
-    /// `requestId` names this write, so that it is safe to repeat. A repeat within 24 hours stores nothing, and returns the
+    /// `requestId` names this write, so that it is safe to repeat. A repeat stores nothing, and returns the
     /// first result. Another write with this name fails with the reason `request_id_reused`.
     @discardableResult
     public func insert(
@@ -58,69 +58,6 @@ public struct Collection: Sendable {
             try committing { try native.put(collection: name, key: key, document: text, expect: expect, requestId: requestId) }
         }
         return Record(written)
-    }
-
-    /// Changes a record: calls `change` with it (nil if `key` does not exist), and appends the document that it returns.
-    /// Concurrent updates of a key take turns, so none is lost. After an abort, `change` runs again, as in
-    /// `Database.transaction`. If `requestId` was committed, `change` does not run, and the first result is returned.
-    @discardableResult
-    public func update<D: Encodable & Sendable>(
-        _ key: String, requestId: String? = nil, isolation: isolated (any Actor)? = #isolation,
-        _ change: @Sendable (Record?) async throws -> D
-    ) async throws -> Record {
-        let (number, place) = (calls.begin(), calls.place(name, [key]))
-        defer {
-            place.end()
-            calls.end(number)
-        }
-        try await place.reach()
-        do {
-            return try await commitUpdate(key, requestId, place, change)
-        } catch let error as BlockDBError where error.reason == "already_committed" {
-            guard let requestId else { throw error }
-            let written = try await calls.away {
-                try committing { try native.recordOfUpdate(collection: name, key: key, requestId: requestId) }
-            }
-            return Record(written)
-        }
-    }
-
-    /// Runs the transaction of an update, and runs it again after an abort.
-    private func commitUpdate<D: Encodable & Sendable>(
-        _ key: String, _ requestId: String?, _ place: Calls.Place, _ change: @Sendable (Record?) async throws -> D
-    ) async throws -> Record {
-        var open = try await Database(native, calls).beginUpdate(requestId: requestId)
-        while true {
-            do {
-                let own = open.collection(name)
-                let found = try await own.get(key, forUpdate: true)
-                // Later writes now wait for the lock.
-                place.pass()
-                let changed = try await Inside.function(of: open) { _ in try await change(found) }
-                try await own.put(key, changed)
-                return try await open.commitRecord(name, key)
-            } catch {
-                await open.rollback()
-                guard let next = try await open.nextAttempt(after: error) else { throw error }
-                open = next
-            }
-        }
-    }
-
-    /// `update` for documents of a `Codable` type. If `key` does not exist, `change` gets `default`. It also gives
-    /// the values of properties that an older record lacks. Stored fields that the type lacks are kept.
-    @discardableResult
-    public func update<D: Codable & Sendable>(
-        _ key: String, default missing: D, requestId: String? = nil, isolation: isolated (any Actor)? = #isolation,
-        _ change: @Sendable (D) async throws -> D
-    ) async throws -> Record {
-        try await update(key, requestId: requestId, isolation: isolation) { found in
-            guard let found else { return try Value(await change(missing)) }
-            let (stored, origins) = (Value.object(try found.document), Origins())
-            let document = try stored.decode(D.self, defaults: Value(missing), origins: origins)
-            let before = try Value(document)
-            return try Value(await change(document)).withUnknown(of: stored, read: before, origins)
-        }
     }
 
     /// Returns the newest revision of `key`. If there is none, inserts `document`.

@@ -192,24 +192,34 @@ public final class Database: Sendable {
     /// error it has thrown, except for a cancellation. This continues until `timeoutMs` has passed since the first
     /// attempt, and for at least six attempts.
     ///
-    /// `body` must not have side effects outside the transaction. Use only the transaction inside it: calls through the
-    /// database are rejected with `invalid_argument` if they would wait for the transaction's locks.
+    /// `body` must not have side effects outside the transaction. Use only the transaction inside it: writes through the
+    /// database are rejected with `invalid_argument`, and so are other calls that would wait for the transaction's locks.
+    /// `body` must not return an `AsyncSequence`, because it would be read after the commit.
     ///
-    /// With `requestId`, the call is safe to repeat for 24 hours. If this name was committed, `body` does not run, and the call
-    /// throws `duplicateKey` with the reason `already_committed`. It throws the same if another caller commits it meanwhile.
+    /// With `requestId`, the call is safe to repeat. If this name was committed, `body` does not run, and the call
+    /// throws `duplicateKey` with the reason `already_committed` and the first `commit`. It throws the same if another caller
+    /// commits it meanwhile. `request` is a document with the input of `body`. It binds the name: a call with this name and
+    /// another request fails with the reason `request_id_reused`. It must not contain a `Set`, whose order changes.
     public func transaction<T: Sendable>(
         readOnly: Bool = false,
         timeoutMs: Int64 = 30_000,
         lockTimeoutMs: Int64 = 30_000,
         requestId: String? = nil,
+        request: (any Encodable & Sendable)? = nil,
         _ body: @Sendable (Transaction) async throws -> T
     ) async throws -> T {
         let number = calls.begin()
         defer { calls.end(number) }
-        var open = try await begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, requestId: requestId)
+        var open = try await begin(
+            readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, requestId: requestId, request: request)
         while true {
             do {
                 let value = try await Inside.function(of: open, body)
+                if value is any AsyncSequence {
+                    throw invalid(
+                        "the function has returned a lazy sequence, which would be read after the commit; nothing was committed; "
+                            + "read it inside the function, for example with for try await")
+                }
                 try await open.commit()
                 return value
             } catch {
@@ -221,26 +231,24 @@ public final class Database: Sendable {
     }
 
     /// Begins a transaction. End it with `commit` or `rollback`. If `requestId` was committed, this call or the commit fails
-    /// with the reason `already_committed`.
+    /// with the reason `already_committed`. See `transaction` for `request`.
     public func begin(
-        readOnly: Bool = false, timeoutMs: Int64 = 30_000, lockTimeoutMs: Int64 = 30_000, requestId: String? = nil
+        readOnly: Bool = false, timeoutMs: Int64 = 30_000, lockTimeoutMs: Int64 = 30_000, requestId: String? = nil,
+        request: (any Encodable & Sendable)? = nil
     ) async throws -> Transaction {
-        let native = native
+        let (native, name) = (native, try nameOf(requestId, request))
         return Transaction(
             try await calls.away {
-                try native.begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, requestId: requestId)
+                try native.begin(readOnly: readOnly, timeoutMs: timeoutMs, lockTimeoutMs: lockTimeoutMs, name: name)
             }, calls)
     }
 
-    /// Begins the transaction of an update.
-    func beginUpdate(requestId: String?) async throws -> Transaction {
-        let native = native
-        return Transaction(try await calls.away { try native.beginUpdate(requestId: requestId) }, calls)
-    }
-
-    /// Runs a list of operations as one atomic transaction, with a single call. Each has `op` (`insert`, `put` or
-    /// `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp` and
+    /// Runs a list of operations as one atomic transaction, with a single call. Each has `op` (`insert`, `put`, `update`
+    /// or `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp` and
     /// `results`, in the same order. See `Collection.insert` for `requestId`.
+    ///
+    /// An `update` has `add` and `set` instead of `document`. Both are objects with a value for the path of each field. An amount
+    /// in `add` is a number or a decimal text, and is added exactly.
     public func run(_ operations: [Document], timeoutMs: Int64 = 30_000, requestId: String? = nil) async throws -> Document {
         let (native, list) = (native, try Value.array(operations.map(Value.object)).json())
         return try await calls.waiting {

@@ -5,34 +5,15 @@ import Foundation
 extension Value {
     /// Converts the value to any Decodable type. Throws `invalid_argument` with the name of a field that does not
     /// match. `spelling` converts the name of a property to that of its field. `defaults` has the values of missing
-    /// fields that are not optional. `origins` learns where the items of arrays come from.
+    /// fields that are not optional.
     func decode<T: Decodable>(
-        _ type: T.Type, defaults: Value? = nil, origins: Origins? = nil,
-        spelling: @escaping (String) -> String = { $0 }
+        _ type: T.Type, defaults: Value? = nil, spelling: @escaping (String) -> String = { $0 }
     ) throws -> T {
         do {
-            return try Reading(value: self, codingPath: [], spelling: spelling, origins: origins, defaults: defaults)
-                .decode(type)
+            return try Reading(value: self, codingPath: [], spelling: spelling, defaults: defaults).decode(type)
         } catch let error as DecodingError {
             throw invalid(error.sentence)
         }
-    }
-}
-
-/// The stored item from which each item of an array was decoded. Its index does not show that, because sets and dictionaries
-/// are encoded in any order.
-final class Origins {
-    final class Items {
-        /// The indexes in the stored array, by the encoded form of what was decoded there.
-        var places: [Value: Set<Int>] = [:]
-    }
-
-    private var arrays: [[Value]: Items] = [:]
-
-    func of(_ stored: [Value]) -> Items {
-        let items = arrays[stored] ?? Items()
-        arrays[stored] = items
-        return items
     }
 }
 
@@ -55,7 +36,6 @@ private struct Reading: Decoder {
     let value: Value
     let codingPath: [any CodingKey]
     let spelling: (String) -> String
-    let origins: Origins?
     var defaults: Value?
     let userInfo: [CodingUserInfoKey: Any] = [:]
 
@@ -101,14 +81,12 @@ private struct Reading: Decoder {
 
     func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
         guard case .object(let fields) = value else { throw mismatch(Document.self) }
-        return KeyedDecodingContainer(
-            FieldReader(fields: fields, codingPath: codingPath, spelling: spelling, origins: origins, defaults: defaults))
+        return KeyedDecodingContainer(FieldReader(fields: fields, codingPath: codingPath, spelling: spelling, defaults: defaults))
     }
 
     func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
         guard case .array(let items) = value else { throw mismatch([Value].self) }
-        var reader = ItemReader(
-            items: items, codingPath: codingPath, spelling: spelling, origins: origins, noted: origins?.of(items))
+        var reader = ItemReader(items: items, codingPath: codingPath, spelling: spelling)
         if case .array(let examples)? = defaults { reader.defaults = examples.first }
         return reader
     }
@@ -120,7 +98,6 @@ private struct FieldReader<Key: CodingKey>: KeyedDecodingContainerProtocol {
     let fields: Document
     let codingPath: [any CodingKey]
     let spelling: (String) -> String
-    let origins: Origins?
     let defaults: Value?
     var allKeys: [Key] { fields.keys.compactMap(Key.init(stringValue:)) }
 
@@ -129,7 +106,7 @@ private struct FieldReader<Key: CodingKey>: KeyedDecodingContainerProtocol {
         guard let value = fields[spelling(key.stringValue)] ?? fallback else {
             throw DecodingError.keyNotFound(key, .init(codingPath: codingPath, debugDescription: "missing"))
         }
-        return Reading(value: value, codingPath: codingPath + [key], spelling: spelling, origins: origins, defaults: fallback)
+        return Reading(value: value, codingPath: codingPath + [key], spelling: spelling, defaults: fallback)
     }
 
     func contains(_ key: Key) -> Bool { fields[spelling(key.stringValue)] != nil }
@@ -149,7 +126,7 @@ private struct FieldReader<Key: CodingKey>: KeyedDecodingContainerProtocol {
     }
 
     func superDecoder() throws -> any Decoder {
-        Reading(value: fields["super"] ?? .null, codingPath: codingPath, spelling: spelling, origins: origins)
+        Reading(value: fields["super"] ?? .null, codingPath: codingPath, spelling: spelling)
     }
 
     func superDecoder(forKey key: Key) throws -> any Decoder { try reading(key) }
@@ -159,8 +136,6 @@ private struct ItemReader: UnkeyedDecodingContainer {
     let items: [Value]
     let codingPath: [any CodingKey]
     let spelling: (String) -> String
-    let origins: Origins?
-    let noted: Origins.Items?
     var defaults: Value?
     var currentIndex = 0
     var count: Int? { items.count }
@@ -171,7 +146,7 @@ private struct ItemReader: UnkeyedDecodingContainer {
         guard !isAtEnd else {
             throw DecodingError.valueNotFound(Value.self, .init(codingPath: path, debugDescription: "the list has ended"))
         }
-        return Reading(value: items[currentIndex], codingPath: path, spelling: spelling, origins: origins, defaults: defaults)
+        return Reading(value: items[currentIndex], codingPath: path, spelling: spelling, defaults: defaults)
     }
 
     private mutating func taking<T>(_ take: (Reading) throws -> T) throws -> T {
@@ -186,11 +161,7 @@ private struct ItemReader: UnkeyedDecodingContainer {
         return true
     }
 
-    mutating func decode<T: Decodable>(_ type: T.Type) throws -> T {
-        let item = try taking { try $0.decode(type) }
-        if let noted, let item = item as? any Encodable { noted.places[try Value(item), default: []].insert(currentIndex - 1) }
-        return item
-    }
+    mutating func decode<T: Decodable>(_ type: T.Type) throws -> T { try taking { try $0.decode(type) } }
 
     mutating func nestedContainer<Nested: CodingKey>(keyedBy type: Nested.Type) throws -> KeyedDecodingContainer<Nested> {
         try taking { try $0.container(keyedBy: type) }

@@ -21,37 +21,6 @@ extension Value {
         guard case .object = value else { throw invalid("a document must have fields, found \(type(of: document))") }
         return try value.json()
     }
-
-    /// Adds the fields of `stored` that a type has not read. `before` is what the type has made of `stored`. An item of an array
-    /// keeps such fields if it has not changed.
-    func withUnknown(of stored: Value?, read before: Value?, _ origins: Origins) -> Value {
-        switch (stored, before, self) {
-        case (.object(let stored)?, .object(let before)?, .object(let after)):
-            var fields = stored.filter { before[$0.key] == nil }
-            for (name, value) in after { fields[name] = value.withUnknown(of: stored[name], read: before[name], origins) }
-            return .object(fields)
-        case (.array(let stored)?, _, .array(let after)):
-            var places = origins.of(stored).places.mapValues { $0.sorted(by: >) }
-            // Items that a wrapper or a nested container has read have no origins. Their index counts if all of them match there.
-            if places.isEmpty, case .array(let read)? = before, Value.array(read).isPart(of: .array(stored)) {
-                places = Dictionary(grouping: read.indices.reversed()) { read[$0] }
-            }
-            return .array(
-                after.map { item in item.withUnknown(of: places[item]?.popLast().map { stored[$0] }, read: item, origins) })
-        default: return self
-        }
-    }
-
-    /// Whether `whole` differs only by additional fields.
-    private func isPart(of whole: Value) -> Bool {
-        switch (self, whole) {
-        case (.object(let own), .object(let all)):
-            return own.allSatisfy { field in all[field.key].map { field.value.isPart(of: $0) } ?? false }
-        case (.array(let own), .array(let all)):
-            return own.count == all.count && zip(own, all).allSatisfy { $0.0.isPart(of: $0.1) }
-        default: return self == whole
-        }
-    }
 }
 
 extension [any CodingKey] {

@@ -90,6 +90,8 @@ public enum BlockDBError: Error, Hashable, Sendable {
         public let unknownItems: Range<Int64>?
         /// See `BlockDBError.cursor`.
         public let cursor: String?
+        /// See `BlockDBError.commit`.
+        public let commit: CommitInfo?
     }
 
     private var parts: (code: String, failure: Failure) {
@@ -156,13 +158,17 @@ public enum BlockDBError: Error, Hashable, Sendable {
     /// The position of a `watch` that has failed. Pass it as `after` to continue.
     public var cursor: String? { parts.failure.cursor }
 
+    /// The first commit, if a transaction fails with the reason `already_committed`. It is nil after an erasure.
+    public var commit: CommitInfo? { parts.failure.commit }
+
     init(
         code: String, detail: String, retryable: Bool = false, errors: [Violation] = [], reason: String? = nil,
-        outcomeUnknown: Bool = false, inserted: Int64? = nil, unknownItems: Range<Int64>? = nil, cursor: String? = nil
+        outcomeUnknown: Bool = false, inserted: Int64? = nil, unknownItems: Range<Int64>? = nil, cursor: String? = nil,
+        commit: CommitInfo? = nil
     ) {
         let failure = Failure(
             detail: detail, retryable: retryable, errors: errors, reason: reason, outcomeUnknown: outcomeUnknown,
-            inserted: inserted, unknownItems: unknownItems, cursor: cursor)
+            inserted: inserted, unknownItems: unknownItems, cursor: cursor, commit: commit)
         switch code {
         case "invalid_argument": self = .invalidArgument(failure)
         case "unauthenticated": self = .unauthenticated(failure)
@@ -215,12 +221,14 @@ func crossing<T>(_ call: () throws -> T) throws -> T {
     do {
         return try call()
     } catch NativeFailure.Failed(
-        let code, let detail, let retryable, let errors, let reason, let outcomeUnknown, let inserted, let items, let cursor
+        let code, let detail, let retryable, let errors, let reason, let outcomeUnknown, let inserted, let items, let cursor,
+        let commit
     ) {
         let errors = errors.map { Violation(path: $0.path, rule: $0.rule, found: $0.found) }
         throw BlockDBError(
             code: code, detail: detail, retryable: retryable, errors: errors, reason: reason, outcomeUnknown: outcomeUnknown,
-            inserted: inserted, unknownItems: items.map { $0.start..<$0.end }, cursor: cursor)
+            inserted: inserted, unknownItems: items.map { $0.start..<$0.end }, cursor: cursor,
+            commit: try commit.map { try report($0, as: CommitInfo.self) })
     } catch let error as BlockDBError {
         throw error
     } catch {

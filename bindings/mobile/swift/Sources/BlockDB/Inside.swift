@@ -1,14 +1,14 @@
 import BlockDBNative
 
-/// A transaction whose function is running. The engine rejects calls of this function that would wait for the locks of
-/// the transaction. It knows only threads, so each call marks the thread that it runs on.
+/// A transaction whose function is running. The engine rejects its writes through the database, and other calls that would
+/// wait for its locks. It knows only threads, so each call marks the thread that it runs on.
 struct Inside: Sendable {
     /// The functions that the current task was started in, outermost first.
     private static let functions = TaskLocal<[Inside]>(wrappedValue: [])
 
     private let transaction: NativeTransaction
-    /// The task that runs the function. Tasks that the function starts inherit `functions`. They may wait for the
-    /// locks, because the function can end before them.
+    /// The task that runs the function. Tasks that the function starts inherit `functions`. They may write and wait
+    /// for locks, because the function can end before them.
     private let task: Int?
 
     /// Runs the function of `transaction`.

@@ -52,6 +52,11 @@ public struct Transaction: Sendable {
     }
 }
 
+/// Converts the name of a transaction or an update.
+func nameOf(_ requestId: String?, _ request: (any Encodable & Sendable)?) throws -> NativeName {
+    NativeName(requestId: requestId, request: try request.map { try Value.documentJSON($0) })
+}
+
 /// A collection within a transaction, including its uncommitted writes. These have no `seq` and no timestamp yet.
 public struct TransactionCollection: Sendable {
     let native: NativeTransaction

@@ -174,6 +174,28 @@ final class AppTests: XCTestCase {
         }
     }
 
+    private struct Price: Codable {
+        var unit = "cent"
+        var value = 0
+        init(value: Int) { self.value = value }
+        init(from decoder: any Decoder) throws {
+            let fields = try decoder.container(keyedBy: CodingKeys.self)
+            let factor = try fields.decode(String.self, forKey: .unit) == "euro" ? 100 : 1
+            value = try fields.decode(Int.self, forKey: .value) * factor
+        }
+    }
+
+    func testUpdateRefusesAChangeThatTheTypeWouldReadBackAsAnotherValue() async throws {
+        try await withDatabase { db, _ in
+            let prices = try await db.createCollection("prices", revisions: true)
+            try await prices.put("p", ["unit": "euro", "value": 2] as Document)
+            let refused = await code { try await prices.update("p", default: Price(value: 0)) { _ in Price(value: 250) } }
+            XCTAssertEqual(refused, "invalid_argument")
+            let price = try await prices.get("p")?.decode(Price.self)
+            XCTAssertEqual(price?.value, 200)
+        }
+    }
+
     /// Skips an item that cannot be decoded.
     private struct Lenient: Decodable {
         let tag: Tag?
@@ -323,7 +345,7 @@ final class AppTests: XCTestCase {
         try await withDatabase { db, _ in
             for name in ["letters", "parcels"] {
                 let collection = try await db.createCollection(name)
-                try await collection.insertMany([["fee": "9"], ["fee": "10"]])
+                try await collection.insertMany([["fee": "9,50"], ["fee": "10,00"]])
                 _ = try await collection.find(sort: ["fee"]).all()
                 _ = try await collection.find(sort: ["fee"]).all()
             }

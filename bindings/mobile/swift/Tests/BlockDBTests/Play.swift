@@ -18,6 +18,20 @@ private enum Answer {
     case held(Held)
 }
 
+/// The model `order` of the scenarios.
+private struct Order: Codable {
+    struct Customer: Codable { let name: String }
+
+    struct Line: Codable {
+        let sku: String
+        let count: Int64
+    }
+
+    let status: String
+    let customer: Customer
+    let lines: [Line]
+}
+
 /// Runs the commands of a scenario.
 final class Play {
     private let db: Database
@@ -38,7 +52,7 @@ final class Play {
             if command.fields.first == "code" {
                 let all: Document = [
                     "reason": error.reason.map(Value.string) ?? .null, "outcome_unknown": .bool(error.outcomeUnknown),
-                    "retryable": .bool(error.retryable),
+                    "retryable": .bool(error.retryable), "commit": try error.commit.map(valueOf) ?? .null,
                 ]
                 let (code, others) = (Value.string("! \(error.code)"), Array(command.fields.dropFirst()))
                 return others.isEmpty ? [code] : [code, shown(.object(all), others)]
@@ -180,7 +194,7 @@ final class Play {
         case "begin":
             let begun = try await db.begin(
                 readOnly: a.flag("read_only") ?? false, timeoutMs: a.number("timeout_ms") ?? 30_000,
-                lockTimeoutMs: a.number("lock_timeout_ms") ?? 30_000, requestId: a.requestId)
+                lockTimeoutMs: a.number("lock_timeout_ms") ?? 30_000, requestId: a.requestId, request: a.object("request"))
             return .held(.transaction(begun))
         case "changes":
             let prefix = a.text("prefix") ?? ""
@@ -219,14 +233,7 @@ final class Play {
         case "insert": return .value(try await on.insert(a.document, key: a.text("key"), requestId: a.requestId).shown)
         case "put":
             return .value(try await on.put(a.text("key")!, a.document, expect: a.number("expect"), requestId: a.requestId).shown)
-        case "update":
-            // The function sets the fields in `set`.
-            let (initial, set) = (a.object("default"), a.object("set")!)
-            let updated = try await on.update(a.text("key")!, requestId: a.requestId) { found -> Document in
-                let before = try found?.document ?? initial ?? [:]
-                return before.merging(set) { $1 }
-            }
-            return .value(try updated.shown)
+        case "update": return .value(try await updated(on, a).shown)
         case "get_or_insert": return .value(try await on.getOrInsert(a.text("key")!, a.document).shown)
         case "find_one": return .value(try await on.findOne(a.object("filter")!)?.shown ?? .null)
         case "insert_many":
@@ -368,6 +375,21 @@ final class Play {
         }
     }
 
+    /// Changes a record. The function sets the fields in `set`.
+    private func updated(_ on: Collection, _ a: Arguments) async throws -> Record {
+        let (key, initial, set, request) = (a.text("key")!, a.object("default"), a.object("set")!, a.object("request"))
+        if a.text("model") == "order" {
+            let empty = Order(status: "", customer: .init(name: ""), lines: [])
+            return try await on.update(key, default: empty, requestId: a.requestId, request: request) { order in
+                try Value.object(Value(order).fields.merging(set) { $1 }).decode(Order.self)
+            }
+        }
+        return try await on.update(key, requestId: a.requestId, request: request) { found -> Document in
+            let before = try found?.document ?? initial ?? [:]
+            return before.merging(set) { $1 }
+        }
+    }
+
     private func within(_ on: TransactionCollection, _ operation: String, _ a: Arguments) async throws -> Answer {
         switch operation {
         case "insert": return .value(.string(try await on.insert(a.document, key: a.text("key"))))
@@ -392,70 +414,6 @@ final class Play {
     private func records(_ records: Records) async throws -> Answer {
         .values(try await records.all().prefix(1000).map { try $0.shown })
     }
-}
-
-/// The arguments of a command, by name.
-private struct Arguments {
-    let fields: Document
-
-    init(_ fields: Document) { self.fields = fields }
-
-    var document: Document { object("document")! }
-    var requestId: String? { text("request_id") }
-
-    func text(_ name: String) -> String? { if case .string(let text)? = fields[name] { text } else { nil } }
-    func number(_ name: String) -> Int64? { if case .int(let number)? = fields[name] { number } else { nil } }
-    func flag(_ name: String) -> Bool? { if case .bool(let flag)? = fields[name] { flag } else { nil } }
-    func bytes(_ name: String) -> Data? { if case .binary(let bytes)? = fields[name] { bytes } else { nil } }
-    func object(_ name: String) -> Document? { fields[name]?.fields }
-    func list(_ name: String) -> [Value] { if case .array(let items)? = fields[name] { items } else { [] } }
-    func texts(_ name: String) -> [String] { list(name).compactMap { if case .string(let text) = $0 { text } else { nil } } }
-
-    var collections: [String] { fields["on"] == nil ? ["*"] : texts("on") }
-
-    var indexes: [Index] {
-        list("indexes").map { Arguments($0.fields) }.map { index in
-            Index(
-                index.text("name")!, fields: index.texts("fields"), unique: index.flag("unique") ?? false,
-                sparse: index.flag("sparse") ?? false)
-        }
-    }
-
-    func place(_ name: String) -> LogPlace? {
-        switch fields[name] {
-        case .int(let seq)?: .seq(seq)
-        case .timestamp(let time)?: .time(time)
-        default: nil
-        }
-    }
-
-    /// The moment in `as_of` or `as_of_seq`.
-    var moment: LogPlace? {
-        let time = text("as_of").flatMap { ISO8601DateFormatter().date(from: $0) }
-        return number("as_of_seq").map(LogPlace.seq) ?? time.map { .time(Timestamp($0)) }
-    }
-
-    typealias Aggregate = (
-        Document, [String], String?, String?, String?, [String], [String], [String], [String], [String], [String], Int64?
-    ) async throws -> [Document]
-
-    func aggregate(_ aggregate: Aggregate) async throws -> [Document] {
-        try await aggregate(
-            object("filter") ?? [:], texts("by"), text("per"), text("time"), text("time_zone"), texts("sum"), texts("min"),
-            texts("max"), texts("avg"), texts("distinct"), texts("sort"), number("limit"))
-    }
-
-    func scan(_ scan: (String?, String?, String?, Int64?, Bool) -> Records) -> Records {
-        scan(text("prefix"), text("start"), text("end"), number("limit"), flag("reverse") ?? false)
-    }
-
-    func find(_ find: (Document, [String], [String], Int64?) -> Records) -> Records {
-        find(object("filter") ?? [:], texts("sort"), texts("fields"), number("limit"))
-    }
-}
-
-extension Value {
-    fileprivate var fields: Document { if case .object(let fields) = self { fields } else { [:] } }
 }
 
 extension Record {

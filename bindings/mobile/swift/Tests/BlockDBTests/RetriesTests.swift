@@ -16,9 +16,13 @@ final class RetriesTests: XCTestCase {
     func testTheFunctionOfACommittedTransactionDoesNotRunAgain() async throws {
         try await withDatabase { db, _ in
             _ = try await db.createCollection("payments")
-            _ = try await db.transaction(requestId: "t-1") { try await $0.collection("payments").insert(Counter(n: 1)) }
-            let error = try await failure { try await db.transaction(requestId: "t-1") { _ in XCTFail("it has run") } }
+            let request = Counter(n: 1)
+            let key = try await db.transaction(requestId: "t-1", request: request) { try await $0.collection("payments").insert(request) }
+            let error = try await failure { try await db.transaction(requestId: "t-1", request: request) { _ in XCTFail("it has run") } }
             XCTAssertEqual(error.reason, "already_committed")
+            XCTAssertEqual(error.commit?.records.map(\.key), [key])
+            let reused = try await failure { try await db.transaction(requestId: "t-1", request: ["n": 2]) { _ in XCTFail("it has run") } }
+            XCTAssertEqual(reused.reason, "request_id_reused")
         }
     }
 

@@ -49,15 +49,15 @@ final class TransactionTests: XCTestCase {
         }
     }
 
-    func testAnAwaitedCallThatWouldWaitForItsOwnTransactionIsRejected() async throws {
-        try await withDatabase { db, _ in try await rejectsOwnWaits(db) }
+    func testAWriteThroughTheDatabaseInsideAFunctionIsRejected() async throws {
+        try await withDatabase { db, _ in try await rejectsOwnWrites(db) }
     }
 
-    func testAServerRejectsAnAwaitedCallThatWouldWaitForItsOwnTransaction() async throws {
+    func testAWriteThroughAConnectionInsideAFunctionIsRejected() async throws {
         try await temporary { folder in
             let server = try await Server(folder: folder)
             let db = try await Database.connect(server.url)
-            try await rejectsOwnWaits(db)
+            try await rejectsOwnWrites(db)
             try await db.close()
         }
     }
@@ -83,30 +83,56 @@ final class TransactionTests: XCTestCase {
         }
     }
 
-    private func rejectsOwnWaits(_ db: Database) async throws {
+    private func rejectsOwnWrites(_ db: Database) async throws {
         let notes = try await db.createCollection("notes", revisions: true)
         // The commit fails if a call is rejected only after a wait; see `waitForLockWaiter`.
         let other = try await db.transaction { tx -> Task<Record, any Error> in
             try await tx.collection("notes").put("n", ["n": 1])
-            do {
-                try await notes.put("n", ["n": 2])
-                XCTFail("the call was not rejected")
-            } catch BlockDBError.invalidArgument(let failure) {
-                XCTAssertTrue(failure.detail.contains("own handle"), failure.detail)
+            let writes: [() async throws -> Void] = [
+                { try await notes.put("n", ["n": 2]) },
+                { try await notes.insert(["n": 2]) },
+                { try await notes.insertMany([["n": 2]]) },
+                { try await notes.update("other") { _ in ["n": 2] } },
+                { _ = try await db.run([["op": "insert", "collection": "notes", "document": ["n": 2]]]) },
+                { try await db.transaction { _ in } },
+            ]
+            for write in writes {
+                do {
+                    try await write()
+                    XCTFail("the write was not rejected")
+                } catch BlockDBError.invalidArgument(let failure) {
+                    XCTAssertTrue(failure.detail.contains("inside of a transaction"), failure.detail)
+                }
             }
-            let nested = await code {
-                try await db.transaction { inner in _ = try await inner.collection("notes").get("n") }
-            }
-            XCTAssertEqual(nested, "invalid_argument")
-            // Calls that wait for nothing are executed.
-            try await notes.put("other", ["n": 2])
-            // The function does not wait for this task, so the task may wait.
+            let found = try await notes.get("n")
+            XCTAssertNil(found)
+            // The function does not wait for this task, so the task may write.
             let other = Task { try await notes.put("n", ["n": 3]) }
             try await waitForLockWaiter(db)
             return other
         }
         let written = try await other.value
         XCTAssertEqual(written.revision, 2)
+        let inUpdate = await code { try await notes.update("n") { _ in try await notes.insert(["n": 2]).document } }
+        XCTAssertEqual(inUpdate, "invalid_argument")
+        let count = try await notes.count()
+        XCTAssertEqual(count, 1)
+    }
+
+    func testAFunctionThatReturnsLazyWritesCommitsNothing() async throws {
+        try await withDatabase { db, _ in
+            let notes = try await db.createCollection("notes", revisions: true)
+            let refused = await code {
+                _ = try await db.transaction { tx in
+                    let own = tx.collection("notes")
+                    try await own.put("n", ["n": 1])
+                    return own.scan().map { try await own.put($0.key, ["n": 2]) }
+                }
+            }
+            XCTAssertEqual(refused, "invalid_argument")
+            let count = try await notes.count()
+            XCTAssertEqual(count, 0)
+        }
     }
 
     func testContendedTransactionsAllCommit() async throws {

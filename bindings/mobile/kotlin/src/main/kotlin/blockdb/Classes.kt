@@ -7,8 +7,11 @@ import kotlinx.serialization.InternalSerializationApi
 import kotlinx.serialization.KSerializer
 import kotlinx.serialization.SealedClassSerializer
 import kotlinx.serialization.SerializationException
+import kotlinx.serialization.descriptors.PolymorphicKind
 import kotlinx.serialization.descriptors.SerialDescriptor
+import kotlinx.serialization.descriptors.StructureKind
 import kotlinx.serialization.descriptors.elementDescriptors
+import kotlinx.serialization.descriptors.elementNames
 import kotlinx.serialization.encoding.Decoder
 import kotlinx.serialization.encoding.Encoder
 import kotlinx.serialization.json.JsonArray
@@ -72,54 +75,31 @@ private object ByValue : KSerializer<Any?> {
     override fun deserialize(decoder: Decoder): Any? = decoder.decodeSerializableValue(JsonElement.serializer())
 }
 
-/** The names that `@JsonNames` gives to the properties of a class and of the classes in it: pairs of field and other name. */
-internal fun aliasesOf(
-    type: SerialDescriptor,
-    seen: MutableSet<SerialDescriptor> = HashSet(),
-): List<Pair<String, String>> {
-    if (!seen.add(type)) return emptyList()
-    val own = (0 until type.elementsCount).flatMap { index ->
-        val names = type.getElementAnnotations(index).filterIsInstance<JsonNames>().flatMap { it.names.asList() }
-        names.map { type.getElementName(index) to it }
+/** Returns [stored] with the current names of its fields. [type] also reads a field under the old names in `@JsonNames`. */
+internal fun withCurrentNames(stored: JsonElement, type: SerialDescriptor): JsonElement = when {
+    type.isInline -> withCurrentNames(stored, type.getElementDescriptor(0))
+    stored is JsonArray && type.kind == StructureKind.LIST ->
+        JsonArray(stored.map { withCurrentNames(it, type.getElementDescriptor(0)) })
+    stored !is JsonObject -> stored
+    type.kind == StructureKind.MAP -> JsonObject(stored.mapValues { withCurrentNames(it.value, type.getElementDescriptor(1)) })
+    type.kind == StructureKind.CLASS -> JsonObject(stored.entries.associate { (name, value) ->
+        val index = propertyIndexOf(name, type) ?: return@associate name to value
+        type.getElementName(index) to withCurrentNames(value, type.getElementDescriptor(index))
+    })
+    else -> {
+        val kind = (stored[kindFieldOf(type)] as? JsonPrimitive)?.content
+        membersOf(type)?.find { it.serialName == kind }?.let { withCurrentNames(stored, it) } ?: stored
     }
-    return own + type.elementDescriptors.flatMap { aliasesOf(it, seen) }
 }
 
-/**
- * Returns [after] with the fields of [stored] that a class has not read. [before] is what the class has made of [stored]. An item
- * of a list keeps such fields if it has not changed. A field with one of the [aliases] was read, and would hide the new value.
- */
-internal fun withUnknown(
-    stored: JsonElement?,
-    before: JsonElement?,
-    after: JsonElement,
-    aliases: List<Pair<String, String>>,
-): JsonElement = when {
-    stored is JsonObject && before is JsonObject && after is JsonObject -> {
-        val read = before.keys + aliases.filter { it.first in before || it.first in after }.map { it.second }
-        val changed = after.mapValues { (name, value) ->
-            val old = stored[name] ?: aliases.filter { it.first == name }.firstNotNullOfOrNull { stored[it.second] }
-            withUnknown(old, before[name], value, aliases)
-        }
-        JsonObject(stored - read + changed)
+/** Returns the index of the property of a class that reads the field [name]. */
+private fun propertyIndexOf(name: String, type: SerialDescriptor): Int? =
+    type.getElementIndex(name).takeIf { it >= 0 } ?: (0 until type.elementsCount).find { index ->
+        type.getElementAnnotations(index).any { it is JsonNames && name in it.names }
     }
-    stored is JsonArray && before is JsonArray && after is JsonArray && stored.size == before.size -> {
-        val items = before.indices.groupByTo(HashMap()) { before[it] }.mapValues { it.value.iterator() }
-        val origins = reordered(stored, before) ?: stored
-        JsonArray(after.map { item ->
-            items[item]?.takeIf { it.hasNext() }?.let { withUnknown(origins[it.next()], item, item, aliases) } ?: item
-        })
-    }
-    else -> after
-}
 
-/** Returns the items of [stored] in the order of [before], for classes that sort a list. `null` if an item has no counterpart. */
-private fun reordered(stored: JsonArray, before: JsonArray): List<JsonElement>? {
-    val left = ArrayDeque(stored)
-    return before.map { item -> left.removeAt(left.indexOfFirst { agree(it, item) }.takeIf { it >= 0 } ?: return null) }
+/** Returns the members of a sealed type. `null` for other types, and for a sealed type with a serializer of its own. */
+internal fun membersOf(type: SerialDescriptor): Iterable<SerialDescriptor>? {
+    if (type.kind != PolymorphicKind.SEALED || type.elementNames.toList() != listOf("type", "value")) return null
+    return type.getElementDescriptor(1).elementDescriptors
 }
-
-/** Whether the fields that both have are equal. Lists are not compared. */
-private fun agree(stored: JsonElement, read: JsonElement): Boolean =
-    if (stored is JsonObject && read is JsonObject) read.all { (name, value) -> stored[name]?.let { agree(it, value) } ?: true }
-    else read is JsonArray || stored == read

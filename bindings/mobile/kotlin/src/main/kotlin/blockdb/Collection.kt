@@ -1,6 +1,7 @@
 package blockdb
 
 import blockdb.sync.Growth
+import blockdb.sync.nameOf
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.distinctUntilChanged
 import kotlinx.coroutines.flow.firstOrNull
@@ -23,7 +24,7 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      * Inserts a document under a new key. Without [key], the key is taken from the collection's `keyField`, or
      * generated. Fails with `duplicate_key` if it exists: records are never overwritten.
      *
-     * [requestId] names this write, so that it is safe to repeat. A repeat within 24 hours stores nothing, and returns the
+     * [requestId] names this write, so that it is safe to repeat. A repeat stores nothing, and returns the
      * first result. Another write with this name fails with the reason `request_id_reused`.
      */
     suspend fun insert(document: Any, key: String? = null, requestId: String? = null): Record {
@@ -53,26 +54,33 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
      */
     suspend fun update(key: String, change: suspend (Record?) -> Any): Record = update(key, requestId = null, change = change)
 
-    /** [update] that is safe to repeat. If [requestId] was committed, [change] does not run, and the first result is returned. */
-    suspend fun update(key: String, requestId: String?, change: suspend (Record?) -> Any): Record = try {
-        calls.inOrder(name, listOf(key)) { pass ->
-            transact({ calls.begin { blocking.begin(requestId) } }) { tx ->
-                val own = tx.collection(name)
-                val found = own.get(key, forUpdate = true)
-                // Later writes now wait for the lock.
-                pass()
-                own.put(key, tx.run { change(found) })
-                tx.commitRecord(name, key)
+    /**
+     * [update] that is safe to repeat. If [requestId] was committed, [change] does not run, and the first result is returned.
+     * See [Database.transaction] for [request].
+     */
+    suspend fun update(key: String, requestId: String?, request: Any? = null, change: suspend (Record?) -> Any): Record {
+        val id = nameOf(requestId, request)
+        return try {
+            calls.inOrder(name, listOf(key)) { pass ->
+                transact({ calls.begin { blocking.begin(id) } }) { tx ->
+                    val own = tx.collection(name)
+                    val found = own.get(key, forUpdate = true)
+                    // Later writes now wait for the lock.
+                    pass()
+                    own.putUpdated(key, tx.run { change(found) })
+                    tx.commitRecord(name, key)
+                }
             }
+        } catch (error: BlockDBException.DuplicateKey) {
+            if (requestId == null || error.reason != "already_committed") throw error
+            calls.away { blocking.recordOfUpdate(key, id) }
         }
-    } catch (error: BlockDBException.DuplicateKey) {
-        if (requestId == null || error.reason != "already_committed") throw error
-        calls.away { blocking.recordOfUpdate(key, requestId) }
     }
 
     /**
      * [update] for documents of a class marked `@Serializable`. If [key] does not exist, [change] gets [default].
-     * Stored fields that the class lacks are kept. To change the member of a sealed type, write `update<Event>`.
+     * Stored fields that the class lacks are kept. If a list has such fields, its items can be added, removed and reordered, but
+     * a changed item is refused with `invalid_argument`. To change the member of a sealed type, write `update<Event>`.
      *
      * ```
      * counters.update("visits", Counter(0)) { Counter(it.n + 1) }
@@ -86,8 +94,9 @@ class Collection internal constructor(val blocking: blockdb.sync.Collection, int
         key: String,
         default: D,
         requestId: String?,
+        request: Any? = null,
         crossinline change: suspend (D) -> D,
-    ): Record = update(key, requestId = requestId) { found -> found?.changed<D> { change(it) } ?: change(default) }
+    ): Record = update(key, requestId = requestId, request = request) { found -> found?.changed<D> { change(it) } ?: change(default) }
 
     /** Returns the newest revision of [key]. If there is none, inserts [document]. */
     suspend fun getOrInsert(key: String, document: Any): Record = get(key) ?: try {

@@ -122,8 +122,9 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
      * exception it has thrown, except for a cancellation. This continues until [timeoutMs] has passed since the first
      * attempt, and for at least six attempts.
      *
-     * [body] must not have side effects outside the transaction. Use only the transaction inside it: calls through the
-     * database are rejected with `invalid_argument` if they would wait for the transaction's locks.
+     * [body] must not have side effects outside the transaction. Use only the transaction inside it: writes through the
+     * database are rejected with `invalid_argument`, and so are other calls that would wait for the transaction's locks.
+     * [body] must not return a `Sequence`, an `Iterator`, a `Stream` or a cold `Flow`, because these run after the commit.
      */
     suspend fun <T> transaction(
         readOnly: Boolean = false,
@@ -131,38 +132,49 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
         lockTimeoutMs: Long = 30_000,
         body: suspend (Transaction) -> T,
     ): T = calls.together {
-        transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.run(body).also { tx.commit() } }
+        transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.runAndCommit(body) }
     }
 
     /**
-     * [transaction] that is safe to repeat for 24 hours. If [requestId] was committed, [body] does not run, and the call throws
-     * [BlockDBException.DuplicateKey] with the reason `already_committed`. It throws the same if another caller commits this
-     * name meanwhile.
+     * [transaction] that is safe to repeat. If [requestId] was committed, [body] does not run, and the call throws
+     * [BlockDBException.DuplicateKey] with the reason `already_committed` and the first [BlockDBException.commit]. It throws the
+     * same if another caller commits this name meanwhile.
+     *
+     * [request] is a document with the input of [body]. It binds the name: a call with this name and another request fails with
+     * the reason `request_id_reused`.
      */
     suspend fun <T> transaction(
         requestId: String?,
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
+        request: Any? = null,
         body: suspend (Transaction) -> T,
     ): T = calls.together {
-        transact({ begin(false, timeoutMs, lockTimeoutMs, requestId) }) { tx -> tx.run(body).also { tx.commit() } }
+        transact({ begin(false, timeoutMs, lockTimeoutMs, requestId, request) }) { tx -> tx.runAndCommit(body) }
     }
 
     /**
      * Begins a transaction. End it with [Transaction.commit] or [Transaction.rollback]. If [requestId] was committed, this
-     * call or the commit fails with the reason `already_committed`.
+     * call or the commit fails with the reason `already_committed`. See [transaction] for [request].
      */
     suspend fun begin(
         readOnly: Boolean = false,
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
         requestId: String? = null,
-    ): Transaction = calls.begin { blocking.begin(readOnly, timeoutMs, lockTimeoutMs, requestId) }
+        request: Any? = null,
+    ): Transaction {
+        val snapshot = request?.let(::snapshotOf)
+        return calls.begin { blocking.begin(readOnly, timeoutMs, lockTimeoutMs, requestId, snapshot) }
+    }
 
     /**
      * Runs a list of operations as one atomic transaction, with a single call. Each is a map with `op` (`insert`,
-     * `put` or `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp`
+     * `put`, `update` or `get`), `collection`, `key`, `document` and `expect`. The result contains `transaction`, `timestamp`
      * and `results`, in the same order. See [Collection.insert] for [requestId].
+     *
+     * An `update` has `add` and `set` instead of `document`. Both are maps from the path of a field to a value. An amount in `add`
+     * is a number or a `BigDecimal`, and is added exactly.
      */
     suspend fun run(operations: List<Map<String, Any?>>, timeoutMs: Long = 30_000, requestId: String? = null): Map<String, Any?> =
         calls.waiting { blocking.run(operations, timeoutMs, requestId) }

@@ -17,6 +17,7 @@ import blockdb.ffi.NativeFailure
  * @property unknownItems the indexes of the items that an interrupted `insertMany` may have stored. Earlier items are stored or
  * skipped, and later ones are not stored. The range can be empty
  * @property cursor the position of a `watch` that has failed. Pass it as `after` to continue
+ * @property commit the first commit, if a transaction fails with the reason `already_committed`. It is `null` after an erasure
  */
 sealed class BlockDBException private constructor(
     val code: String,
@@ -28,6 +29,7 @@ sealed class BlockDBException private constructor(
     val inserted: Long?,
     val unknownItems: LongRange?,
     val cursor: String?,
+    val commit: CommitInfo?,
 ) : RuntimeException("$code: $detail") {
     private constructor(failure: NativeFailure.Failed) : this(
         failure.code,
@@ -39,6 +41,7 @@ sealed class BlockDBException private constructor(
         failure.inserted,
         failure.unknownItems?.let { it.start until it.end },
         failure.cursor,
+        failure.commit?.let { report<CommitInfo>(it) },
     )
 
     /** An argument is invalid; the detail contains its name. */
@@ -167,7 +170,7 @@ sealed class BlockDBException private constructor(
 
         /** Creates an error of this package. */
         fun of(code: String, detail: String, retryable: Boolean = false, outcomeUnknown: Boolean = false): BlockDBException =
-            of(NativeFailure.Failed(code, detail, retryable, emptyList(), null, outcomeUnknown, null, null, null))
+            of(NativeFailure.Failed(code, detail, retryable, emptyList(), null, outcomeUnknown, null, null, null, null))
 
         /** Creates the error for an argument that was rejected before the native call. */
         fun invalid(detail: String) = of("invalid_argument", detail)

@@ -8,10 +8,10 @@ import kotlinx.coroutines.job
 import java.util.concurrent.ConcurrentHashMap
 
 /**
- * The transactions whose functions a coroutine runs, outermost first. The engine rejects calls of these functions that
- * would wait for the locks of the transactions. It knows only threads, so each call marks the thread that it runs on.
+ * The transactions whose functions a coroutine runs, outermost first. The engine rejects their writes through the database,
+ * and other calls that would wait for their locks. It knows only threads, so each call marks the thread that it runs on.
  *
- * Coroutines that a function starts and waits for belong to the function, too. Other coroutines may wait.
+ * Coroutines that a function starts and waits for belong to the function, too. Other coroutines may write.
  */
 internal class Inside private constructor(private val transactions: List<blockdb.sync.Transaction>) {
     /** Runs a call of the function on this thread. */

@@ -46,9 +46,7 @@ private fun fieldsIn(type: SerialDescriptor): List<Field>? = when {
 }
 
 private fun fieldsOfMembers(sealed: SerialDescriptor): List<Field>? {
-    // A sealed type with a serializer of its own does not list its members.
-    if (sealed.elementNames.toList() != listOf("type", "value")) return null
-    val members = sealed.getElementDescriptor(1).elementDescriptors
+    val members = membersOf(sealed) ?: return null
     val kind = Field(kindFieldOf(sealed), serializer<String>().descriptor)
     return listOf(kind) + members.flatMap { fieldsIn(it) ?: return null }
 }

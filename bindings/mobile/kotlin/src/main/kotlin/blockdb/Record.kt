@@ -2,10 +2,11 @@ package blockdb
 
 import blockdb.ffi.NativeItem
 import blockdb.ffi.NativeRecord
+import blockdb.ffi.mergeChange
 import kotlinx.serialization.DeserializationStrategy
+import kotlinx.serialization.KSerializer
 import kotlinx.serialization.SerializationException
 import kotlinx.serialization.SerializationStrategy
-import kotlinx.serialization.descriptors.SerialDescriptor
 import kotlinx.serialization.json.JsonElement
 import kotlinx.serialization.json.JsonObject
 import kotlinx.serialization.json.JsonPrimitive
@@ -73,14 +74,14 @@ data class Record internal constructor(
 
     override fun hashCode(): Int = stored.hashCode()
 
-    /** Returns the document after [change], with the fields that its class lacks. */
+    /** Calls [change] with the document as its class. Returns the [ModelChange]. */
     @PublishedApi
     internal inline fun <reified T : Any> changed(change: (T) -> T): Any {
         val serializer = serializer<T>()
         val found = decode(serializer)
         val before = written(serializer, found)
         checkKind(found, before)
-        return replaced(before, written(serializer, change(found)), serializer.descriptor)
+        return modelChange(before, written(serializer, change(found)), serializer)
     }
 
     /** Refuses a member of a sealed type that was decoded from another member, because writing it would change the kind. */
@@ -98,10 +99,23 @@ data class Record internal constructor(
     internal fun <T : Any> written(serializer: SerializationStrategy<T>, value: T): JsonElement =
         serialized(value, "", serializer)
 
+    /** Refuses a change that the class would not read back, because it converts an unchanged stored field by a changed one. */
     @PublishedApi
-    internal fun replaced(before: JsonElement, after: JsonElement, type: SerialDescriptor): JsonElement =
-        withUnknown(format.parseToJsonElement(documentJson), before, after, aliasesOf(type))
+    internal fun <T : Any> modelChange(before: JsonElement, after: JsonElement, serializer: KSerializer<T>): Any {
+        val stored = withCurrentNames(format.parseToJsonElement(documentJson), serializer.descriptor)
+        val change = ModelChange(stored.toString(), before.toString(), after.toString())
+        val merged = crossing { mergeChange(change.stored, change.before, change.after) }
+        fun readBack(text: String): JsonElement = written(serializer, copy(documentJson = text).decode(serializer))
+        if (format.parseToJsonElement(merged) != after && readBack(merged) != readBack(change.after)) throw BlockDBException.invalid(
+            "the class converts the document of key \"$key\", and would not read the change back; " +
+                "store the converted document with put, or update without a class",
+        )
+        return change
+    }
 }
+
+/** A stored document, and what its class writes for it before and after an update, as JSON. The engine merges them. */
+internal class ModelChange(val stored: String, val before: String, val after: String)
 
 /** A page of a result, and the cursor for the next page (`null` after the last page). */
 data class Page(val records: List<Record>, val nextCursor: String?)

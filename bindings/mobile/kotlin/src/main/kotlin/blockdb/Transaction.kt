@@ -1,5 +1,6 @@
 package blockdb
 
+import blockdb.sync.checkNotLazy
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.currentCoroutineContext
 import kotlinx.coroutines.ensureActive
@@ -27,8 +28,11 @@ class Transaction internal constructor(private val blocking: blockdb.sync.Transa
     internal suspend fun commitRecord(collection: String, key: String): Record =
         calls.waiting(endings) { blocking.commitRecord(collection, key) }
 
-    /** Runs the transaction's function. Meanwhile, its calls that would wait for its own locks are rejected. */
+    /** Runs the transaction's function. Meanwhile, its writes through the database are rejected. */
     internal suspend fun <T> run(body: suspend (Transaction) -> T): T = Inside.function(blocking) { body(this) }
+
+    /** Runs the transaction's function, and commits. */
+    internal suspend fun <T> runAndCommit(body: suspend (Transaction) -> T): T = run(body).also(::checkNotLazy).also { commit() }
 
     /** Returns the transaction for the next attempt after [error]; `null` if the error is final. */
     internal suspend fun nextAttempt(error: Throwable): Transaction? {
@@ -71,6 +75,9 @@ class TransactionCollection internal constructor(
     /** See [Collection.put]. Returns the key. [expect] also counts uncommitted writes of the transaction. */
     suspend fun put(key: String, document: Any, expect: Long? = null): String =
         calls.waiting { blocking.put(key, document, expect) }
+
+    /** Appends what the function of an update has returned. */
+    internal suspend fun putUpdated(key: String, result: Any): String = calls.waiting { blocking.putUpdated(key, result) }
 
     /**
      * See [Collection.get]. Use [forUpdate] if the transaction will change the record. It locks the key for writing, so that

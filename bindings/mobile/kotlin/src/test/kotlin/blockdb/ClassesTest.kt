@@ -93,7 +93,24 @@ class ClassesTest {
     fun `items keep their own unknown fields if the class sorts them`() = test { all ->
         val (a, b) = listOf("a", "b").map { mapOf("name" to it, "label" to it) }
         all.put("s", mapOf("items" to listOf(b, a)))
-        assertEquals(listOf(a, b), all.update("s", Shelf(emptyList())) { it }.document["items"])
+        assertEquals(listOf(b, a), all.update("s", Shelf(emptyList())) { it }.document["items"])
+        assertFailsWith<BlockDBException.InvalidArgument> { all.update("s", Shelf(emptyList())) { Shelf(it.items.drop(1)) } }
+    }
+
+    @Serializable
+    class Price(var unit: String, var value: Long) {
+        init {
+            if (unit == "euro") value *= 100
+            unit = "cent"
+        }
+    }
+
+    @Test
+    fun `update refuses a change that the class would read back as another value`() = test { all ->
+        all.put("p", mapOf("unit" to "euro", "value" to 2))
+        val error = assertFailsWith<BlockDBException.InvalidArgument> { all.update("p", Price("cent", 0)) { Price("cent", 250) } }
+        assertContains(error.detail, "converts")
+        assertEquals(200, all.get("p")?.decode<Price>()?.value)
     }
 
     @Test
@@ -133,6 +150,17 @@ class ClassesTest {
         assertEquals(Chapter("new", listOf(Chapter("part"))), changed.decode())
         val part = mapOf("title" to "part", "page" to 7L, "parts" to emptyList<Any>())
         assertEquals(mapOf("title" to "new", "parts" to listOf(part)), changed.document)
+    }
+
+    @Serializable
+    @SerialName("published")
+    data class Published(val books: Map<String, Chapter?>, val heading: String) : Event
+
+    @Test
+    fun `an old name counts only in the class that declares it`() = test { all ->
+        all.put("e", mapOf("type" to "published", "heading" to "own", "books" to mapOf("heading" to mapOf("heading" to "old"))))
+        val books = mapOf("heading" to mapOf("title" to "old", "parts" to emptyList<Any>()))
+        assertEquals(mapOf("type" to "published", "heading" to "own", "books" to books), all.update<Event>("e", Cancelled) { it }.document)
     }
 
     @Test

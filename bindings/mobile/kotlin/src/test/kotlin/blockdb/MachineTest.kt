@@ -85,13 +85,4 @@ class MachineTest {
             assertEquals(expected, Files.getPosixFilePermissions(file.toPath()), "$file")
         }
     }
-
-    @Test
-    fun `a bulk insert makes keys for documents without the key field`(): Unit = temporary { folder ->
-        BlockingDatabase.open("$folder/db").use { db ->
-            val orders = db.createCollection("orders", keyField = "id")
-            assertEquals(2L, orders.insertMany(listOf(mapOf("id" to "A-1"), mapOf("cents" to 5))).inserted)
-            assertEquals(listOf(3, 36), orders.scan().map { it.key.length }.sorted().toList())
-        }
-    }
 }

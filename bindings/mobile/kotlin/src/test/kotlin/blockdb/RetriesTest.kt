@@ -5,6 +5,7 @@ import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeout
 import kotlinx.serialization.Serializable
+import java.math.BigDecimal
 import kotlin.test.Test
 import kotlin.test.assertEquals
 import kotlin.test.assertFailsWith
@@ -23,13 +24,39 @@ class RetriesTest {
     @Test
     fun `the function of a committed transaction does not run again`(): Unit = inMemory { db ->
         val payments = db.createCollection("payments")
-        db.transaction(requestId = "t-1") { tx -> tx.collection("payments").insert(Counter(1)) }
+        val request = Counter(1)
+        val key = db.transaction("t-1", request = request) { tx -> tx.collection("payments").insert(request) }
         val refusals = listOf(
-            assertFailsWith<BlockDBException.DuplicateKey> { db.transaction<Unit>(requestId = "t-1") { fail("it has run") } },
-            assertFailsWith<BlockDBException.DuplicateKey> { db.blocking.transaction<Unit>(requestId = "t-1") { fail("it has run") } },
+            assertFailsWith<BlockDBException.DuplicateKey> { db.transaction<Unit>("t-1", request = request) { fail("it has run") } },
+            assertFailsWith<BlockDBException.DuplicateKey> { db.blocking.transaction<Unit>("t-1", request = request) { fail("it has run") } },
         )
         assertEquals(listOf("already_committed", "already_committed"), refusals.map { it.reason })
+        assertEquals(listOf(key, key), refusals.map { it.commit?.records?.single()?.key })
+        val reused = assertFailsWith<BlockDBException> { db.transaction<Unit>("t-1", request = Counter(2)) { fail("it has run") } }
+        assertEquals("request_id_reused", reused.reason)
         assertEquals(1, payments.count())
+    }
+
+    @Test
+    fun `a function that fails after the commit of its twin gets this commit`(): Unit = inMemory { db ->
+        db.createCollection("payments")
+        val twin = db.begin(requestId = "t-1").apply { collection("payments").insert(Counter(1)) }
+        var first: CommitInfo? = null
+        val refused = assertFailsWith<BlockDBException.DuplicateKey> {
+            db.transaction<Unit>("t-1") {
+                first = twin.commit()
+                error("the balance is too low")
+            }
+        }
+        assertEquals(checkNotNull(first), refused.commit)
+    }
+
+    @Test
+    fun `a list adds a BigDecimal exactly`(): Unit = inMemory { db ->
+        val accounts = db.createCollection("accounts", revisions = true)
+        accounts.insert(mapOf("balance" to BigDecimal("12.50")), "ada")
+        db.run(listOf(mapOf("op" to "update", "collection" to "accounts", "key" to "ada", "add" to mapOf("balance" to BigDecimal("-2.40")))))
+        assertEquals(mapOf("balance" to "10.10"), accounts.get("ada")?.document)
     }
 
     @Test

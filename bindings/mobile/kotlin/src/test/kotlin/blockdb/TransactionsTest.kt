@@ -8,12 +8,15 @@ import kotlinx.coroutines.Dispatchers
 import kotlinx.coroutines.async
 import kotlinx.coroutines.awaitAll
 import kotlinx.coroutines.coroutineScope
+import kotlinx.coroutines.flow.asFlow
 import kotlinx.coroutines.flow.emitAll
 import kotlinx.coroutines.flow.flow
 import kotlinx.coroutines.flow.toList
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withContext
+import kotlin.streams.asStream
 import kotlin.test.Test
+import kotlin.test.assertContains
 import kotlin.test.assertEquals
 import kotlin.test.assertFailsWith
 import kotlin.test.assertNull
@@ -61,73 +64,90 @@ class TransactionsTest {
         assertNull(notes.get("free"))
     }
 
-    @Test
-    fun `a blocking call that would wait for its own transaction is refused`() = withNotes { db, notes ->
-        db.blocking.transaction { tx ->
-            tx.collection("notes").put("n", Note("inside"))
-            val refused = assertFailsWith<BlockDBException.InvalidArgument> { notes.blocking.put("n", Note("outside")) }
-            assertTrue("own handle" in refused.message.orEmpty(), "$refused")
-        }
-        assertEquals("inside", notes.get("n")?.decode<Note>()?.text)
-    }
-
-    @Test
-    fun `a server refuses a blocking call that would wait for its own transaction`(): Unit = temporary { folder ->
-        Server(folder).use { server ->
-            BlockingDatabase.connect(server.url).use { db ->
-                val notes = db.createCollection("notes", revisions = true)
-                db.transaction { tx ->
-                    tx.collection("notes").put("n", Note("inside"))
-                    val refused = assertFailsWith<BlockDBException.InvalidArgument> { notes.put("n", Note("outside")) }
-                    assertTrue("own handle" in refused.message.orEmpty(), "$refused")
-                }
-                assertEquals("inside", notes.get("n")?.decode<Note>()?.text)
-            }
-        }
-    }
-
-    private suspend fun assertRefused(call: suspend () -> Unit) {
+    private inline fun assertRefused(call: () -> Unit) {
         val refused = assertFailsWith<BlockDBException.InvalidArgument> { call() }
-        assertTrue("own handle" in refused.message.orEmpty(), "$refused")
+        assertContains(refused.detail, "inside of a transaction")
     }
 
-    private suspend fun CoroutineScope.refusesSuspendingCalls(db: Database, notes: Collection) {
+    private val insertion = listOf(mapOf("op" to "insert", "collection" to "notes", "document" to Note("outside")))
+
+    private fun refusesBlockingWrites(db: BlockingDatabase) {
+        val notes = db.collection("notes")
+        db.transaction { tx ->
+            tx.collection("notes").put("b", Note("inside"))
+            assertRefused { notes.put("b", Note("outside")) }
+            assertRefused { notes.insert(Note("outside")) }
+            assertRefused { notes.insertMany(listOf(Note("outside"))) }
+            assertRefused { notes.update("other") { Note("outside") } }
+            assertRefused { db.run(insertion) }
+            assertRefused { db.transaction { } }
+        }
+        assertRefused { notes.update("b") { notes.insert(Note("outside")) } }
+    }
+
+    private suspend fun CoroutineScope.refusesWrites(db: Database, notes: Collection) {
         lateinit var other: Deferred<Record>
         // The commit fails if a call is refused only after a wait; see `waitForLockWaiters`.
         db.transaction { tx ->
             val own = tx.collection("notes")
             own.put("n", Note("inside"))
             assertRefused { notes.put("n", Note("outside")) }
-            assertRefused { db.transaction { inner -> inner.collection("notes").get("n") } }
+            assertRefused { notes.insert(Note("outside")) }
+            assertRefused { notes.insertMany(listOf(Note("outside"))) }
+            assertRefused { notes.update("other") { Note("outside") } }
+            assertRefused { db.run(insertion) }
+            assertRefused { db.transaction { } }
             // The function waits for these coroutines, too.
             coroutineScope {
                 async { own.put("m", Note("inside")) }
-                async { assertRefused { notes.put("n", Note("outside")) } }
+                async(Dispatchers.Default) { assertRefused { notes.insert(Note("outside")) } }
             }
-            // Calls that wait for nothing are executed.
-            notes.put("other", Note("outside"))
-            // This coroutine belongs to the test. The function does not wait for it, so it may wait.
-            other = this@refusesSuspendingCalls.async { notes.put("n", Note("later")) }
+            // Another call is refused only if it would wait for the transaction.
+            assertNull(notes.get("n"))
+            val waiting = assertFailsWith<BlockDBException.InvalidArgument> { notes.erase(listOf("n"), reason = "request") }
+            assertContains(waiting.detail, "own handle")
+            // This coroutine belongs to the test. The function does not wait for it, so it may write.
+            other = this@refusesWrites.async { notes.put("n", Note("later")) }
             waitForLockWaiters(db)
             assertTrue(other.isActive)
         }
         assertEquals(2L, other.await().revision)
+        assertRefused { notes.update("n") { notes.insert(Note("outside")) } }
+        refusesBlockingWrites(db.blocking)
+        assertEquals(listOf("n", "m", "n", "b"), notes.changes().toList().map { it.key })
     }
 
     @Test
-    fun `a suspending call that would wait for its own transaction is refused`() = withNotes { db, notes ->
-        refusesSuspendingCalls(db, notes)
-    }
+    fun `a write through the database inside a function is refused`() = withNotes { db, notes -> refusesWrites(db, notes) }
 
     @Test
-    fun `a server refuses a suspending call that would wait for its own transaction`(): Unit = temporary { folder ->
+    fun `a write through a connection inside a function is refused`(): Unit = temporary { folder ->
         Server(folder).use { server ->
             runBlocking {
-                Database.connect(server.url).use { db ->
-                    refusesSuspendingCalls(db, db.createCollection("notes", revisions = true))
-                }
+                Database.connect(server.url).use { db -> refusesWrites(db, db.createCollection("notes", revisions = true)) }
             }
         }
+    }
+
+    @Test
+    fun `a function that returns lazy writes commits nothing`() = withNotes { db, notes ->
+        val lazyForms = listOf<(Sequence<String>) -> Any>({ it }, { it.iterator() }, { it.asStream() }, { it.asFlow() })
+        for (lazyForm in lazyForms) {
+            val refused = assertFailsWith<BlockDBException.InvalidArgument> {
+                db.blocking.transaction { tx ->
+                    tx.collection("notes").put("first", Note("a"))
+                    lazyForm(sequenceOf("second").map { tx.collection("notes").put(it, Note("b")) })
+                }
+            }
+            assertContains(refused.detail, "lazy sequence")
+        }
+        assertFailsWith<BlockDBException.InvalidArgument> {
+            db.transaction { tx ->
+                tx.collection("notes").put("first", Note("a"))
+                flow { emit(tx.collection("notes").put("second", Note("b"))) }
+            }
+        }
+        assertEquals(0, notes.count())
     }
 
     @Test

@@ -24,6 +24,7 @@ import blockdb.crossing
 import blockdb.ffi.NativeDatabase
 import blockdb.ffi.NativeErasure
 import blockdb.ffi.NativeItem
+import blockdb.ffi.NativeName
 import blockdb.ffi.NativePeriod
 import blockdb.ffi.NativeQuestion
 import blockdb.ffi.NativeRange
@@ -59,16 +60,20 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
     fun update(key: String, change: (Record?) -> Any): Record = update(key, requestId = null, change = change)
 
     /** See [blockdb.Collection.update]. */
-    fun update(key: String, requestId: String?, change: (Record?) -> Any): Record = try {
-        transact({ begin(requestId) }) { tx ->
-            val own = tx.collection(name)
-            val found = own.get(key, forUpdate = true)
-            own.put(key, tx.run { change(found) })
-            tx.commitRecord(name, key)
+    @JvmOverloads
+    fun update(key: String, requestId: String?, request: Any? = null, change: (Record?) -> Any): Record {
+        val id = nameOf(requestId, request)
+        return try {
+            transact({ begin(id) }) { tx ->
+                val own = tx.collection(name)
+                val found = own.get(key, forUpdate = true)
+                own.putUpdated(key, tx.run { change(found) })
+                tx.commitRecord(name, key)
+            }
+        } catch (error: BlockDBException.DuplicateKey) {
+            if (requestId == null || error.reason != "already_committed") throw error
+            recordOfUpdate(key, id)
         }
-    } catch (error: BlockDBException.DuplicateKey) {
-        if (requestId == null || error.reason != "already_committed") throw error
-        recordOfUpdate(key, requestId)
     }
 
     /** See [blockdb.Collection.update]. */
@@ -76,16 +81,19 @@ class Collection internal constructor(internal val native: NativeDatabase, val n
         update(key) { found -> found?.changed<D> { change(it) } ?: change(default) }
 
     /** See [blockdb.Collection.update]. */
-    inline fun <reified D : Any> update(key: String, default: D, requestId: String?, crossinline change: (D) -> D): Record =
-        update(key, requestId = requestId) { found -> found?.changed<D> { change(it) } ?: change(default) }
+    inline fun <reified D : Any> update(
+        key: String,
+        default: D,
+        requestId: String?,
+        request: Any? = null,
+        crossinline change: (D) -> D,
+    ): Record = update(key, requestId = requestId, request = request) { found -> found?.changed<D> { change(it) } ?: change(default) }
 
     /** Begins the transaction of an update. */
-    internal fun begin(requestId: String?): Transaction =
-        Transaction(crossing { native.beginUpdate(requestId) })
+    internal fun begin(id: NativeName): Transaction = Transaction(crossing { native.beginUpdate(id) })
 
-    /** Returns the record that the committed update with this [requestId] has written. */
-    internal fun recordOfUpdate(key: String, requestId: String): Record =
-        Record(committing { native.recordOfUpdate(name, key, requestId) })
+    /** Returns the record that the committed update with this [id] has written. */
+    internal fun recordOfUpdate(key: String, id: NativeName): Record = Record(committing { native.recordOfUpdate(name, key, id) })
 
     /** Begins to notice changes. */
     internal fun growth(): Growth = Growth(native, name, if (native.isEmbedded()) null else watch())

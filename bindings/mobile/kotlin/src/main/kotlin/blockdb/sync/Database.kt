@@ -163,7 +163,8 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
         requestId: String? = null,
-    ): Transaction = Transaction(crossing { native.begin(readOnly, timeoutMs, lockTimeoutMs, requestId) })
+        request: Any? = null,
+    ): Transaction = Transaction(crossing { native.begin(readOnly, timeoutMs, lockTimeoutMs, nameOf(requestId, request)) })
 
     /** See [blockdb.Database.transaction]. */
     fun <T> transaction(
@@ -171,15 +172,17 @@ class Database internal constructor(private val native: NativeDatabase) : AutoCl
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
         body: (Transaction) -> T,
-    ): T = transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.run(body).also { tx.commit() } }
+    ): T = transact({ begin(readOnly, timeoutMs, lockTimeoutMs) }) { tx -> tx.runAndCommit(body) }
 
     /** See [blockdb.Database.transaction]. */
+    @JvmOverloads
     fun <T> transaction(
         requestId: String?,
         timeoutMs: Long = 30_000,
         lockTimeoutMs: Long = 30_000,
+        request: Any? = null,
         body: (Transaction) -> T,
-    ): T = transact({ begin(false, timeoutMs, lockTimeoutMs, requestId) }) { tx -> tx.run(body).also { tx.commit() } }
+    ): T = transact({ begin(false, timeoutMs, lockTimeoutMs, requestId, request) }) { tx -> tx.runAndCommit(body) }
 
     /** See [blockdb.Database.run]. */
     @JvmOverloads

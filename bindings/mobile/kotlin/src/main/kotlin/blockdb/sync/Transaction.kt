@@ -2,10 +2,12 @@ package blockdb.sync
 
 import blockdb.BlockDBException
 import blockdb.CommitInfo
+import blockdb.ModelChange
 import blockdb.Record
 import blockdb.committing
 import blockdb.crossing
 import blockdb.ffi.NativeItem
+import blockdb.ffi.NativeName
 import blockdb.ffi.NativeRange
 import blockdb.ffi.NativeTransaction
 import blockdb.fieldsOf
@@ -13,6 +15,9 @@ import blockdb.operands
 import blockdb.report
 import blockdb.textOf
 import kotlinx.coroutines.CancellationException
+import kotlinx.coroutines.flow.Flow
+import kotlinx.coroutines.flow.SharedFlow
+import java.util.stream.BaseStream
 
 /** [blockdb.Transaction] with blocking calls: the same names and results, without coroutines. */
 class Transaction internal constructor(private val native: NativeTransaction) {
@@ -41,10 +46,7 @@ class Transaction internal constructor(private val native: NativeTransaction) {
         }
     }
 
-    /**
-     * Runs the transaction's function on this thread. Meanwhile, calls that would wait for its own locks are
-     * rejected.
-     */
+    /** Runs the transaction's function on this thread. Meanwhile, its writes through the database are rejected. */
     internal fun <T> run(body: (Transaction) -> T): T {
         native.enter()
         try {
@@ -53,6 +55,22 @@ class Transaction internal constructor(private val native: NativeTransaction) {
             native.leave()
         }
     }
+
+    /** Runs the transaction's function, and commits. */
+    internal fun <T> runAndCommit(body: (Transaction) -> T): T = run(body).also(::checkNotLazy).also { commit() }
+}
+
+/** Converts the name of a transaction or an update. */
+internal fun nameOf(requestId: String?, request: Any?): NativeName = NativeName(requestId, request?.let(::textOf))
+
+/** Refuses a lazy result of a transaction's function. Its code would run after the commit, so its writes would be missing. */
+internal fun checkNotLazy(result: Any?) {
+    val isLazy = result is Sequence<*> || result is Iterator<*> || result is BaseStream<*, *> ||
+        (result is Flow<*> && result !is SharedFlow<*>)
+    if (isLazy) throw BlockDBException.invalid(
+        "the function has returned a lazy sequence, which would be read after the commit; nothing was committed; " +
+            "read it inside the function, for example with toList()",
+    )
 }
 
 /** False for a cancellation, an interrupt, and an `Error` such as a lack of memory. A function never runs again after these. */
@@ -86,6 +104,12 @@ class TransactionCollection internal constructor(private val native: NativeTrans
     fun put(key: String, document: Any, expect: Long? = null): String {
         val text = textOf(document)
         return crossing { native.put(name, key, text, expect) }
+    }
+
+    /** Appends what the function of an update has returned: a document, or a [ModelChange]. */
+    internal fun putUpdated(key: String, result: Any): String {
+        if (result !is ModelChange) return put(key, result)
+        return crossing { native.putChange(name, key, result.stored, result.before, result.after) }
     }
 
     /** See [blockdb.TransactionCollection.get]. */

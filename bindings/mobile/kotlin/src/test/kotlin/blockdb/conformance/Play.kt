@@ -5,6 +5,7 @@ import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.flow.take
 import kotlinx.coroutines.flow.toList
 import kotlinx.serialization.ExperimentalSerializationApi
+import kotlinx.serialization.Serializable
 import kotlinx.serialization.json.Json
 import kotlinx.serialization.json.JsonNamingStrategy
 import kotlinx.serialization.serializer
@@ -47,8 +48,11 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         }
     } catch (error: BlockDBException) {
         if (command.fields.firstOrNull() == "code") {
-            val all = mapOf("reason" to error.reason, "outcome_unknown" to error.outcomeUnknown, "retryable" to error.retryable)
-            listOfNotNull("! ${error.code}", command.fields.drop(1).associateWith(all::getValue).ifEmpty { null })
+            val all = mapOf(
+                "reason" to error.reason, "outcome_unknown" to error.outcomeUnknown, "retryable" to error.retryable,
+                "commit" to shown(error.commit),
+            )
+            listOfNotNull("! ${error.code}", command.fields.drop(1).associateWith { field(all, it) }.ifEmpty { null })
         } else {
             val kind = listOfNotNull(error.code, error.reason).joinToString("/")
             listOf("! $kind ${error.detail}") + error.errors.map { comparable(shown(it)) }
@@ -142,10 +146,19 @@ internal class Play(private val db: Any, private val module: Any, private val ve
         val default = arguments["default"] as Map<*, *>?
         val fields = arguments.getValue("set") as Map<*, *>
         val requestId = arguments["request_id"] as String?
+        val request = arguments["request"]
+        if (arguments["model"] == "order") {
+            val empty = Order("", Customer(""), emptyList())
+            fun replace(order: Order): Order = format.decodeFromString(textOf(fieldsOf(textOf(order)) + fields))
+            return when (on) {
+                is Collection -> on.update(key, empty, requestId, request) { replace(it) }
+                else -> (on as blockdb.sync.Collection).update(key, empty, requestId, request) { replace(it) }
+            }
+        }
         fun change(found: Record?): Any = checkNotNull(found?.document ?: default) + fields
         return when (on) {
-            is Collection -> on.update(key, requestId = requestId) { change(it) }
-            else -> (on as blockdb.sync.Collection).update(key, requestId = requestId) { change(it) }
+            is Collection -> on.update(key, requestId = requestId, request = request) { change(it) }
+            else -> (on as blockdb.sync.Collection).update(key, requestId = requestId, request = request) { change(it) }
         }
     }
 
@@ -176,6 +189,16 @@ internal class Play(private val db: Any, private val module: Any, private val ve
 
     private fun camelCase(name: String) = name.replace(Regex("_(.)")) { it.groupValues[1].uppercase() }
 }
+
+/** The model `order` of the scenarios. */
+@Serializable
+private class Order(val status: String, val customer: Customer, val lines: List<OrderLine>)
+
+@Serializable
+private class Customer(val name: String)
+
+@Serializable
+private class OrderLine(val sku: String, val count: Long)
 
 /** The order in which scenarios list the files of a receipt. `unpack` returns them in a map. */
 private val PARTS = listOf("leaf.bin", "proof.tlog-proof", "body.bin", "salt.bin")
