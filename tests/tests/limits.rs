@@ -9,8 +9,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use blockdb::unstable::system::set_warning_handler;
-use blockdb::{CollectionOptions, Db, IndexOptions, Options, RequestId, Value, VerifyOptions, doc};
+use blockdb::{
+    CollectionOptions, Db, Durability, IndexOptions, Options, RequestId, Value, VerifyOptions, doc,
+};
 use blockdb_test_support::wait;
 
 /// The tests print the time that opening takes; `docs/internals/measuring.md` records it. It varies with the load of the
@@ -288,22 +289,24 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 #[test]
-fn a_named_write_warns_once_if_earlier_names_are_forgotten_early() {
-    const RESULTS_MAX: u64 = 200_000;
-    static WARNINGS: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+fn names_need_no_memory_and_the_first_one_outlasts_all_others() {
     let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    set_warning_handler(|message| WARNINGS.lock().unwrap().push(message.to_owned()));
-    let db = Db::open(":memory:").unwrap();
-    let payments = db.create_collection("payments", Default::default()).unwrap();
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let options = Options::new().durability(Durability::None);
+    let db = options.open(folder.path().join("db")).expect("it opens");
+    let payments = db.create_collection("payments", CollectionOptions::new()).expect("it is made");
     let pay = |number: u64| {
-        payments.insert_once(doc! {}, &RequestId::from_name(&number.to_string()).unwrap()).unwrap()
+        let id = RequestId::from_name(&number.to_string()).expect("a valid name");
+        payments.insert_once(doc! {}, &id).expect("it is inserted or repeated")
     };
-    let first_seq = pay(0).seq;
-    (1..RESULTS_MAX).for_each(|number| drop(pay(number)));
-    assert_eq!((pay(0).seq, WARNINGS.lock().unwrap().len()), (first_seq, 0));
-
-    (RESULTS_MAX..RESULTS_MAX + 3).for_each(|number| drop(pay(number)));
-    let warnings = WARNINGS.lock().unwrap();
-    assert_eq!(warnings.len(), 1, "{warnings:?}");
-    assert!(warnings[0].contains("instead of 24 hours"), "{warnings:?}");
+    let resident_bytes_before = resident_bytes();
+    let first = pay(0);
+    let total = full_or_reduced_count(1_000_000, 2_000);
+    (1..total).for_each(|number| drop(pay(number)));
+    let used_mib = resident_bytes().saturating_sub(resident_bytes_before) >> 20;
+    println!("{total} names, {used_mib} MiB more than before");
+    assert!(used_mib <= 256, "{used_mib} MiB with a budget of 256");
+    assert!(db.database().shard.snapshot().request_results.is_empty());
+    assert_eq!((pay(0), payments.count().expect("it can be counted")), (first, total));
+    db.close().expect("it closes");
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use blockdb::{ConnectOptions, Db, doc};
+use blockdb::{Code, ConnectOptions, Db, doc};
 use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
@@ -111,8 +111,10 @@ impl MixedVersionCluster {
             });
             let is_healthy = statuses.iter().flatten().any(|status| {
                 let voter_count = status.nodes.iter().filter(|node| node.role != "learner").count();
-                let has_only_version_problems =
-                    status.problems.iter().all(|problem| problem.contains("different versions"));
+                let has_only_version_problems = status.problems.iter().all(|problem| {
+                    problem.contains("different versions")
+                        || problem.contains("the upgrade is not complete")
+                });
                 status.node == status.leader && voter_count == 3 && has_only_version_problems
             });
             if is_healthy { Ok(()) } else { Err(format!("{statuses:?}")) }
@@ -199,6 +201,19 @@ impl MixedVersionCluster {
         self.shell.run(&format!("blockdb --db {} schema set {name} fee.json", self.url(0)))
     }
 
+    /// Lets `program` make an insert into group 1 and a list over two groups. Their request ids begin with `name`. Returns the
+    /// output, which a repetition must have too.
+    fn write_with_names(&self, program: &str, name: &str) -> [String; 2] {
+        let insert = |collection: &str| {
+            format!(r#"{{"op": "insert", "collection": "{collection}", "document": {{}}}}"#)
+        };
+        self.shell.write("named.json", format!("[{}, {}]", insert("paid"), insert("booked")));
+        [("insert paid '{}'", "insert"), ("txn named.json", "list")].map(|(command, call)| {
+            let options = format!("--db {} --output json", self.urls());
+            self.shell.run_ok(&format!("{program} {options} {command} --request-id {name}-{call}"))
+        })
+    }
+
     fn await_end_of_upgrade(&self) {
         wait::until("no node lists a problem", || {
             (0..3).all(|node_index| self.problems(node_index).is_empty())
@@ -274,6 +289,42 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
     let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     println!("{} transactions were acknowledged during the upgrade", acknowledged_keys.len());
+}
+
+#[test]
+#[ignore = "`cargo xtask upgrade 1ef28edb0` builds the earlier program"]
+fn request_ids_of_the_earlier_build_count_and_names_last_once_all_nodes_are_upgraded() {
+    let mut cluster = MixedVersionCluster::bootstrap();
+    cluster.run_old_binary("create paid --group 1");
+    cluster.run_old_binary("create booked --group 2");
+    let old_program = format!("'{}'", cluster.old_binary);
+    let db = Db::connect(&cluster.urls()).unwrap();
+    let has_names = || match db.collection("_requests").count() {
+        Err(error) if error.code() == Code::CollectionNotFound => false,
+        count => count.unwrap() > 0,
+    };
+    let mut outputs = vec![("before".to_owned(), cluster.write_with_names(&old_program, "before"))];
+    for node_index in 0..2 {
+        cluster.upgrade(node_index);
+        cluster.run_old_binary(&format!("cluster transfer-leader {}", cluster.node_ids[0]));
+        let name = format!("during-{node_index}");
+        outputs.push((name.clone(), cluster.write_with_names("blockdb", &name)));
+        assert!(!has_names());
+    }
+    cluster.upgrade(2);
+    cluster.await_end_of_upgrade();
+    wait::until("names are records", || {
+        let name = format!("after-{}", outputs.len());
+        outputs.push((name.clone(), cluster.write_with_names(&old_program, &name)));
+        has_names()
+    });
+    for (name, first_output) in &outputs {
+        for program in ["blockdb", old_program.as_str()] {
+            assert_eq!(&cluster.write_with_names(program, name), first_output, "{name}");
+        }
+    }
+    let counts = ["paid", "booked"].map(|name| db.collection(name).count().unwrap() as usize);
+    assert_eq!(counts, [2 * outputs.len(), outputs.len()]);
 }
 
 #[test]

@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use blockdb::internals::disk::simulated::SimDisk;
-use blockdb::{Db, Record, VerifyOptions};
+use blockdb::{Db, Reason, Record, VerifyOptions};
 use blockdb_tests::simulation::file_search;
 
 use crate::check_result::{CheckResult, ensure};
 use crate::deployments::{DB_FOLDER, Machine, OBJECTS_FOLDER};
 use crate::life::LifeSimulation;
 use crate::model::{DOCUMENT_MARKER, Model, RecordState, key_text, record_document};
+use crate::steps::records;
 
 pub fn check_after_step(life: &mut LifeSimulation) -> CheckResult {
     check_records(life)?;
+    check_repetitions(life)?;
     check_verify_clean(&life.running_db.leader_db())?;
     life.running_db.check_alarms()?;
     for machine in life.running_db.machines() {
@@ -71,6 +73,29 @@ pub fn check_records(life: &mut LifeSimulation) -> CheckResult {
         }
         life.model.mark_erased(&missing_numbers);
     }
+    Ok(())
+}
+
+/// Repeats the first and the last write of each collection. A live record is returned, and an erased one does not come back.
+fn check_repetitions(life: &mut LifeSimulation) -> CheckResult {
+    let mut events = Vec::new();
+    for (name, collection) in life.model.collections.iter().filter(|_| life.has_named_writes) {
+        for entry in collection.records.first().into_iter().chain(collection.records.last()) {
+            let result = records::write_named(&life.db(), name, entry.serial_number, entry.key);
+            let is_erased = entry.state == RecordState::Erased;
+            let is_right = match &result {
+                Ok(record) => !is_erased && record.timestamp.micros() == entry.commit_time_us,
+                Err(error) => is_erased && error.reason() == Some(Reason::AlreadyCommitted),
+            };
+            ensure!(is_right, "the repetition of {entry:?} in {name} gives {result:?}");
+            events.push(if is_erased {
+                "an erased write is repeated"
+            } else {
+                "a write is repeated"
+            });
+        }
+    }
+    events.into_iter().for_each(|event| life.count_event(event));
     Ok(())
 }
 

@@ -55,6 +55,8 @@ pub struct LifeSimulation {
     pub verifier_keys: String,
     /// The number of restores that can have lost a part of the history.
     pub lossy_restore_count: u64,
+    /// Whether each write of a record has a request id.
+    pub has_named_writes: bool,
     last_serial_number: u64,
     trace: Vec<String>,
     event_counts: EventCounts,
@@ -65,8 +67,8 @@ pub struct LifeSimulation {
 pub enum StepPlan {
     /// This many steps, which the seed chooses.
     Random(u64),
-    /// The same with a fixed list of features (groups of steps), so that a seed keeps its steps when more are added.
-    RandomWithPinnedFeatures(u64),
+    /// The same with only the first features (groups of steps), so that a seed keeps its steps when more are added.
+    Pinned { step_count: u64, feature_count: usize },
     /// The steps with these names. The seed chooses their details.
     Fixed(&'static [&'static str]),
     /// The same for an encrypted database with an archive, whose backups have references.
@@ -89,10 +91,12 @@ pub fn run_life(deployment: Deployment, seed: u64, plan: StepPlan) -> Result<Eve
 impl LifeSimulation {
     fn start(deployment: Deployment, seed: u64, plan: StepPlan) -> CheckResult<LifeSimulation> {
         let mut rng = SeededRng::new(seed);
+        // Names add files and changes of the disk, which would alter the faults of pinned lives.
+        let has_named_writes = seed % 2 == 1 && !matches!(plan, StepPlan::Pinned { .. });
         let is_encrypted = rng.chance(1, 4) || matches!(plan, StepPlan::FixedWithReferences(_));
         let master_key_numbers = if is_encrypted { vec![1] } else { Vec::new() };
         let archive = match plan {
-            StepPlan::Random(_) | StepPlan::RandomWithPinnedFeatures(_) => {
+            StepPlan::Random(_) | StepPlan::Pinned { .. } => {
                 rng.chance(2, 5).then(|| steps::archive::random_settings(&mut rng))
             }
             StepPlan::Fixed(_) => None,
@@ -126,6 +130,7 @@ impl LifeSimulation {
             backups: Vec::new(),
             verifier_keys: keys,
             lossy_restore_count: 0,
+            has_named_writes,
             last_serial_number: 0,
             trace,
             event_counts: EventCounts::new(),
@@ -135,8 +140,8 @@ impl LifeSimulation {
     fn run_plan(&mut self, plan: StepPlan) -> CheckResult {
         match plan {
             StepPlan::Random(count) => self.run_random_steps(count, usize::MAX)?,
-            StepPlan::RandomWithPinnedFeatures(count) => {
-                self.run_random_steps(count, steps::PINNED_FEATURE_COUNT)?
+            StepPlan::Pinned { step_count, feature_count } => {
+                self.run_random_steps(step_count, feature_count)?
             }
             StepPlan::Fixed(names) | StepPlan::FixedWithReferences(names) => {
                 for (number, name) in (1..).zip(names) {

@@ -17,6 +17,7 @@
 //! - Each backup that reports success is restored with everything else taken away, and has all records. Only one that reports
 //!   references gets the archive, as it is at that moment.
 //! - A restore to a moment has exactly the records until then, and a server without a required setting raises the alert.
+//! - In half of the lives, each write has a request id. A repetition stores nothing, also after years, erasures and restores.
 //! - A scrub finds the damage of a backup and nothing else. The next backup repairs it, and keeps the earlier states.
 //! - No object of the archive, and no remains of one, has an erased document after its removal was reported. No copy of a
 //!   database changes the objects of its original.
@@ -65,7 +66,9 @@ use life::{EventCounts, StepPlan};
 const STEPS_PER_LIFE: u64 = 30;
 /// How many of the steps and [`EXPECTED_EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
 const MAX_MISSING_EVENTS: [(usize, usize); 2] = [(50, 3), (500, 0)];
-const EXPECTED_EVENTS: [&str; 15] = [
+const EXPECTED_EVENTS: [&str; 17] = [
+    "a write is repeated",
+    "an erased write is repeated",
     "gone by a rule",
     "refused by a rule",
     "second history noticed",
@@ -236,18 +239,24 @@ fn a_restored_database_can_lose_its_old_master_key_and_survives_its_snapshot() {
 }
 
 /// In the first two, a backup meets stubs that name replaced objects. In the third, a power loss follows a kill while a map is built.
-/// In the fourth, the settings return to a destination that has objects of an earlier move.
+/// In the fourth, the settings return to a destination that has objects of an earlier move. In the fifth, a kill interrupts
+/// the repair of a checkpoint.
 #[test]
 fn lives_with_rare_events_keep_their_promises() {
-    for (base_seed, deployment, number) in [
-        (11, Deployment::Cluster, 163),
-        (11, Deployment::Cluster, 391),
-        (11, Deployment::Server, 55),
-        (21, Deployment::Embedded, 1631),
+    for (base_seed, deployment, number, feature_count) in [
+        (11, Deployment::Cluster, 163, 14),
+        (11, Deployment::Cluster, 391, 14),
+        (11, Deployment::Server, 55, 14),
+        (21, Deployment::Embedded, 1631, 14),
+        (736_595, Deployment::Embedded, 281, 20),
     ] {
         let seed = mix_seeds(mix_seeds(base_seed, deployment as u64), number);
-        life::run_life(deployment, seed, StepPlan::RandomWithPinnedFeatures(STEPS_PER_LIFE))
-            .unwrap_or_else(|message| panic!("{message}"));
+        life::run_life(
+            deployment,
+            seed,
+            StepPlan::Pinned { step_count: STEPS_PER_LIFE, feature_count },
+        )
+        .unwrap_or_else(|message| panic!("{message}"));
     }
 }
 

@@ -50,9 +50,9 @@ fn transactions_and_repeated_requests_belong_to_their_caller() {
     assert_ne!(server.send_raw_request("POST", &commit_path, &headers_for(&bob), "").0, 200);
 
     let count_before = server.db.collection("events").count().unwrap();
-    for token in [&ada, &ada, &bob] {
+    for (token, n) in [(&ada, 5), (&ada, 5), (&bob, 6)] {
         let headers = format!("{}idempotency-key: 1\r\n", headers_for(token));
-        let body = json!({ "document": { "n": 5 } }).to_string();
+        let body = json!({ "document": { "n": n } }).to_string();
         assert_eq!(
             server.send_raw_request("POST", "/v1/collections/events/records", &headers, &body).0,
             201

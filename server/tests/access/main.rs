@@ -10,6 +10,7 @@ mod console;
 mod declarations;
 mod encryption;
 mod holds;
+mod names;
 mod operations;
 mod retention;
 mod revoked;

@@ -1,6 +1,8 @@
 //! Results of commands, in the notation of scenarios.
 
-use blockdb::{Checked, CheckedAnswer, Document, Error, Event, Object, Record, Result, Value};
+use blockdb::{
+    Checked, CheckedAnswer, CommitInfo, Document, Error, Event, Object, Record, Result, Value,
+};
 use serde::Serialize;
 
 /// The result of a command.
@@ -133,8 +135,8 @@ pub fn checked_completeness_proof_to_value(checked: CheckedAnswer) -> Result<Val
 }
 
 /// Formats an error and its violations, one line each. If `fields` begins with `code`, returns the code, and then
-/// the other fields as one value.
-pub fn error_lines(error: &Error, fields: &[String]) -> Vec<String> {
+/// the other fields as one value. `commit` is the commit that the failed call has repeated.
+pub fn error_lines(error: &Error, commit: Option<CommitInfo>, fields: &[String]) -> Vec<String> {
     if let Some(("code", other_fields)) = fields.split_first().map(|(it, rest)| (&**it, rest)) {
         let mut lines = vec![format!("! {}", error.code().as_str())];
         if !other_fields.is_empty() {
@@ -142,6 +144,7 @@ pub fn error_lines(error: &Error, fields: &[String]) -> Vec<String> {
             object.insert("reason", error.reason().map(|reason| reason.to_string()));
             object.insert("outcome_unknown", error.outcome_unknown());
             object.insert("retryable", error.retryable());
+            object.insert("commit", to_value(&commit).unwrap());
             lines.extend(CommandOutput::One(object.into()).into_lines(other_fields));
         }
         return lines;

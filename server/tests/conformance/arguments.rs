@@ -2,7 +2,7 @@
 
 use blockdb::internals::shard::read::KeyRange;
 use blockdb::{
-    Aggregate, Document, KeyedDocument, LogBound, LogPosition, Object, RequestId, Result,
+    Aggregate, Document, Error, KeyedDocument, LogBound, LogPosition, Object, RequestId, Result,
     TransactionOptions, Value,
 };
 
@@ -115,7 +115,11 @@ impl Arguments {
     }
 
     pub fn take_request_id(&mut self) -> Option<Result<RequestId>> {
-        self.take_string("request_id").as_deref().map(RequestId::from_name)
+        let id = self.take_string("request_id").as_deref().map(RequestId::from_name);
+        let Some(request) = self.take_object("request") else { return id };
+        // The types of Rust have no request without an id, so the runner gives the error of the other languages.
+        let id = id.unwrap_or_else(|| Err(Error::invalid("`request` needs a request id")));
+        Some(id.map(|id| id.bound_to(&Document::from_value(&request).unwrap())))
     }
 
     pub fn take_key_range(&mut self) -> KeyRange {

@@ -6,6 +6,7 @@
 
 mod answer;
 mod arguments;
+mod models;
 mod play;
 mod scenario;
 #[path = "../serving/mod.rs"]

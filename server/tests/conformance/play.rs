@@ -9,19 +9,20 @@ use blockdb::{
     AnswerOptions, ArchiveOptions, Collection, CollectionOptions, Db, Document, EraseOptions,
     ErasedRevisions, Event, Find, FindVerifiedOptions, IndexOptions, InsertMany, LogBound, Object,
     OnError, OperationList, OperationResult, Options, ProveFindOptions, ProveOptions, Record,
-    Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
+    RequestId, Result, Timestamp, Transaction, Value, VerifyOptions, Watch,
 };
 use blockdb_audit::cosigning::ask_now;
 use blockdb_test_support::wait;
 
 use crate::answer::{self, CommandOutput};
 use crate::arguments::Arguments;
+use crate::models;
 use crate::scenario::ScenarioCommand;
 
 /// The content of a variable.
 enum Variable {
     Value(Value),
-    Transaction(Transaction),
+    Transaction(Box<Transaction>),
     Feed(Watch),
 }
 
@@ -31,13 +32,15 @@ pub struct ScenarioRunner<'a> {
     verifier_key: String,
     folder: &'a Path,
     variables: HashMap<String, Variable>,
+    /// The request id of the last `begin`. In Rust, an error has no commit, and the caller looks it up.
+    transaction_id: Option<RequestId>,
 }
 
 impl<'a> ScenarioRunner<'a> {
     /// Starts without variables. `$DIR` in arguments stands for `folder`.
     pub fn new(db: &'a Db, folder: &'a Path) -> ScenarioRunner<'a> {
         let verifier_key = db.verifier_key().unwrap();
-        ScenarioRunner { db, verifier_key, folder, variables: HashMap::new() }
+        ScenarioRunner { db, verifier_key, folder, variables: HashMap::new(), transaction_id: None }
     }
 
     /// Executes a command and returns its output lines.
@@ -46,7 +49,10 @@ impl<'a> ScenarioRunner<'a> {
         let output = self.dispatch(command, &mut arguments);
         arguments.assert_all_taken(&command.text);
         match (output, &command.variable) {
-            (Err(error), _) => answer::error_lines(&error, &command.fields),
+            (Err(error), _) => {
+                let commit = self.transaction_id.and_then(|id| self.db.committed(&id).ok()?);
+                answer::error_lines(&error, commit, &command.fields)
+            }
             (Ok(CommandOutput::One(value)), Some(name)) => {
                 self.variables.insert(name.clone(), Variable::Value(value));
                 Vec::new()
@@ -229,11 +235,12 @@ impl<'a> ScenarioRunner<'a> {
             }
             "begin" => {
                 let options = args.take_transaction_options();
-                let transaction = match args.take_request_id() {
+                self.transaction_id = args.take_request_id().transpose()?;
+                let transaction = match &self.transaction_id {
                     None => db.begin(options)?,
-                    Some(id) => db.begin_once(options, &id?)?,
+                    Some(id) => db.begin_once(options, id)?,
                 };
-                Ok(self.store_variable(command, Variable::Transaction(transaction)))
+                Ok(self.store_variable(command, Variable::Transaction(Box::new(transaction))))
             }
             "changes" => {
                 let prefix = args.take_string("prefix").unwrap_or_default();
@@ -538,12 +545,17 @@ fn put(collection: &Collection, args: &mut Arguments) -> Result<Record> {
 fn update(collection: &Collection, args: &mut Arguments) -> Result<Record> {
     let key = args.take_required_string("key");
     let new_fields = args.take_object("set").expect("needs the fields to set");
-    let change = |document: Document| {
+    let has_model = args.take_string("model").is_some();
+    let set_fields = |document: Document| {
         let mut fields = document.try_to_object()?;
         for (name, value) in new_fields.iter() {
             fields.insert(name, value.clone());
         }
         Document::from_value(&fields)
+    };
+    let change = |document: Document| match has_model {
+        true => models::change_as_order(document, set_fields),
+        false => set_fields(document),
     };
     let default = args.take_object("default").as_ref().map(Document::from_value).transpose()?;
     match (args.take_request_id(), default) {

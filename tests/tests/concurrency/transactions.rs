@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
+use blockdb::api::transaction::EnclosingTransactions;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::{BackgroundMode, Host};
 use blockdb::{
-    Code, Collection, CollectionOptions, Db, Durability, IndexOptions, Options, Record,
-    TransactionOptions, TransactionState, Value, doc,
+    Code, Collection, CollectionOptions, Db, Durability, IndexOptions, OperationList, Options,
+    Record, TransactionOptions, TransactionState, Value, doc,
 };
 use blockdb_test_support::wait;
 
@@ -369,33 +370,70 @@ fn a_function_that_always_conflicts_fails_at_its_timeout() {
 }
 
 #[test]
-fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
+fn a_write_through_the_database_is_refused_inside_a_transaction() {
     let fixture = new_fixture();
     fixture.notes.put("n", doc! { "n": 0 }, None).expect("put");
     let result = fixture.db.transaction(|tx| {
         let notes = tx.collection("notes");
         notes.put("n", doc! { "n": 1 }, None)?;
-        notes.find(doc! { "n": 7 })?.count()?;
-        let many = (0..3).map(|n| (format!("many-{n}"), doc! { "n": 7 }));
+        let many = (0..3).map(|n| (format!("many-{n}"), doc! {}));
+        let mut list = OperationList::default();
+        list.insert("events", doc! {});
         for refused in [
             fixture.notes.put("n", doc! { "n": 2 }, None).map(drop),
-            fixture.notes.insert(("covered by the scan", doc! { "n": 7 })).map(drop),
-            fixture.notes.insert_many(many).map(drop),
+            fixture.notes.update_or("other", doc! {}, Ok).map(drop),
+            fixture.events.insert(doc! {}).map(drop),
+            fixture.events.insert_many(many).map(drop),
+            fixture.db.run(&list, TransactionOptions::default()).map(drop),
             fixture.db.transaction(|inner| inner.collection("notes").get("n").map(drop)),
         ] {
+            let error = refused.expect_err("a rollback would not take it back");
+            assert_eq!(error.code(), Code::InvalidArgument, "{error}");
+            assert!(error.detail().contains("`tx"), "{error}");
+        }
+        // Reads succeed, and so do writes to another database.
+        assert_eq!(n_field(&fixture.notes.get("n")?.expect("there")), 0);
+        fixture.db.begin(TransactionOptions::read_only())?.collection("notes").get("n")?;
+        Db::open(":memory:")?.collection("default").insert(doc! {})?;
+        notes.put("n", doc! { "n": 3 }, None)
+    });
+    result.expect("the transaction goes on");
+    assert_eq!(fixture.events.count().expect("a count"), 0);
+    assert_eq!(n_field(&fixture.notes.get("n").expect("a read").expect("there")), 3);
+    fixture.notes.put("n", doc! { "n": 4 }, None).expect("nothing is in the way any more");
+    fixture.check_and_close();
+}
+
+#[test]
+fn a_log_handler_can_write_inside_a_transaction_unless_it_would_wait_for_it() {
+    let fixture = new_fixture();
+    let result = fixture.db.transaction(|tx| {
+        let notes = tx.collection("notes");
+        notes.put("n", doc! { "n": 1 }, None)?;
+        notes.find(doc! { "n": 7 })?.count()?;
+        let many = (0..3).map(|n| (format!("many-{n}"), doc! { "n": 7 }));
+        for refused in as_log_handler(|| {
+            [
+                fixture.notes.put("n", doc! { "n": 2 }, None).map(drop),
+                fixture.notes.insert(("covered by the scan", doc! { "n": 7 })).map(drop),
+                fixture.notes.insert_many(many).map(drop),
+            ]
+        }) {
             let error = refused.expect_err("it waits for itself");
             assert_eq!(error.code(), Code::InvalidArgument, "{error}");
             assert!(error.detail().contains("its own handle (`tx`)"), "{error}");
         }
-        // Calls that need none of the transaction's locks succeed.
-        assert_eq!(n_field(&fixture.notes.get("n")?.expect("there")), 0);
-        fixture.events.insert(("e", doc! {}))?;
-        notes.put("n", doc! { "n": 3 }, None)
+        as_log_handler(|| fixture.events.insert(("e", doc! {})))?;
+        Err::<(), _>(blockdb::Error::new(Code::NotFound, "rolled back"))
     });
-    result.expect("the transaction goes on");
-    assert_eq!(n_field(&fixture.notes.get("n").expect("a read").expect("there")), 3);
-    fixture.notes.put("n", doc! { "n": 4 }, None).expect("nothing is in the way any more");
+    assert_eq!(result.expect_err("the function has failed").detail(), "rolled back");
+    let counts = [&fixture.notes, &fixture.events].map(|it| it.count().expect("a count"));
+    assert_eq!(counts, [0, 1]);
     fixture.check_and_close();
+}
+
+fn as_log_handler<T>(write: impl FnOnce() -> T) -> T {
+    EnclosingTransactions::current().allowing_writes().run_within(write)
 }
 
 #[test]
@@ -424,7 +462,7 @@ fn a_cycle_of_waits_over_a_call_of_a_transaction_is_broken() {
         check(fixture.db.transaction(|tx| {
             tx.collection("notes").put("a", doc! { "n": 2 }, None)?;
             locked_receiver.recv().expect("the other holds b");
-            fixture.notes.put("b", doc! { "n": 2 }, None).map(drop)
+            as_log_handler(|| fixture.notes.put("b", doc! { "n": 2 }, None)).map(drop)
         }));
     });
     fixture.check_and_close();

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{
-    Code, CollectionOptions, Db, EraseOptions, ErasedRevisions, IndexOptions, MasterKey, Options,
-    Tuning, Value, VerifyOptions, check, doc,
+    Code, CollectionOptions, Db, EraseOptions, ErasedRevisions, FieldChanges, IndexOptions,
+    MasterKey, OperationList, Options, Reason, RequestId, Result, Tuning, Value, VerifyOptions,
+    check, doc,
 };
 
 fn golden_dir() -> PathBuf {
@@ -80,12 +81,39 @@ fn write_golden_db(folder: &Path, is_closed: bool) {
     let plain = CollectionOptions::new().set("compression", "none").seal_interval_ms(0);
     let plain = db.create_collection("plain", plain).expect("it is made");
     plain.insert(("ключ", doc! { "name": "Ада" })).expect("it is inserted");
+    db.create_collection("named", CollectionOptions::new().revisions(true)).expect("it is made");
+    assert_eq!(write_with_names(&db).expect("they are written"), 0);
     std::fs::create_dir_all(folder).expect("a folder can be made");
     std::fs::write(folder.join("expected.jsonl"), dump_records(&db)).expect("it is written");
     if is_closed {
         db.close().expect("it closes");
     }
     copy_dir(&path, &folder.join("db"));
+}
+
+/// Makes each kind of named write. Returns how many of the transactions were repetitions.
+fn write_with_names(db: &Db) -> Result<u64> {
+    let named = db.collection("named");
+    let id = |name: &str| RequestId::named("", name);
+    named.insert_once(doc! { "n": 1 }, &id("insert"))?;
+    named.insert_once(("of a tenant", doc! { "n": 2 }), &id("insert").of_tenant("acme/0"))?;
+    named.put_once("a", doc! { "n": 3 }, Some(0), &id("put"))?;
+    let request = doc! { "n": 4 };
+    named.update_once("a", None, &id("update").bound_to(&request), |_| Ok(request.clone()))?;
+    let mut list = OperationList::default();
+    list.insert("named", doc! { "n": 5 });
+    list.put("named", "b", doc! { "n": 6 }, Some(0));
+    list.update("named", "a", FieldChanges { add: doc! { "n": 1 }, set: doc! { "m": "x" } }, None);
+    list.get("named", "a");
+    db.run_once(&list, Default::default(), &id("list"))?;
+    let mut repetitions = 0;
+    for id in [id("function"), id("bound function").bound_to(&request)] {
+        match db.transaction_once(&id, |tx| tx.collection("named").insert(doc! {})) {
+            Err(error) if error.reason() == Some(Reason::AlreadyCommitted) => repetitions += 1,
+            result => drop(result?),
+        }
+    }
+    Ok(repetitions)
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -138,6 +166,10 @@ fn check_golden(name: &str) {
         db.close().expect("it closes");
     }
     let db = write_options.open(&path).expect("it opens again");
+    // The hashes of names and requests are a part of the format.
+    if expected.contains(r#"{"collection":"named","#) {
+        assert_eq!(write_with_names(&db).expect("they are repeated"), 2, "{name}");
+    }
     check_contents(&db, &expected, &format!("{name}, after a writer"));
     erase(&db, "e-07", &mut expected);
     check_contents(&db, &expected, &format!("{name}, without a record"));

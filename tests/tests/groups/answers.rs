@@ -47,7 +47,7 @@ fn set_balances(
     for (key, balance) in balances {
         list.put(MOVING_COLLECTION, &key, doc! { "balance": balance }, None);
     }
-    let id = RequestId::named("answers", &cluster.random_below(u64::MAX).to_string());
+    let id = RequestId::expiring("answers", &cluster.random_below(u64::MAX).to_string());
     cluster
         .retry_until_ok(|| {
             cluster.request_any_node(|db| db.run_once(&list, no_lock_wait_options(), &id))

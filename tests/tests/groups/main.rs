@@ -398,7 +398,7 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
 fn a_group_sends_a_repeated_request_on_while_its_collection_leaves() {
     let run = SimCluster::run(bootstrapped_image(), 1, |cluster| {
         cluster.start_background_tasks()?;
-        let request = RequestId::named("test", "once");
+        let request = RequestId::expiring("test", "once");
         let source = cluster.leader(1).unwrap();
         let moving = source.db.collection(MOVING_COLLECTION);
         let insert = || moving.insert_once(("once", doc! { "n": 1 }), &request);

@@ -36,7 +36,11 @@ fn send_idempotent_request(
     key: &str,
     operations: &OperationList,
 ) -> CheckResult<OperationResults> {
-    let id = RequestId::named("writer", key);
+    // Names are records of group 0, and the results of other ids move with their collection. Each round has both.
+    let id = match key.ends_with("-1") {
+        true => RequestId::expiring("writer", key),
+        false => RequestId::named("writer", key),
+    };
     cluster.retry_until_ok(|| {
         cluster.request_any_node(|db| db.run_once(operations, no_lock_wait_options(), &id))
     })

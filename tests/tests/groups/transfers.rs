@@ -85,7 +85,7 @@ impl Transfers {
         let legs: Vec<Leg> = (0..collection_count).map(leg).collect();
         lock_ignoring_poison(&self.0).push((legs.clone(), ReportedOutcome::Unknown));
         let transfer_number = lock_ignoring_poison(&self.0).len();
-        let id = RequestId::named("transfer", &transfer_number.to_string());
+        let id = RequestId::expiring("transfer", &transfer_number.to_string());
         let commit_mode = cluster.random_below(3);
         let result = cluster.request_any_node(|db| {
             let tx = db.begin(no_lock_wait_options())?;

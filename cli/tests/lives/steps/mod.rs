@@ -15,6 +15,7 @@ macro_rules! features {
     };
 }
 
+// New features come last, so that pinned lives keep their steps.
 features!(
     records,
     archive,
@@ -37,9 +38,6 @@ features!(
     periods,
     columns,
 );
-
-/// The number of features in [`StepPlan::RandomWithPinnedFeatures`](crate::life::StepPlan::RandomWithPinnedFeatures). New ones come after these.
-pub const PINNED_FEATURE_COUNT: usize = 14;
 
 /// One event in a life. It acts on the database, and changes the model in the same way.
 pub struct Step {

@@ -3,7 +3,7 @@
 use blockdb::{ArchiveSettings, Timestamp};
 
 use super::backups::{self, BACKUP_FOLDER};
-use super::{Step, access};
+use super::{Step, access, records};
 use crate::check_result::{CheckResult, ensure};
 use crate::checks;
 use crate::deployments::{Bucket, DB_FOLDER};
@@ -44,6 +44,12 @@ fn restore_to_moment(life: &mut LifeSimulation) -> CheckResult {
             "{name} has {:?} instead of {expected:?}",
             found.keys()
         );
+        // The names until the moment are restored with their records.
+        let last = model_collection.live_records().filter(|it| it.commit_time_us <= time_us).last();
+        if let Some(entry) = last.filter(|_| life.has_named_writes) {
+            let record = records::write_named(&db, name, entry.serial_number, entry.key)?;
+            ensure!(found.get(&entry.serial_number) == Some(&record), "{entry:?} is stored again");
+        }
         let collection_report = report.collections.iter().find(|restored| restored.name == *name);
         ensure!(
             collection_report.is_some_and(|it| it.records == expected.len() as u64),

@@ -1,7 +1,7 @@
 //! The steps of every life (one simulated history of a database): collections are created, records are
 //! written, and time passes.
 
-use blockdb::{CollectionOptions, Db, Record};
+use blockdb::{CollectionOptions, Db, Record, RequestId};
 
 use super::{Step, collections, erasing};
 use crate::check_result::{CheckResult, ensure};
@@ -88,7 +88,10 @@ pub fn write_with_key(
     (number, key): (u64, u64),
 ) -> CheckResult {
     life.log_detail(format!("{name}: record {number} with the key {key}"));
-    let record = write_unmodeled(db, name, number, key)?;
+    let record = match life.has_named_writes {
+        true => write_named(db, name, number, key)?,
+        false => write_unmodeled(db, name, number, key)?,
+    };
     let written_us = life.true_time_us;
     let commit_time_us = record.timestamp.micros();
     life.model.collection_mut(name).records.push(ModelRecord {
@@ -106,6 +109,16 @@ pub fn write_unmodeled(db: &Db, name: &str, number: u64, key: u64) -> blockdb::R
     match key == number {
         true => db.collection(name).insert((key_text(key), record_document(number, key))),
         false => db.collection(name).put(&key_text(key), record_document(number, key), None),
+    }
+}
+
+/// Like [`write_unmodeled`], with the number of the record as its request id.
+pub fn write_named(db: &Db, name: &str, number: u64, key: u64) -> blockdb::Result<Record> {
+    let id = RequestId::from_name(&number.to_string())?;
+    let document = record_document(number, key);
+    match key == number {
+        true => db.collection(name).insert_once((key_text(key), document), &id),
+        false => db.collection(name).put_once(&key_text(key), document, None, &id),
     }
 }
 

@@ -15,6 +15,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
+use blockdb::api::transaction::EnclosingTransactions;
 use blockdb::{
     Code, CollectionOptions, ConnectOptions, Db, Document, EraseOptions, Error, Result,
     TransactionOptions, Value, aio, doc,
@@ -258,19 +259,26 @@ fn a_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
     let notes = db.create_collection("notes", options).unwrap();
     let tx_result = db.transaction(|tx| {
         tx.collection("notes").put("n", doc! { "n": 1 }, None)?;
-        for result in [
-            notes.put("n", doc! { "n": 2 }, None).map(drop),
-            notes.insert(("n", doc! { "n": 2 })).map(drop),
-            notes.insert_many([("n".to_owned(), doc! { "n": 2 })]).map(drop),
-            db.transaction(|inner| inner.collection("notes").get("n").map(drop)),
-        ] {
+        assert!(
+            notes.put("other", doc! {}, None).unwrap_err().detail().contains("not a part of it")
+        );
+        // A log handler may write, unless it would wait for the transaction.
+        let log_handler = EnclosingTransactions::current().allowing_writes();
+        for result in log_handler.clone().run_within(|| {
+            [
+                notes.put("n", doc! { "n": 2 }, None).map(drop),
+                notes.insert(("n", doc! { "n": 2 })).map(drop),
+                notes.insert_many([("n".to_owned(), doc! { "n": 2 })]).map(drop),
+                db.transaction(|inner| inner.collection("notes").get("n").map(drop)),
+            ]
+        }) {
             let error = result.unwrap_err();
             assert_eq!(error.code().as_str(), "invalid_argument", "{error}");
             assert!(error.detail().contains("its own handle (`tx`)"), "{error}");
         }
         // Calls that need no lock of the transaction are executed.
         assert_eq!(notes.get("n")?, None);
-        notes.put("other", doc! {}, None)?;
+        log_handler.run_within(|| notes.put("other", doc! {}, None))?;
         tx.collection("notes").put("n", doc! { "n": 3 }, None)
     });
     tx_result.unwrap();
@@ -310,16 +318,16 @@ fn an_awaited_transaction_that_has_expired_is_not_reported_as_committed() {
 }
 
 #[test]
-fn an_awaited_call_that_would_wait_for_its_own_transaction_is_refused_at_once() {
-    with_embedded_and_remote(|db| async move { assert_self_blocking_calls_are_refused(&db).await });
+fn an_awaited_write_through_the_database_is_refused_inside_a_transaction() {
+    with_embedded_and_remote(|db| async move { assert_outside_writes_are_refused(&db).await });
 }
 
-async fn assert_self_blocking_calls_are_refused(db: &aio::Db) {
+async fn assert_outside_writes_are_refused(db: &aio::Db) {
     let options = CollectionOptions::new().revisions(true);
     let notes = &db.create_collection("notes", options).await.unwrap();
     let assert_refused = |error: Error| {
         assert_eq!(error.code().as_str(), "invalid_argument", "{error}");
-        assert!(error.detail().contains("its own handle (`tx`)"), "{error}");
+        assert!(error.detail().contains("not a part of it"), "{error}");
     };
     let tx_result = db.transaction(|tx| async move {
         tx.put("notes", "n", doc! { "n": 1 }, None).await?;
@@ -332,8 +340,8 @@ async fn assert_self_blocking_calls_are_refused(db: &aio::Db) {
         );
         inside_tx_result?;
         assert_refused(outside_tx_result.unwrap_err());
-        // Calls that wait for nothing are executed.
-        notes.put("other", doc! {}, None).await?;
+        assert_refused(notes.put("other", doc! {}, None).await.unwrap_err());
+        assert_eq!(notes.count().await?, 0);
         // The transaction does not wait for another task, so that task may wait.
         let other = notes.clone();
         let task = tokio::spawn(async move { other.put("n", doc! { "n": 3 }, None).await });

@@ -61,7 +61,7 @@ fn insert_request(key: &str, document: &Document) -> v1::InsertRequest {
         request: Some(v1::RequestId {
             lane: Bytes::copy_from_slice(&slot_id),
             number: 1,
-            keep_seconds: 0,
+            ..Default::default()
         }),
     }
 }

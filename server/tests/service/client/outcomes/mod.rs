@@ -2,9 +2,9 @@
 //!
 //! Each document has a *mark*, a number that no other document of its case has. Keys are generated or have revisions, so a write
 //! that takes effect twice leaves its mark twice. `writes` makes each kind of write, and `claims` compares what its caller was
-//! told with the stored marks. `network_faults`, `disk_faults` and `twins` have the tests.
+//! told with the stored marks. `network_faults`, `disk_faults`, `twins` and `years` have the tests.
 //!
-//! `BLOCKDB_SEED` is the first seed of `network_faults`, and `BLOCKDB_SEEDS` the number of seeds (default 1).
+//! `BLOCKDB_SEED` is the first seed of `network_faults` and `years`, and `BLOCKDB_SEEDS` the number of seeds.
 
 mod claims;
 mod disk_faults;
@@ -13,3 +13,4 @@ mod network_faults;
 mod relay;
 mod twins;
 mod writes;
+mod years;

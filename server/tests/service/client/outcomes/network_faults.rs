@@ -20,7 +20,7 @@ const LONG_TIMEOUT_MS: u64 = wait::TIMEOUT.as_millis() as u64;
 /// After this many writes, a client sends the calls of a method over one stream.
 const WARM_UP_WRITES: u64 = 4;
 
-fn env_number(name: &str, default: u64) -> u64 {
+pub fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 

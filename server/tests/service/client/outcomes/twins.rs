@@ -13,7 +13,7 @@ const TWINS: u64 = 4;
 const ROUNDS: u64 = 5;
 /// The distance between the first marks of calls with different content.
 const MARKS_PER_CALL: u64 = 10;
-const KINDS: [Kind; 6] =
+pub const KINDS: [Kind; 6] =
     [Kind::Insert, Kind::Put, Kind::Update, Kind::Function, Kind::Explicit, Kind::List];
 
 /// Runs `check` with a handle for each twin: of an embedded database, of one client, and of several clients.
@@ -52,7 +52,7 @@ fn run_twins(
     (calls, stored_marks(&handles[0]).split_off(count_before))
 }
 
-fn is_transaction(kind: Kind) -> bool {
+pub fn is_transaction(kind: Kind) -> bool {
     matches!(kind, Kind::Function | Kind::Explicit)
 }
 
