@@ -64,7 +64,7 @@ async def pay(ledger: Ledger, order: Order, transfer: Transfer) -> None:
 
 def test_the_transfer_of_the_released_manual_is_stored_once() -> None:
     async def run() -> list[int]:
-        async with await aio.open(":memory:") as db:
+        async with aio.open(":memory:") as db:
             accounts = await db.create_collection("accounts", Account, revisions=True)
             ledger = Ledger(db, accounts, await db.create_collection("transfers", Transfer))
             for name in ("ada", "bo"):

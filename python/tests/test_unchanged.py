@@ -227,7 +227,7 @@ class Tasks(BaseModel):
 
 
 OLD_TASKS = {"task": {"state": "on hold", "weight": "1", "new": 1}}
-NEW_TASKS = {"task": {"note": "done", "state": "other", "weight": 1.0, "new": 1}}
+NEW_TASKS = {"task": {"note": "done", "state": "on hold", "weight": 1.0, "new": 1}}
 DONE = {"properties": {"weight": {"type": "number"}, "note": {"const": "done"}}}
 RULE = {"anyOf": [{"not": {"required": ["note"]}}, DONE]}
 SCHEMA = {"properties": {"task": RULE}}

@@ -7,6 +7,8 @@
 mod answer;
 #[path = "../../../server/tests/conformance/arguments.rs"]
 mod arguments;
+#[path = "../../../server/tests/conformance/models.rs"]
+mod models;
 #[path = "../../../server/tests/conformance/play.rs"]
 mod play;
 #[path = "../../../server/tests/conformance/scenario.rs"]

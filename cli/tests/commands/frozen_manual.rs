@@ -22,13 +22,15 @@ const MANUAL: &str = include_str!("../../../tests/manual/0.3.frozen");
 const RELEASED_HASH: &str = "69d48b077f46fe66f89e357cfa05ed00ed6081961ab8efb845475778bad3e525";
 
 /// The files with the examples that other tests compile and run.
-const EXAMPLE_PATTERNS: [&str; 8] = [
+const EXAMPLE_PATTERNS: [&str; 10] = [
     "core/tests/readme.rs",
     "core/examples/*.rs",
     "examples/axum/src/*.rs",
     "examples/express/src/*.ts",
     "examples/fastapi/*.py",
     "examples/go/grpc/*.go",
+    "node/test/released-ledger.test.mjs",
+    "python/tests/test_released_ledger.py",
     "bindings/mobile/kotlin/example/src/**/*.kt",
     "bindings/mobile/swift/Example/*.swift",
 ];

@@ -192,10 +192,11 @@ impl RequestId {
         RequestId { name: self.name.map(|name| RequestName { tenant, ..name }), ..self }
     }
 
-    /// The id for a call that has no room to write, but can still return the result of its first attempt.
-    pub(crate) fn only_as_repetition(self) -> Self {
-        let name = self.name.map(|name| RequestName { is_only_repetition: true, ..name });
-        RequestId { name, ..self }
+    /// The id for a call that has no room to write, but can still return the result of its first attempt. `None` without a name.
+    #[doc(hidden)]
+    pub fn only_as_repetition(self) -> Option<Self> {
+        let name = RequestName { is_only_repetition: true, ..self.name? };
+        Some(RequestId { name: Some(name), ..self })
     }
 }
 

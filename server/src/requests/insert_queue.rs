@@ -16,7 +16,7 @@ use blockdb::unstable::access::{AccessRequirement, Permission};
 use blockdb::unstable::node::raft;
 use blockdb::unstable::supervision::{self, NON_BLOCKING_BYTES_MAX};
 use blockdb::unstable::system::Mutex;
-use blockdb::{Record, Result};
+use blockdb::{Code, Error, Record, Result};
 use tokio::sync::oneshot;
 
 use crate::app::App;
@@ -189,6 +189,17 @@ fn commit_batch(commit_turn: &mut CommitTurn<'_>, mut batch: Vec<QueuedCall>) {
     }
 }
 
+/// Refuses the inserts of a full tenant. A named one may be a repetition, which needs no room.
+fn refuse_new_inserts(inserts: EncodedInserts, full: &Error) -> Vec<InsertOutcome> {
+    let outcome = |insert: Result<InsertWithRequestId>| match insert {
+        Ok(insert) if insert.request.is_some_and(|id| id.only_as_repetition().is_some()) => {
+            InsertOutcome::Alone(insert)
+        }
+        _ => InsertOutcome::Done(Err(full.duplicate())),
+    };
+    (inserts.decode)().into_iter().map(outcome).collect()
+}
+
 impl App {
     /// Executes the inserts of a call, in one batch with those of concurrent calls. Returns the results for each
     /// collection, or the reason why the caller may not write there. `rate_limited` if too many calls are waiting.
@@ -200,9 +211,16 @@ impl App {
         let mut allowed_inserts = Vec::with_capacity(encoded.len());
         for part in encoded {
             let name = part.collection.clone();
-            let check_result = self.check_insert(&name).await;
-            allowed_inserts.extend(check_result.is_ok().then_some(part));
-            checked_names.push(check_result.map(|()| name));
+            checked_names.push(match self.check_insert(&name).await {
+                Ok(()) => {
+                    allowed_inserts.push(part);
+                    Ok(name)
+                }
+                Err(full) if full.code() == Code::StorageFull => {
+                    Err(Ok(refuse_new_inserts(part, &full)))
+                }
+                Err(error) => Err(Err(error)),
+            });
         }
         let results = if allowed_inserts.is_empty() {
             Vec::new()
@@ -211,7 +229,10 @@ impl App {
         };
         let mut results = results.into_iter();
         let redacted_results = checked_names.into_iter().map(|name| {
-            let name = name?;
+            let name = match name {
+                Ok(name) => name,
+                Err(outcomes) => return outcomes,
+            };
             let redact = |outcome| match outcome {
                 InsertOutcome::Done(Err(error)) => {
                     InsertOutcome::Done(Err(self.redact_error(&name, error)))

@@ -53,9 +53,8 @@ fn verify_earlier_backup(life: &mut LifeSimulation) -> CheckResult {
     Ok(())
 }
 
-/// Damages one file of which the database or the backup has a copy. Returns whether a scrub must notice this, and whether the
-/// file is a checkpoint.
-fn damage_random_file(life: &mut LifeSimulation) -> CheckResult<(bool, bool)> {
+/// Damages one file of which the database or the backup has a copy. Returns whether a scrub must notice this.
+fn damage_random_file(life: &mut LifeSimulation) -> CheckResult<bool> {
     let machine = life.leader_machine();
     let has_copy = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -76,8 +75,7 @@ fn damage_random_file(life: &mut LifeSimulation) -> CheckResult<(bool, bool)> {
     // An encrypted file has unused bytes, and a checkpoint is optional.
     let is_needed =
         machine.master_key_numbers.is_empty() && !is_in_footer_of_purge(&bytes, offset);
-    let is_checkpoint = path.ends_with("checkpoint");
-    Ok(((damage_kind == "deleted" || is_needed) && !is_checkpoint, is_checkpoint))
+    Ok((damage_kind == "deleted" || is_needed) && !path.ends_with("checkpoint"))
 }
 
 /// Whether `offset` is in the footer that a purge has added to a segment. If the collection had no documents, its blocks end
@@ -96,11 +94,9 @@ fn damage_and_repair(life: &mut LifeSimulation) -> CheckResult {
     let has_references = back_up(life)?.referenced_objects.is_some();
     let before = scrub(life)?;
     ensure!(before.faults.is_empty(), "a false report: {before:?}");
-    let (mut is_noticeable, mut has_damaged_checkpoint) = (false, false);
+    let mut is_noticeable = false;
     for _ in 0..=life.rng.next_below(3) {
-        let (must_be_noticed, is_checkpoint) = damage_random_file(life)?;
-        is_noticeable |= must_be_noticed;
-        has_damaged_checkpoint |= is_checkpoint;
+        is_noticeable |= damage_random_file(life)?;
     }
     if scrub(life)?.faults.is_empty() {
         ensure!(!is_noticeable, "the damage is not found");
@@ -113,11 +109,6 @@ fn damage_and_repair(life: &mut LifeSimulation) -> CheckResult {
         backup_result?;
         life.restart(0, stop_mode, |_| Ok(()))?;
         checks::check_records(life)?;
-        // A known fault: `backup/scrub/repair.rs` removes the last mark of damage before it examines the checkpoints. After a
-        // kill between these steps, only another scrub finds a damaged one.
-        if is_noticeable && has_damaged_checkpoint {
-            life.leader_machine().options().verify_backup(BACKUP_FOLDER)?;
-        }
     }
     back_up(life)?;
     let after = scrub(life)?;

@@ -22,22 +22,15 @@ pub struct ModelChange {
     pub after: Document,
 }
 
-/// Which value an unchanged field gets, if the model has converted it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Unchanged {
-    Stored,
-    Converted,
-}
-
 impl ModelChange {
     /// Returns the stored document with the change. It has all fields that the model lacks, and the stored values of unchanged
     /// fields. Errors: `invalid_argument` if it is not known to which item of a list a hidden value belongs.
     pub fn merge(&self) -> Result<Document> {
-        self.merge_with(Unchanged::Stored)
+        self.merge_with(None)
     }
 
-    fn merge_with(&self, unchanged: Unchanged) -> Result<Document> {
-        let merged = Merge { unchanged, path: Vec::new() }.objects(
+    fn merge_with(&self, refusal: Option<&Error>) -> Result<Document> {
+        let merged = Merge { refusal, path: Vec::new() }.objects(
             &self.stored.try_to_object()?,
             &self.before.try_to_object()?,
             &self.after.try_to_object()?,
@@ -48,25 +41,35 @@ impl ModelChange {
 
 impl TransactionCollection<'_> {
     /// Appends the result of [`ModelChange::merge`] as the next revision of `key`, and returns the key. The schema may refuse a
-    /// stored value, for example if it is newer than the record. Then the unchanged fields get the model's values.
+    /// stored value, for example if it is newer than the record. Then it gets the model's value, and so does each
+    /// field for which this is only another notation.
     pub fn put_change(&self, key: &str, change: &ModelChange) -> Result<String> {
         match self.put(key, change.merge()?, None) {
             // After a suspension, the first put would get the response of this one.
-            Err(error) if error.code() == Code::SchemaViolation => suspension::run_blocking(|| {
-                self.put(key, change.merge_with(Unchanged::Converted)?, None)
-            }),
+            Err(error) if error.code() == Code::SchemaViolation => {
+                suspension::run_blocking(|| self.put(key, change.merge_with(Some(&error))?, None))
+            }
             result => result,
         }
     }
 }
 
-struct Merge {
-    unchanged: Unchanged,
+struct Merge<'a> {
+    /// The error with which the schema has refused the stored values.
+    refusal: Option<&'a Error>,
     /// The names that lead to the current value.
     path: Vec<String>,
 }
 
-impl Merge {
+impl Merge<'_> {
+    /// Whether the schema has refused the current value.
+    fn is_refused(&self) -> bool {
+        self.refusal.into_iter().flat_map(Error::errors).any(|violation| {
+            let names = violation.path.split('.').filter(|name| name.parse::<usize>().is_err());
+            names.eq(self.path.iter().flat_map(|name| name.split('.')))
+        })
+    }
+
     fn values(&mut self, stored: &Value, before: &Value, after: &Value) -> Result<Value> {
         match (stored, before, after) {
             (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
@@ -75,8 +78,11 @@ impl Merge {
             (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
                 self.lists(stored, before, after).map(Value::Array)
             }
-            _ if before == after && self.unchanged == Unchanged::Stored => Ok(stored.clone()),
-            _ => Ok(after.clone()),
+            _ if before != after || self.is_refused() => Ok(after.clone()),
+            _ if self.refusal.is_some() && is_same_in_other_notation(stored, after) => {
+                Ok(after.clone())
+            }
+            _ => Ok(stored.clone()),
         }
     }
 
@@ -110,7 +116,7 @@ impl Merge {
         if !is_read_in_order(stored, before) {
             // The model has sorted, filtered or converted the items.
             return match after.strip_prefix(before) {
-                Some(added) if self.unchanged == Unchanged::Stored => Ok([stored, added].concat()),
+                Some(added) if !self.is_refused() => Ok([stored, added].concat()),
                 _ if has_same_plain_items(stored, before) => Ok(after.to_vec()),
                 Some(added) => Ok([stored, added].concat()),
                 None => Err(self.unknown_item_error()),
@@ -280,6 +286,21 @@ mod tests {
         ] {
             assert_eq!(merge(stored, before, after).unwrap(), merged, "{stored} {before} {after}");
         }
+    }
+
+    #[test]
+    fn a_value_that_the_schema_refuses_does_not_cost_a_masked_one() {
+        let stored = crate::doc! { "card": "4111", "state": "old" };
+        let before = crate::doc! { "card": "****", "state": "other" };
+        let change = ModelChange { stored, after: before.clone(), before };
+        let violation = crate::error::Violation {
+            path: "state".to_owned(),
+            rule: "enum".to_owned(),
+            found: "old".to_owned(),
+        };
+        let refusal = Error::new(Code::SchemaViolation, "refused").with_errors(vec![violation]);
+        let merged = change.merge_with(Some(&refusal)).unwrap();
+        assert_eq!(merged, crate::doc! { "card": "4111", "state": "other" });
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::{
 use crate::archive::ArchiveIdentity;
 use crate::backup::ledger_copy::{LedgerCopies, prepare_folder};
 use crate::backup::{partial, sharded_restore};
-use crate::collection::name::is_reserved_name;
+use crate::collection::name::{NAMES_COLLECTION, is_reserved_name};
 use crate::collection::{
     CollectionDescriptor, CollectionId, CollectionStatus, SYSTEM_COLLECTION_NAME,
 };
@@ -231,8 +231,10 @@ impl Options {
                 name: descriptor.map_or(SYSTEM_COLLECTION_NAME, |it| &it.name),
                 source: &source_ledger,
                 end_seq,
-                // Segments of the system collection are never archived, because each opening reads all of them.
-                now_us: descriptor.map(|_| self.host.clock.wall_us()),
+                // Segments of the system collection and of the names are never archived.
+                now_us: descriptor
+                    .filter(|it| it.name != NAMES_COLLECTION)
+                    .map(|_| self.host.clock.wall_us()),
                 is_data_loss: (descriptor.is_some() && matches!(scope, RestoreScope::SingleGroup))
                     .then_some(&is_data_loss),
                 truncation_cause: truncated_logs.get(id),

@@ -85,10 +85,9 @@ impl AuthorizedEngine {
         write: impl FnOnce(Option<&RequestId>) -> Result<T>,
     ) -> Result<T> {
         let Err(refusal) = quota else { return write(request) };
-        let Some(id) = request.filter(|id| self.database.lasting_name(id).is_some()) else {
-            return Err(refusal);
-        };
-        write(Some(&id.only_as_repetition()))
+        let request = request.filter(|id| self.database.lasting_name(id).is_some());
+        let Some(id) = request.and_then(|id| id.only_as_repetition()) else { return Err(refusal) };
+        write(Some(&id))
             .map_err(|error| if error.code() == Code::StorageFull { refusal } else { error })
     }
 }

@@ -221,12 +221,19 @@ async fn put_record(mut call: HttpCall) -> HttpResult {
             if !as_is && text.contains("\"document\"") {
                 refuse_post_body_format(&document.try_to_object()?, &key)?;
             }
-            let engine =
-                app.engine_for_write("put", AccessRequirement::Single(Permission::Write), &name)?;
+            let permission = AccessRequirement::Single(Permission::Write);
+            // The repetition of a named write needs no room.
+            let repetition = request_id.and_then(|id| id.only_as_repetition());
+            let (request_id, full) = match app.engine_for_write("put", permission, &name) {
+                Err(full) if full.code() == Code::StorageFull && repetition.is_some() => {
+                    (repetition, Some(full))
+                }
+                allowed => (allowed.map(|_| request_id)?, None),
+            };
             let actor =
                 app.caller.as_ref().map(|caller| caller.access_guard.principal.name.clone());
             version::put_if(
-                engine,
+                &app.unrestricted_engine,
                 &name,
                 &key,
                 document,
@@ -234,6 +241,7 @@ async fn put_record(mut call: HttpCall) -> HttpResult {
                 request_id.as_ref(),
                 &actor,
             )
+            .map_err(|error| full.filter(|_| error.code() == Code::StorageFull).unwrap_or(error))
             .map_err(|error| app.redact_error(&name, error))
         })
         .await;
