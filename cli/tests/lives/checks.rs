@@ -85,6 +85,10 @@ fn check_repetitions(life: &mut LifeSimulation) -> CheckResult {
             let is_erased = entry.state == RecordState::Erased;
             let is_right = match &result {
                 Ok(record) => !is_erased && record.timestamp.micros() == entry.commit_time_us,
+                // The erased write of a user's token cannot be compared with this one.
+                Err(error) if error.reason() == Some(Reason::RequestIdReused) => {
+                    is_erased && error.detail().contains("another token")
+                }
                 Err(error) => is_erased && error.reason() == Some(Reason::AlreadyCommitted),
             };
             ensure!(is_right, "the repetition of {entry:?} in {name} gives {result:?}");
