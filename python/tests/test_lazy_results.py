@@ -219,7 +219,7 @@ def test_work_that_cannot_be_read_ahead_is_refused(
 
 def test_an_awaited_transaction_reads_both_kinds_of_generators() -> None:
     async def endless(tx: aio.Transaction) -> object:
-        return (await asyncio.sleep(0, n) for n in itertools.count())
+        return (await tx["notes"].get("a") for _ in itertools.count())
 
     async def write(tx: aio.Transaction) -> tuple[Any, ...]:
         keys = (await tx["notes"].insert({}, key) for key in "ab")
