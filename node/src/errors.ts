@@ -1,6 +1,13 @@
 // The errors of the package. The codes and reasons are defined in the engine (`libs/verifier/src/error.rs`).
 
-import type { CommitInfo } from './info.js'
+import type { Timestamp } from './timestamp.js'
+
+/** The result of a commit. The package for browsers has this file too, but not the types of reports. */
+interface CommitInfo {
+  transaction: string
+  timestamp: Timestamp | null
+  records: { collection: string; key: string; seq: number; revision: number }[]
+}
 
 /** The code of an error. It is the same in every interface of BlockDB. */
 export type Code =

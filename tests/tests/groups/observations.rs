@@ -19,6 +19,7 @@ pub const MOVING_COLLECTION: &str = "b";
 #[derive(Clone)]
 struct RecordedRequest {
     key: String,
+    id: RequestId,
     operations: OperationList,
     results: OperationResults,
 }
@@ -33,16 +34,11 @@ pub struct Observations {
 
 fn send_idempotent_request(
     cluster: &SimCluster,
-    key: &str,
+    id: &RequestId,
     operations: &OperationList,
 ) -> CheckResult<OperationResults> {
-    // Names are records of group 0, and the results of other ids move with their collection. Each round has both.
-    let id = match key.ends_with("-1") {
-        true => RequestId::expiring("writer", key),
-        false => RequestId::named("writer", key),
-    };
     cluster.retry_until_ok(|| {
-        cluster.request_any_node(|db| db.run_once(operations, no_lock_wait_options(), &id))
+        cluster.request_any_node(|db| db.run_once(operations, no_lock_wait_options(), id))
     })
 }
 
@@ -69,8 +65,14 @@ impl Observations {
         {
             operations.put(name, &key, doc! { "text": "kept" }, None);
         }
-        let results = send_idempotent_request(cluster, &key, &operations)?;
-        lock_ignoring_poison(&self.requests).push(RecordedRequest { key, operations, results });
+        // Names are records of group 0, and the results of other ids move with their collection. A named write needs many more
+        // steps of the simulation, so few writes have a name.
+        let id = match cluster.random_below(25) {
+            0 => RequestId::named("writer", &key),
+            _ => RequestId::expiring("writer", &key),
+        };
+        let results = send_idempotent_request(cluster, &id, &operations)?;
+        lock_ignoring_poison(&self.requests).push(RecordedRequest { key, id, operations, results });
         Ok(())
     }
 
@@ -94,8 +96,10 @@ impl Observations {
     /// Repeats the earlier requests, or `count` of them. Each must return its first result.
     pub fn repeat_requests(&self, cluster: &SimCluster, count: usize) -> CheckResult {
         let requests = lock_ignoring_poison(&self.requests).clone();
-        for RecordedRequest { key, operations, results } in requests.into_iter().rev().take(count) {
-            let repeated_results = send_idempotent_request(cluster, &key, &operations)?;
+        for RecordedRequest { key, id, operations, results } in
+            requests.into_iter().rev().take(count)
+        {
+            let repeated_results = send_idempotent_request(cluster, &id, &operations)?;
             cluster.count_event("request repeated");
             if repeated_results != results {
                 return Err(format!(
@@ -125,7 +129,7 @@ impl Observations {
             }
             all_records.extend(records);
         }
-        for RecordedRequest { key, operations, results } in
+        for RecordedRequest { key, operations, results, .. } in
             lock_ignoring_poison(&self.requests).iter()
         {
             let stored = all_records.iter().filter(|record| record.key == *key);
