@@ -87,7 +87,11 @@ impl GroupTransport for NodeProcess {
     fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
         let mut responses: Vec<Result<Bytes>> =
             messages.iter().map(|_| Err(connection_error())).collect();
-        let Some(cluster) = self.cluster_unless_crashed() else { return responses };
+        let Some(cluster) = self.cluster_unless_crashed() else {
+            // A transaction runs again until its time is over, so the time must pass.
+            self.sleep(Duration::from_millis(500));
+            return responses;
+        };
         let mut pending: Vec<_> = messages.into_iter().enumerate().collect();
         while !pending.is_empty() {
             let (index, message) =

@@ -65,9 +65,8 @@ impl Observations {
         {
             operations.put(name, &key, doc! { "text": "kept" }, None);
         }
-        // Names are records of group 0, and the results of other ids move with their collection. A named write needs many more
-        // steps of the simulation, so few writes have a name.
-        let id = match cluster.random_below(25) {
+        // Names are records of group 0, and the results of other ids move with their collection.
+        let id = match cluster.random_below(2) {
             0 => RequestId::named("writer", &key),
             _ => RequestId::expiring("writer", &key),
         };
