@@ -91,13 +91,12 @@ fn a_shared_folder_has_all_acknowledged_writes() {
 }
 
 #[test]
-fn a_note_says_that_records_of_an_unshared_folder_can_be_missing() {
+fn a_query_has_the_acknowledged_records_of_an_unshared_folder() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path().join("data")).unwrap();
-    db.create_collection("notes", Default::default()).unwrap();
+    db.create_collection("notes", Default::default()).unwrap().insert(doc! { "n": 1 }).unwrap();
     let mut sql =
         crate::fixture::isolated_command(env!("CARGO_BIN_EXE_blockdb-sql"), folder.path());
-    let output = sql.args(["--db", "data", "select 1"]).output().unwrap();
-    let note = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success() && note.contains("only records in closed blocks"), "{note}");
+    let output = sql.args(["--db", "data", "select count(*) from notes"]).output().unwrap();
+    assert_eq!((&output.stdout[..], &output.stderr[..]), (&b"1\n"[..], &b""[..]));
 }

@@ -7,6 +7,7 @@ mod command;
 mod fixture;
 mod history;
 mod limits;
+mod one_answer;
 mod oracle;
 mod permissions;
 mod protocol;
