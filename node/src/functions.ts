@@ -12,14 +12,28 @@ import type { Handle } from './native.js'
 /** The queries of transactions that the caller has not begun to read, each with its transaction. */
 export const unreadQueries = new WeakMap<object, Handle>()
 
+/** Returns the result and the objects in it, at all levels of its arrays and plain objects, but not inside a leaf. */
+export function objectsIn(result: unknown, isLeaf = (_: object) => false): Set<object> {
+  const objects = new Set([result].filter(isObject))
+  for (const object of objects) {
+    if (isLeaf(object)) continue
+    for (const value of valuesIn(object)) if (isObject(value)) objects.add(value)
+  }
+  return objects
+}
+
 /** Returns the items of an array, or the fields of a plain object. */
-export function valuesIn(result: unknown): unknown[] {
-  if (Array.isArray(result)) return result
-  return isPlain(result) ? fieldsOf(result) : []
+export function valuesIn(container: unknown): unknown[] {
+  if (Array.isArray(container)) return container
+  return isPlain(container) ? fieldsOf(container) : []
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === 'object' && value !== null
 }
 
 function isPlain(value: unknown): value is object {
-  if (typeof value !== 'object' || value === null) return false
+  if (!isObject(value)) return false
   // The `Object.prototype` of a test runner's realm is not that of this module.
   const prototype = Object.getPrototypeOf(value)
   return prototype === null || Object.getPrototypeOf(prototype) === null
@@ -32,9 +46,9 @@ function fieldsOf(object: object): unknown[] {
 
 /** Refuses a result that is an unread query of the transaction, or an array or an object with one. */
 export function checkQueriesRead(result: unknown, transaction: Handle): void {
-  if (typeof result !== 'object' || result === null || ArrayBuffer.isView(result)) return
-  const values: any[] = Array.isArray(result) ? result : fieldsOf(result)
-  if (![result, ...values].some(value => unreadQueries.get(value) === transaction)) return
+  if (!isObject(result) || ArrayBuffer.isView(result)) return
+  const values: any[] = [...objectsIn(result), ...(Array.isArray(result) ? [] : fieldsOf(result))]
+  if (!values.some(value => unreadQueries.get(value) === transaction)) return
   throw invalid(
     'the function returned an unread query of its transaction, which cannot be read after the commit, ' +
       'so nothing was committed; return the result of its all() or first()',

@@ -1,9 +1,9 @@
-// Reads the iterators that the function of a transaction has returned: alone, or in an array or a plain object. An iterator
+// Reads the iterators that the function of a transaction has returned: alone, or in arrays and plain objects. An iterator
 // runs code of the caller, whose writes belong in the commit. It does not show whether it uses the transaction, so each one is
 // read to its end before the commit.
 
 import { invalid } from './errors.js'
-import { checkFinished, checkFinishedSync, checkQueriesRead, valuesIn } from './functions.js'
+import { checkFinished, checkFinishedSync, checkQueriesRead, objectsIn, valuesIn } from './functions.js'
 import type { Handle } from './native.js'
 import { feeds } from './watching.js'
 
@@ -19,8 +19,7 @@ interface Buffered {
 
 /** Returns the iterators in the result of a function. */
 export function iteratorsIn(result: unknown): Set<any> {
-  const values = isIterator(result) ? [result] : valuesIn(result)
-  return new Set(values.filter(isIterator))
+  return new Set([...objectsIn(result, isIterator)].filter(isIterator))
 }
 
 /** Returns the result with its iterators read. */
@@ -50,9 +49,7 @@ export function readAheadSync<T>(result: T, transaction: Handle): T {
 
 function checkNoWorkLeft({ items, last }: Buffered, transaction: Handle): void {
   const values = [...items, last]
-  if (values.some(value => iteratorsIn(value).size > 0)) {
-    throw refusal('yields iterators', 'yield arrays')
-  }
+  if (iteratorsIn(values).size > 0) throw refusal('yields iterators', 'yield arrays')
   checkQueriesRead(values, transaction)
 }
 
@@ -70,14 +67,18 @@ function tooLong(): Error {
   )
 }
 
-function replaced(result: any, replacements: Map<unknown, unknown>): any {
-  if (replacements.has(result)) return replacements.get(result)
-  if (Array.isArray(result)) return result.map(value => replacements.get(value) ?? value)
-  const fields = Object.getOwnPropertyDescriptors(result)
-  for (const field of Object.values(fields)) {
-    if (replacements.has(field.value)) field.value = replacements.get(field.value)
+/** Copies the arrays and objects that lead to an iterator, because they can be frozen. All others stay the same. */
+function replaced(value: any, replacements: Map<unknown, unknown>): any {
+  if (replacements.has(value)) return replacements.get(value)
+  if (valuesIn(value).length === 0 || iteratorsIn(value).size === 0) return value
+  const copy = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value))
+  replacements.set(value, copy)
+  for (const name of Reflect.ownKeys(value)) {
+    const field = Object.getOwnPropertyDescriptor(value, name)!
+    if ('value' in field) field.value = replaced(field.value, replacements)
+    Object.defineProperty(copy, name, field)
   }
-  return Object.create(Object.getPrototypeOf(result), fields)
+  return copy
 }
 
 /** A feed of BlockDB does not count, because it runs no code that could use the transaction. */

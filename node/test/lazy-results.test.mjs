@@ -27,6 +27,11 @@ async function take(generator, count = Infinity) {
   return values
 }
 
+function withCycle(it) {
+  const object = { it }
+  return Object.assign(object, { self: object })
+}
+
 async function openNotes(t, module) {
   const db = await module.open(':memory:')
   t.after(() => db.close())
@@ -43,6 +48,8 @@ for (const { name, module, steps } of [
       alone: { wrap: it => it, unwrap: result => result },
       array: { wrap: it => Object.freeze([1, it]), unwrap: result => result[1] },
       object: { wrap: it => Object.freeze({ n: 1, it }), unwrap: result => result.it },
+      nested: { wrap: it => ({ pages: [{ it }] }), unwrap: result => result.pages[0].it },
+      cycle: { wrap: withCycle, unwrap: result => result.self.self.it },
       twice: { wrap: it => [it, it], unwrap: result => result[1] },
     }
     for (const [container, { wrap, unwrap }] of Object.entries(containers)) {
@@ -58,7 +65,22 @@ for (const { name, module, steps } of [
         assert.deepEqual(await take(unwrap(result)), [keyOf(0), keyOf(1), keyOf(2), 'end'])
       }
     }
-    assert.equal(await notes.count(), 12)
+    assert.equal(await notes.count(), 18)
+  })
+
+  test(`an iterator is read without the one that it wraps (${name})`, async t => {
+    const { db } = await openNotes(t, module)
+    const firstTwo = {
+      source: syncSteps(Infinity, n => n),
+      next() {
+        const { value } = this.source.next()
+        return { value, done: value === 2 }
+      },
+      [Symbol.iterator]() {
+        return this
+      },
+    }
+    assert.deepEqual([...(await db.transaction(() => firstTwo))], [0, 1])
   })
 
   test(`a generator that writes is committed as a whole or not at all (${name})`, async t => {

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use blockdb::api::calls::run_blocking;
-use blockdb::{Code, Db, Document, Error, ModelChange, Reason, RequestId, Transaction};
+use blockdb::{Code, Db, Document, Error, ModelChange, RequestId, Transaction};
 
 use crate::database::to_json;
 use crate::error::{NativeFailure, Result};
@@ -42,18 +41,11 @@ pub(crate) struct CommitLookup {
 impl CommitLookup {
     /// Converts an error of the transaction. `already_committed` gets the first commit.
     pub(crate) fn convert_error(&self, error: Error) -> NativeFailure {
-        let Some(id) = self.id.filter(|_| error.reason() == Some(Reason::AlreadyCommitted)) else {
-            return error.into();
-        };
-        // The failed call must not run again because of a wait.
-        match run_blocking(|| self.db.committed(&id)) {
-            Ok(commit) => match commit.as_ref().map(to_json).transpose() {
-                Ok(commit) => NativeFailure::new(&error, None, commit),
-                Err(failure) => failure,
-            },
-            // The records were erased, as `error` says.
-            Err(cause) if cause.reason() == Some(Reason::AlreadyCommitted) => error.into(),
-            Err(cause) => error.note(format!("its commit cannot be read: {cause}")).into(),
+        let Some(id) = &self.id else { return error.into() };
+        let (error, commit) = self.db.with_first_commit(id, error);
+        match commit.as_ref().map(to_json).transpose() {
+            Ok(commit) => NativeFailure::new(&error, None, commit),
+            Err(failure) => failure,
         }
     }
 }

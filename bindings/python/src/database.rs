@@ -287,12 +287,14 @@ fn operations_to_json(operations: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(format!("[{}]", list.join(",")))
 }
 
+/// A list of operations up to this size in JSON is little work, like a call on one record.
+const SHORT_LIST_BYTES_MAX: usize = 4 << 10;
+
 /// The result of an operation in a list.
 #[derive(IntoPyObject)]
-#[expect(clippy::large_enum_variant, reason = "each value is converted at once")]
 enum PyOperationResult {
-    /// A report about a write, as JSON text.
-    Written(String),
+    /// The collection, the key, the sequence number and the revision.
+    Written((String, String, u64, u64)),
     Read(Option<Record>),
 }
 
@@ -447,24 +449,28 @@ impl Database {
         };
         let timeout = timeout_ms.0.filter(|_| database.is_remote);
         let timeout = timeout.map(|timeout_ms| CallTimeout::after_server(timeout_ms, effect));
+        // In this process, a named list blocks its thread while it waits for a lock.
+        let is_lightweight = operations_json.len() <= SHORT_LIST_BYTES_MAX
+            && (database.is_remote || request_id.is_none());
         let mode = database.call_mode;
-        mode.call_within(py, timeout, move || {
+        let run = move || {
             let list = OperationList::from_json(&operations_json)?;
             let outcome = match &request_id {
                 Some(id) => database.db.run_once(&list, options, id)?,
                 None => database.db.run(&list, options)?,
             };
             let results = outcome.results.into_iter().map(|result| match result {
-                OperationResult::Written(written) => {
-                    to_json(&written).map(PyOperationResult::Written)
+                OperationResult::Written(it) => {
+                    PyOperationResult::Written((it.collection, it.key, it.seq, it.revision))
                 }
-                OperationResult::Read(record) => {
-                    Ok(PyOperationResult::Read(record.map(Record::new)))
-                }
+                OperationResult::Read(record) => PyOperationResult::Read(record.map(Record::new)),
             });
-            let results: Vec<PyOperationResult> = results.collect::<blockdb::Result<_>>()?;
-            Ok((outcome.transaction, outcome.timestamp, results))
-        })
+            Ok((outcome.transaction, outcome.timestamp, results.collect::<Vec<_>>()))
+        };
+        match is_lightweight {
+            true => mode.call_lightweight(py, timeout, run),
+            false => mode.call_within(py, timeout, run),
+        }
     }
 
     fn changes(

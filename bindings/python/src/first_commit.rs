@@ -1,6 +1,5 @@
 //! Gives `AlreadyCommitted` the commit that has used the request id.
 
-use blockdb::api::calls::run_blocking;
 use blockdb::{Db, Error, Reason, RequestId, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -20,18 +19,13 @@ pub fn with_first_commit<T>(
     id: Option<&RequestId>,
     result: Result<T>,
 ) -> Result<UnlessCommitted<T>> {
-    let is_committed = |error: &Error| error.reason() == Some(Reason::AlreadyCommitted);
-    let (error, id) = match (result, id) {
-        (Err(error), Some(id)) if is_committed(&error) => (error, id),
-        (result, _) => return result.map(UnlessCommitted::Done),
-    };
-    let commit = match run_blocking(|| db.committed(id)) {
-        Ok(commit) => commit.as_ref().map(to_json).transpose()?,
-        Err(erased) if is_committed(&erased) => None,
-        // This failure must not look as if the transaction were not stored.
-        Err(failure) => return Err(failure.with_unknown_outcome().of_named_write()),
-    };
-    Ok(UnlessCommitted::Committed(error, commit))
+    match (result, id) {
+        (Err(error), Some(id)) if error.reason() == Some(Reason::AlreadyCommitted) => {
+            let (error, commit) = db.with_first_commit(id, error);
+            Ok(UnlessCommitted::Committed(error, commit.as_ref().map(to_json).transpose()?))
+        }
+        (result, _) => result.map(UnlessCommitted::Done),
+    }
 }
 
 impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for UnlessCommitted<T> {

@@ -305,6 +305,15 @@ pub trait TransactionSession: Debug + Send + Sync {
         let query = FindQuery::new(request.filter_with_zone())?.fields(&fields)?;
         group_records(&aggregation, || self.find(name, &query))
     }
+    /// Called before the transaction executes `list`, which it will commit under `request`. Returns the commit if another
+    /// transaction has executed the list meanwhile.
+    fn begin_list(
+        &self,
+        _list: &OperationList,
+        _request: Option<&RequestId>,
+    ) -> Result<Option<CommitInfo>> {
+        Ok(None)
+    }
     /// Commits all writes atomically. If `wants_info` is false, returns `None` instead of building a `CommitInfo`.
     fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
     /// Like [`TransactionSession::commit`], but the result may lack the records. This can be faster.

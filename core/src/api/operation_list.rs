@@ -1,26 +1,27 @@
 //! A transaction as a list of operations, which is executed atomically. `blockdb txn` reads such lists, and a
 //! server accepts one per request.
 
-use bytes::Bytes;
+mod execution;
+
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::api::bounded_list::BoundedList;
 use crate::api::changes::FieldChanges;
 use crate::api::db::Db;
-use crate::api::engine::{Engine, TransactionSession};
-use crate::api::range::{IntoItem, KeyedDocument};
+use crate::api::engine::Engine;
+use crate::api::range::IntoItem;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::transaction::{CommitInfo, Transaction, WrittenInfo, check_outside_of_function};
+use crate::api::transaction::{WrittenInfo, check_outside_of_function};
 use crate::document::Document;
 use crate::document::mistake::explain_json_error;
 use crate::error::{Error, Result};
-use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::shard::entry::idempotency::request_id_reused_error;
 use crate::text::strip_bom;
 use crate::transaction::TransactionOptions;
+
+const SHORT_LIST_OPERATIONS_MAX: usize = 64;
 
 /// A list of operations to execute as one transaction.
 ///
@@ -159,14 +160,10 @@ impl OperationList {
         self.result_bytes_max.is_some()
     }
 
-    /// Adds the size of a record to `result_bytes`, the size of those before it. Releases its document if this is too much.
-    fn limit_result_bytes(&self, result_bytes: &mut usize, read_record: Option<&mut Record>) {
-        let (Some(bytes_max), Some(record)) = (self.result_bytes_max, read_record) else { return };
-        *result_bytes += record.document.len_bytes();
-        // The transaction's own records have no sequence number yet. They share their memory with its writes.
-        if *result_bytes > bytes_max && record.seq > 0 {
-            record.document = Document::from_trusted(Bytes::new());
-        }
+    /// Formats the list as JSON, which [`OperationList::from_json`] can parse.
+    pub fn to_json(&self) -> String {
+        let operations: Vec<String> = self.operations.iter().map(ListEntry::to_json).collect();
+        format!("[{}]", operations.join(","))
     }
 
     /// The number of operations.
@@ -177,6 +174,21 @@ impl OperationList {
     /// True if the list is empty.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
+    }
+
+    /// Whether the list has a few operations, and no read. Its results are then small.
+    pub(crate) fn is_short_write(&self) -> bool {
+        self.len() <= SHORT_LIST_OPERATIONS_MAX && self.operations().all(|(.., it)| it.is_some())
+    }
+
+    /// The collection and the key of each put and update, in order.
+    pub(crate) fn revised_keys(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.operations.iter().filter_map(|operation| match &operation.op {
+            RecordOp::Put(key, ..) | RecordOp::Update(key, ..) => {
+                Some((operation.collection.as_str(), key.as_str()))
+            }
+            RecordOp::Insert(..) | RecordOp::Get(_) => None,
+        })
     }
 
     /// The name and the collection of each operation, and the document that it writes. For an update, these are the fields
@@ -267,141 +279,6 @@ impl Db {
     }
 }
 
-/// The state of a list that is being executed.
-struct ListExecution {
-    transaction: Transaction,
-    /// The results of the operations so far, as [`ListEntry::execute`] returns them.
-    results: Vec<Option<Option<Record>>>,
-    /// Size of the documents in `results`.
-    result_bytes: usize,
-}
-
-impl ListExecution {
-    fn begin(transaction: Transaction) -> Self {
-        ListExecution { transaction, results: Vec::new(), result_bytes: 0 }
-    }
-}
-
-impl OperationList {
-    /// Executes the operations in the transaction from `begin`, and again in a new one after a conflict or a
-    /// deadlock.
-    pub(crate) fn run(
-        &self,
-        begin: impl FnOnce() -> Result<Transaction>,
-        request: Option<&RequestId>,
-    ) -> Result<OperationResults> {
-        self.run_or_recover(begin, request, |_| Ok(None))
-    }
-
-    /// Like [`OperationList::run`]. After each failed attempt, calls `recover` with the error, and ends if it returns
-    /// results.
-    pub(crate) fn run_or_recover(
-        &self,
-        begin: impl FnOnce() -> Result<Transaction>,
-        request: Option<&RequestId>,
-        recover: impl Fn(&Error) -> Result<Option<OperationResults>>,
-    ) -> Result<OperationResults> {
-        // A call that was suspended for a wait has stashed its state, and takes it back here.
-        let mut execution = match suspension::take_kept_value() {
-            Some(execution) => execution,
-            None => ListExecution::begin(begin()?),
-        };
-        // Retry until an attempt commits. A suspended call continues where it has stopped.
-        let commit = loop {
-            let error = match self.execute_remaining(&mut execution, request) {
-                Ok(commit) => break commit,
-                Err(error) if suspension::is_suspended() => {
-                    suspension::keep_until_resumed(execution);
-                    return Err(error);
-                }
-                Err(error) => error,
-            };
-            execution.transaction.rollback();
-            if let Some(results) = recover(&error)? {
-                return Ok(results);
-            }
-            match execution.transaction.retry(error.code())? {
-                Some(next) => execution = ListExecution::begin(next),
-                None => return Err(error),
-            }
-        };
-        // Merge the results of the reads and the writes, in the order of the list.
-        let commit = commit.expect("commit returns its info if it is asked to");
-        let mut written_records = commit.records;
-        let mut read_results = execution.results.into_iter();
-        written_records.reverse();
-        let results = self.operations.iter().map(|operation| match read_results.next().flatten() {
-            Some(record) => OperationResult::Read(record),
-            // A result that was looked up after a lost response has its records in this order only within each
-            // collection.
-            None => {
-                let index = written_records
-                    .iter()
-                    .rposition(|record| record.collection == operation.collection);
-                OperationResult::Written(written_records.remove(index.expect("one for each write")))
-            }
-        });
-        Ok(OperationResults {
-            transaction: commit.transaction,
-            timestamp: commit.timestamp,
-            results: results.collect(),
-        })
-    }
-
-    /// Executes the operations that are left, and commits.
-    fn execute_remaining(
-        &self,
-        execution: &mut ListExecution,
-        request: Option<&RequestId>,
-    ) -> Result<Option<CommitInfo>> {
-        let session = execution.transaction.session();
-        for (index, operation) in self.operations.iter().enumerate().skip(execution.results.len()) {
-            let result = operation.execute(session);
-            let mut result = result.map_err(|error| error.note(format!("in operation {index}")))?;
-            self.limit_result_bytes(
-                &mut execution.result_bytes,
-                result.as_mut().and_then(Option::as_mut),
-            );
-            execution.results.push(result);
-        }
-        // `true` asks for the `CommitInfo`.
-        session.commit(true, request)
-    }
-
-    /// Formats the list as JSON, which [`OperationList::from_json`] can parse.
-    pub fn to_json(&self) -> String {
-        let operations: Vec<String> = self.operations.iter().map(ListEntry::to_json).collect();
-        format!("[{}]", operations.join(","))
-    }
-
-    /// Builds the results of a repeated request from its stored commit. Its reads run again.
-    pub(crate) fn replay(
-        &self,
-        commit: CommitInfo,
-        get: impl Fn(&str, &str) -> Result<Option<Record>>,
-    ) -> Result<OperationResults> {
-        // Within each collection, the stored records are in the order of the writes.
-        let mut written_records = commit.records;
-        let mut result_bytes = 0;
-        let results = self.operations.iter().map(|operation| {
-            let name = &operation.collection;
-            if let RecordOp::Get(key) = &operation.op {
-                let mut found = get(name, key)?;
-                self.limit_result_bytes(&mut result_bytes, found.as_mut());
-                return Ok(OperationResult::Read(found));
-            }
-            let index = written_records.iter().position(|record| record.collection == *name);
-            let index = index.ok_or_else(|| request_id_reused_error("it wrote other records"))?;
-            Ok(OperationResult::Written(written_records.remove(index)))
-        });
-        Ok(OperationResults {
-            results: results.collect::<Result<_>>()?,
-            transaction: commit.transaction,
-            timestamp: commit.timestamp,
-        })
-    }
-}
-
 impl ListEntry {
     fn to_json(&self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
@@ -425,26 +302,6 @@ impl ListEntry {
             RecordOp::Get(record_key) => ("get", key_member(record_key)),
         };
         format!("{{\"op\":\"{op}\",\"collection\":{}{other_members}}}", quoted(&self.collection))
-    }
-
-    /// Executes the operation. Returns the record read, or `None` for a write.
-    fn execute(&self, session: &dyn TransactionSession) -> Result<Option<Option<Record>>> {
-        let name = &self.collection;
-        match &self.op {
-            RecordOp::Insert(key, document) => {
-                let item = KeyedDocument { key: key.clone(), document: document.clone() };
-                session.insert(name, item).map(|_| None)
-            }
-            RecordOp::Put(key, document, expect) => {
-                session.put(name, key, document.clone(), *expect).map(|_| None)
-            }
-            RecordOp::Update(key, changes, expect) => {
-                let document = changes.next_document(name, key, session.get(name, key, true)?)?;
-                session.put(name, key, document, *expect).map(|_| None)
-            }
-            // `false` reads without locking the key for writing.
-            RecordOp::Get(key) => session.get(name, key, false).map(Some),
-        }
     }
 }
 

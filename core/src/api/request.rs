@@ -133,20 +133,22 @@ impl RequestId {
 
     /// The id for a user-chosen `name`, valid for `caller` only.
     pub fn named(caller: &str, name: &str) -> Self {
-        let id = RequestId::expiring(caller, name);
-        RequestId { name: Some(RequestName::new(id.lane)), ..id }
+        let lane = derive_slot(caller, name.as_bytes());
+        let id = RequestId::new(lane, 0, REQUEST_RESULT_SECONDS_MAX);
+        RequestId { name: Some(RequestName::new(lane)), ..id }
     }
 
     /// An id whose result is stored for a day. `text` must be unique within `scope`.
     #[doc(hidden)]
     pub fn expiring(scope: &str, text: &str) -> Self {
-        RequestId::new(derive_slot(scope, text.as_bytes()), 0, REQUEST_RESULT_SECONDS_MAX)
+        // The full time marks a name, in messages and in stored results.
+        RequestId::new(derive_slot(scope, text.as_bytes()), 0, REQUEST_RESULT_SECONDS_MAX - 1)
     }
 
     /// The id for the header `Idempotency-Key` of `caller`. It has the same name as [`RequestId::from_name`] gives.
     #[doc(hidden)]
     pub fn of_header(caller: &str, name: &str) -> Self {
-        RequestId { name: RequestId::named("", name).name, ..RequestId::expiring(caller, name) }
+        RequestId { name: RequestId::named("", name).name, ..RequestId::named(caller, name) }
     }
 
     /// The id for a name that the program has chosen, such as the id of a payment. A server keeps the names of its tenants

@@ -85,11 +85,12 @@ impl Engine for RemoteEngine {
         let id = request.copied();
         let response = self.run_write(request, |transport| {
             let operations = list.to_json();
+            let has_small_results = list.is_short_write();
             let options = Some(wire::encode_transaction_options(&options));
             async move {
                 let transact = |id| {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
-                    multipart::transact(transport, request)
+                    multipart::transact(transport, request, has_small_results)
                 };
                 write_tracker.send_with_request_id(id, None, transact).await
             }

@@ -211,15 +211,23 @@ macro_rules! write_multipart {
     }};
 }
 
-/// Executes a list of operations.
+/// Executes a list of operations. Results that surely fit into one message can use a call stream.
 pub async fn transact(
     transport: Arc<ClientTransport>,
     request: v1::TransactRequest,
+    has_small_results: bool,
 ) -> Result<v1::TransactResponse> {
     let join = |combined: &mut v1::TransactResponse, part: v1::TransactResponse| {
         combined.results.extend(part.results);
     };
     let attempts = transport.begin_write(Verdicts::OF_REQUEST);
+    if has_small_results {
+        let (deadline, destination) = (transport.deadline(), CallDestination::CURRENT_NODE);
+        let send = grpc_call_fn!(transact, request);
+        return transport
+            .call_write(deadline, RetryPolicy::Idempotent, &destination, attempts, send)
+            .await;
+    }
     write_multipart!(transport, transact_in_parts, request, join, attempts)
 }
 

@@ -114,11 +114,11 @@ pub fn error_from_grpc_status(status: &Status) -> Error {
                 Error::new(Code::Internal, format!("the response was malformed: {status_message}"))
             }
             false if status_message.contains(CONNECTION_LOST_TEXT) => Error::new(
-                from_grpc_code(status.code()),
+                from_grpc_code(status),
                 "the connection ended during the call; the server, or the process that has the folder open, may have \
                  stopped",
             ),
-            false => Error::new(from_grpc_code(status.code()), status_message),
+            false => Error::new(from_grpc_code(status), status_message),
         };
     };
     let violations =
@@ -329,9 +329,11 @@ fn grpc_code(code: Code) -> tonic::Code {
 }
 
 /// Converts the code of a status that comes from the connection or a proxy, and not from a BlockDB server.
-fn from_grpc_code(code: tonic::Code) -> Code {
+fn from_grpc_code(status: &Status) -> Code {
     use tonic::Code as Grpc;
-    match code {
+    match status.code() {
+        // HTTP/2 has ended the stream or the connection, so this is no refusal, and the call may have been executed.
+        Grpc::ResourceExhausted if std::error::Error::source(status).is_some() => Code::Unavailable,
         Grpc::InvalidArgument | Grpc::OutOfRange => Code::InvalidArgument,
         Grpc::Unauthenticated => Code::Unauthenticated,
         Grpc::PermissionDenied => Code::PermissionDenied,
@@ -429,6 +431,14 @@ mod tests {
         let status = Status::with_error_details(tonic::Code::Unavailable, "no answer", details);
         let error = error_from_grpc_status(&status);
         assert_eq!((error.code(), error.reason()), (Code::Unavailable, None));
+    }
+
+    #[test]
+    fn a_connection_that_ends_because_of_its_load_refuses_no_call() {
+        let mut status = Status::resource_exhausted("too_many_resets");
+        assert_eq!(error_from_grpc_status(&status).code(), Code::RateLimited);
+        status.set_source(std::sync::Arc::new(std::io::Error::other("connection error received")));
+        assert_eq!(error_from_grpc_status(&status).code(), Code::Unavailable);
     }
 
     #[test]

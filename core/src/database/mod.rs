@@ -43,12 +43,13 @@ mod stored_sizes;
 pub(crate) mod verification_fault;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::backup::BackupActivity;
 use crate::database::recovery::{defer_if_disk_full, reserve_plan, retrying_open};
 use crate::disk::VfsLock;
 use crate::disk::encryption::cipher::SecretKeyBytes;
+use crate::document::Document;
 use crate::error::Result;
 use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
@@ -122,6 +123,8 @@ pub struct Database {
     pub(crate) backup_activity: Arc<BackupActivity>,
     /// The sizes of collections without their erased records.
     pub(crate) stored_sizes: Arc<StoredSizes>,
+    /// The secret of named writes, once it has been read. It never changes.
+    pub(crate) name_secret: OnceLock<Document>,
     /// The other groups, if this is group 0. A group is a shard with its own log; group 0 is the database itself.
     pub(crate) groups: Arc<LocalGroups>,
     /// Group 0, if this is another group.
@@ -171,6 +174,7 @@ impl Database {
             leader_client: Default::default(),
             backup_activity: Arc::default(),
             stored_sizes: Arc::default(),
+            name_secret: OnceLock::new(),
             groups: LocalGroups::new(options),
             group_zero: options.parent_group.clone(),
         });
@@ -220,6 +224,7 @@ impl Database {
             leader_client: self.leader_client.clone(),
             backup_activity: self.backup_activity.clone(),
             stored_sizes: self.stored_sizes.clone(),
+            name_secret: OnceLock::new(),
             groups: self.groups.clone(),
             group_zero: self.group_zero.clone(),
         })

@@ -74,6 +74,16 @@ impl InsertGroup {
         InsertGroup { name, actor, results, view, validated_inserts }
     }
 
+    /// Whether a commit can execute any of its inserts.
+    pub fn needs_commit(&self) -> bool {
+        self.validated_inserts.is_some()
+    }
+
+    /// The outcomes of a group that needs no commit.
+    pub fn into_outcomes(self) -> Vec<InsertOutcome> {
+        self.results
+    }
+
     /// Sets the results of the inserts that were written or rejected, and counts them.
     fn record_results(
         &mut self,

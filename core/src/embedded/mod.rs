@@ -195,8 +195,11 @@ impl Engine for EmbeddedEngine {
             (None, Some(name)) => {
                 let names =
                     CollectionRef { database: &database, ..self.collection(NAMES_COLLECTION) };
-                Names { database: &database, actor: self.actor.as_deref() }
-                    .find(&name, &|key| names.get(key, None))
+                Names { database: &database, actor: self.actor.as_deref() }.find(
+                    &name,
+                    request.lane,
+                    &|key| names.get(key, None),
+                )
             }
             (None, None) => Ok(None),
         }

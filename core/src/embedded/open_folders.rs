@@ -14,6 +14,7 @@ use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result};
 use crate::host::locks::Mutex;
 use crate::host::sync;
+use crate::named_writes::inherited;
 
 /// The handles of one folder, and the options of the first one.
 /// Its mutex is held while the folder is being opened.
@@ -103,6 +104,7 @@ pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
                 // The disk is full. The next call tries to write again.
                 return Ok(database);
             }
+            inherited::store_at_opening(&database)?;
             open_folder.close_lock = database.close_lock.clone();
             // The options stay here when the database is closed. They must not keep its memory and threads.
             open_folder.options = Some(Options { worker_pool: None, ..options.clone() });

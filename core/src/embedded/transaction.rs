@@ -1,9 +1,13 @@
 //! Transactions of the embedded engine, as an implementation of [`engine::TransactionSession`].
 
+mod busy_keys;
+
 use std::sync::Arc;
 
+use self::busy_keys::ListState;
 use crate::api::engine::{self, Records};
 use crate::api::find::{FindQuery, ParsedQuery};
+use crate::api::operation_list::OperationList;
 use crate::api::range::KeyedDocument;
 use crate::api::record::Record;
 use crate::api::request::{RequestId, RequestName};
@@ -16,10 +20,12 @@ use crate::embedded::idempotency;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
 use crate::host::suspension::{self, run_suspendable};
+use crate::host::sync::Mutex;
 use crate::named_writes::written::StagedPart;
 use crate::named_writes::{NAMES_COLLECTION, Names};
 use crate::query::Projection;
 use crate::shard::entry::Actor;
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::metrics::CountedOp;
 use crate::shard::read::KeyRange;
 use crate::shard::state::CollectionView;
@@ -36,6 +42,7 @@ pub struct EmbeddedSession {
     pub session: Arc<TransactionSession>,
     options: TransactionOptions,
     actor: Actor,
+    list: Mutex<ListState>,
     _file_pin: Option<Arc<()>>,
 }
 
@@ -57,6 +64,7 @@ pub fn begin(
         session,
         options,
         actor: actor.clone(),
+        list: Mutex::default(),
         _file_pin: database.pin_files(),
     }))
 }
@@ -79,7 +87,14 @@ impl EmbeddedSession {
             actor.clone(),
             None,
         )?;
-        Ok(EmbeddedSession { database: database.clone(), session, options, actor, _file_pin: None })
+        Ok(EmbeddedSession {
+            database: database.clone(),
+            session,
+            options,
+            actor,
+            list: Mutex::default(),
+            _file_pin: None,
+        })
     }
 
     /// Locks a name, and writes its record. `parts` are the writes of the transaction in all groups.
@@ -91,6 +106,17 @@ impl EmbeddedSession {
     pub(crate) fn insert_name(&self, key: String, document: Document) -> Result<()> {
         let view = self.view(NAMES_COLLECTION)?;
         self.session.write(&view, WriteItem { key, document }, KeyPrecondition::MustNotExist)
+    }
+
+    /// How a commit stores `request`: as the record of a name, or as the key of a result that expires.
+    fn name_or_key(
+        &self,
+        request: Option<&RequestId>,
+    ) -> (Option<RequestName>, Option<IdempotencyKey>) {
+        match request.and_then(|id| self.database.lasting_name(id)) {
+            Some(name) if !self.options.read_only => (Some(name), None),
+            _ => (None, request.map(|id| idempotency::idempotency_key(id, &[]))),
+        }
     }
 
     fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
@@ -207,24 +233,31 @@ impl engine::TransactionSession for EmbeddedSession {
         run_suspendable(|| self.session.count(&view, &query))
     }
 
+    fn begin_list(
+        &self,
+        list: &OperationList,
+        request: Option<&RequestId>,
+    ) -> Result<Option<CommitInfo>> {
+        self.offer_list(list, request)
+    }
+
     fn commit(&self, needs_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
-        let name = request.and_then(|id| self.database.lasting_name(id));
-        let commit = match name.filter(|_| !self.options.read_only) {
-            // The claim must not run again because of a wait.
-            Some(name) => suspension::run_cancellable(|| {
-                let claim = self.claim_name(&name, self.session.staged_parts()?);
-                claim.inspect_err(|_| self.session.rollback())?;
-                self.session.commit(None)
-            }),
-            // To repeat the request, the caller asks for the stored result, because a transaction commits only
-            // once.
-            None => {
-                let idempotency_key = request.map(|id| idempotency::idempotency_key(id, &[]));
-                run_suspendable(|| self.session.commit(idempotency_key))
+        let (name, idempotency_key) = self.name_or_key(request);
+        let commit = || {
+            if let Some(commit) = self.commit_with_waiting_lists(idempotency_key) {
+                return commit.map(Some);
             }
-        }?;
-        Ok(needs_info.then(|| CommitInfo::from_commit(self.id(), commit)))
+            let commit = run_suspendable(|| self.session.commit(idempotency_key))?;
+            Ok(needs_info.then(|| CommitInfo::from_commit(self.id(), commit)))
+        };
+        let Some(name) = name else { return commit() };
+        // The claim must not run again because of a wait.
+        suspension::run_cancellable(|| {
+            let claim = self.claim_name(&name, self.session.staged_parts()?);
+            claim.inspect_err(|_| self.session.rollback())?;
+            commit()
+        })
     }
 
     fn rollback(&self) {

@@ -17,6 +17,7 @@ use crate::document::Timestamp;
 use crate::erasure::Eraser;
 use crate::erasure::records::check_reason;
 use crate::error::Result;
+use crate::host::suspension::check_not_cancelled;
 use crate::proof::Positions;
 use crate::proof::assessment::removals::requested_erasure_reason;
 use crate::shard::commit::admin_op::AdminOp;
@@ -31,8 +32,8 @@ pub use export::{SubjectExport, SubjectRecord};
 pub use identifier::SubjectId;
 pub(crate) use identifier::normalize_subject;
 pub use report::{ErasedFrom, ErasureEntry, SubjectOutcome, SubjectReport};
-use search::SubjectMatches;
 pub use search::SubjectQuery;
+use search::{SearchableCollection, SubjectMatches};
 
 /// Keys whose records one leaf erases.
 const KEYS_PER_ERASURE: usize = 10_000;
@@ -67,8 +68,9 @@ impl Eraser<'_> {
         let searched_ids = RefCell::new(Vec::new());
         let has_concurrent_revision = Cell::new(false);
         let reason = &requested_erasure_reason(reason);
-        let erase = |view: &CollectionView, matches: &SubjectMatches| {
-            self.erase_matches(view, matches, reason, actor)?;
+        let erase = |collection: &SearchableCollection<'_>, matches: &SubjectMatches| {
+            let view = collection.view;
+            self.erase_matches(collection, query, matches, reason, actor)?;
             has_concurrent_revision
                 .set(has_concurrent_revision.get() || self.has_newer_revision(view, matches)?);
             searched_ids.borrow_mut().push(view.collection.id);
@@ -86,7 +88,7 @@ impl Eraser<'_> {
             Ok(CollectionOutcome { erasable_positions: Positions::default(), is_removed })
         };
         let mut report = self.search_and_report(query, reason, false, erase)?;
-        // The erasure may have waited for a transaction that has revised one of the records.
+        // The report and the postponed erasures must cover the revisions that were committed during the search.
         if has_concurrent_revision.get() {
             searched_ids.take();
             report = self.search_and_report(query, reason, false, erase)?;
@@ -111,12 +113,19 @@ impl Eraser<'_> {
         reason: &str,
     ) -> Result<SubjectReport> {
         self.group_handle.check_open()?;
-        self.search_and_report(query, &requested_erasure_reason(reason), true, |view, matches| {
-            let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
-            let selection = ErasureSelection::Matching(&matches.positions);
-            let planned = transaction::plan_erasure(self.shard, view, &keys, selection)?;
-            Ok(CollectionOutcome { erasable_positions: planned, is_removed: false })
-        })
+        self.search_and_report(
+            query,
+            &requested_erasure_reason(reason),
+            true,
+            |collection, matches| {
+                let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
+                let is_match = |seq| Ok(matches.positions.contains(seq));
+                let selection = ErasureSelection::Matching(&is_match);
+                let planned =
+                    transaction::plan_erasure(self.shard, collection.view, &keys, selection)?;
+                Ok(CollectionOutcome { erasable_positions: planned, is_removed: false })
+            },
+        )
     }
 
     /// Searches each collection, passes its matching records to `process_matches`, and builds the report.
@@ -125,13 +134,16 @@ impl Eraser<'_> {
         query: &SubjectQuery<'_>,
         reason: &str,
         is_dry_run: bool,
-        process_matches: impl Fn(&CollectionView, &SubjectMatches) -> Result<CollectionOutcome>,
+        process_matches: impl Fn(
+            &SearchableCollection<'_>,
+            &SubjectMatches,
+        ) -> Result<CollectionOutcome>,
     ) -> Result<SubjectReport> {
         query.subject.reject_identifying_reason(reason)?;
         // Waits until the prepared transactions over several shards are decided, because they can add records.
         let state = self.shard.prepared_txn_barrier().wait_for_all()?;
         // A cancelled erasure must not find what its caller has written since.
-        crate::host::suspension::check_not_cancelled()?;
+        check_not_cancelled()?;
         let (searchable_collections, not_searched) = self.searchable_collections(&state, query)?;
         let reason_text = reason.to_owned();
         let collection_patterns = query.collections.to_vec();
@@ -150,7 +162,7 @@ impl Eraser<'_> {
                 matches = collection.search(query, &erased_before)?;
             }
             let CollectionOutcome { erasable_positions: planned, is_removed } =
-                process_matches(view, &matches)?;
+                process_matches(&collection, &matches)?;
             let is_retained =
                 |seq: &u64| !view.collection.is_erased(*seq) && !planned.contains(*seq);
             let retained: Vec<u64> = matches.positions.iter().filter(is_retained).collect();
@@ -192,15 +204,22 @@ impl Eraser<'_> {
     /// Erases the records that a search has found, and postpones the erasure of those that a rule protects.
     fn erase_matches(
         &self,
-        view: &CollectionView,
+        collection: &SearchableCollection<'_>,
+        query: &SubjectQuery<'_>,
         matches: &SubjectMatches,
         reason: &str,
         actor: &Actor,
     ) -> Result<()> {
+        let view = collection.view;
+        // Each update of a busy key copies the person's data to the next revision. Only the key's lock stops this.
+        let is_match = |seq| match seq < view.end_seq {
+            true => Ok(matches.positions.contains(seq)),
+            false => check_not_cancelled().and_then(|()| collection.is_later_match(query, seq)),
+        };
         let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
         for keys in keys.chunks(KEYS_PER_ERASURE) {
             let caller = WriteCaller { actor: actor.clone(), ..WriteCaller::default() };
-            let selection = ErasureSelection::Matching(&matches.positions);
+            let selection = ErasureSelection::Matching(&is_match);
             let locks = self.locks;
             transaction::erase(self.shard, locks, view, keys, selection, reason, caller)?;
         }

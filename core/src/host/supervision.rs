@@ -36,6 +36,10 @@ pub trait Supervisor {
     fn check_caller_connected(&self) -> Result<()> {
         Ok(())
     }
+    /// Returns [`Supervisor::check_caller_connected`] as a function that other threads can call.
+    fn caller_check(&self) -> Option<CallerCheck> {
+        None
+    }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
     fn release_cpu_permit(&self);
     /// Called before the thread waits for a key lock. The holder of that lock may need memory to finish.
@@ -66,6 +70,9 @@ pub trait Supervisor {
         None
     }
 }
+
+/// Fails if the caller of an operation no longer wants it.
+pub type CallerCheck = Box<dyn Fn() -> Result<()> + Send + Sync>;
 
 /// Lets a further thread work for an operation, until it is dropped.
 pub trait HelperPermit: Send {
@@ -115,6 +122,16 @@ pub(crate) fn run_ignoring_disconnect<T>(run: impl FnOnce() -> T) -> T {
     let _guard = RestoreOnDrop {
         supervisor: supervisor(),
         ignores_disconnect: IGNORES_DISCONNECT.replace(true),
+    };
+    run()
+}
+
+/// Calls `run`, which does work of the database itself. No caller can end it, and it uses no share of a caller.
+pub(crate) fn run_unsupervised<T>(run: impl FnOnce() -> T) -> T {
+    release_cpu_permit();
+    let _guard = RestoreOnDrop {
+        supervisor: SUPERVISOR.take(),
+        ignores_disconnect: IGNORES_DISCONNECT.get(),
     };
     run()
 }
@@ -181,6 +198,11 @@ pub fn check_caller_connected() -> Result<()> {
     supervisor()
         .filter(|_| !IGNORES_DISCONNECT.get())
         .map_or(Ok(()), |it| it.check_caller_connected())
+}
+
+/// See [`Supervisor::caller_check`].
+pub(super) fn caller_check() -> Option<CallerCheck> {
+    supervisor().filter(|_| !IGNORES_DISCONNECT.get())?.caller_check()
 }
 
 /// Must be called before the thread waits for a lock, another thread or a client.

@@ -259,6 +259,16 @@ pub(crate) fn check_not_cancelled() -> Result<()> {
     super::supervision::check_caller_connected()
 }
 
+/// Returns a function that shows on any thread whether [`check_not_cancelled`] would fail on this one.
+pub(crate) fn cancellation_probe() -> impl Fn() -> bool + Send + Sync + use<> {
+    let is_cancelled = current_cancellation_flag();
+    let check_caller = super::supervision::caller_check();
+    move || {
+        is_cancelled.load(Ordering::Acquire)
+            || check_caller.as_ref().is_some_and(|it| it().is_err())
+    }
+}
+
 /// Whether [`check_not_cancelled`] can fail on this thread.
 pub(crate) fn can_be_cancelled() -> bool {
     CALL.with(|call| call.borrow().is_some()) || super::supervision::supervisor().is_some()

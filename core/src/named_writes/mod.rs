@@ -9,6 +9,7 @@
 //! whose key is made of their salts. An erasure removes a salt, and then no guess can be tested against the hash.
 //! `docs/internals/format/names.md` has the format.
 
+pub(crate) mod inherited;
 mod secret;
 #[cfg(test)]
 #[cfg(not(schedule_exploration))]
@@ -77,19 +78,38 @@ impl Database {
 }
 
 impl Names<'_> {
-    /// Returns the commit that a request with this name repeats. Fails if the name was used for another request, or if the
-    /// records of the commit are erased or dropped.
-    pub fn find(&self, name: &RequestName, read: NameReader<'_>) -> Result<Option<CommitInfo>> {
+    /// Returns the commit that a request with this name repeats. `slot` is its request slot. Fails if the name was used for another
+    /// request, or if the records of the commit are erased or dropped.
+    pub fn find(
+        &self,
+        name: &RequestName,
+        slot: [u8; 16],
+        read: NameReader<'_>,
+    ) -> Result<Option<CommitInfo>> {
         let Some(secret) = NameSecret::load(self.database)? else { return Ok(None) };
-        let repeated = self.compare(name, &secret.key_of(name), read)?.repeated;
-        if repeated.is_none() {
-            let other_key = secret.key_of(&name.for_other_kind_of_call());
-            let mut uses = uses_of(&other_key, read);
-            if uses.try_fold(false, |found, it| Ok::<_, Error>(found || self.is_own(&it?)))? {
+        if let Some(commit) = self.compare(name, &secret.key_of(name), read)?.repeated {
+            return Ok(Some(commit));
+        }
+        self.check_unused_by_other_kind_of_call(secret, name, read)?;
+        match secret.has_inherited_names()? {
+            true => inherited::find(self.database, secret, (name, slot), read),
+            false => Ok(None),
+        }
+    }
+
+    /// An update and the other calls store a name under different keys.
+    fn check_unused_by_other_kind_of_call(
+        &self,
+        secret: NameSecret<'_>,
+        name: &RequestName,
+        read: NameReader<'_>,
+    ) -> Result<()> {
+        for record in uses_of(&secret.key_of(&name.for_other_kind_of_call()), read) {
+            if self.is_own(&record?) {
                 return Err(other_request_error());
             }
         }
-        Ok(repeated)
+        Ok(())
     }
 
     /// Locks the name in `session`, and adds its record to the writes. `parts` are the other writes of the transaction. Without
@@ -100,12 +120,16 @@ impl Names<'_> {
         name: &RequestName,
         mut parts: Vec<StagedPart>,
     ) -> Result<()> {
-        let first_key = NameSecret::load_or_create(self.database)?.key_of(name);
+        let secret = NameSecret::load_or_create(self.database)?;
+        let first_key = secret.key_of(name);
         let uses =
             self.compare(name, &first_key, &|key| session.get(NAMES_COLLECTION, key, true))?;
         if let Some(commit) = uses.repeated {
             return Err(already_committed_error(&commit));
         }
+        self.check_unused_by_other_kind_of_call(secret, name, &|key| {
+            session.get(NAMES_COLLECTION, key, false)
+        })?;
         if parts.iter().any(|it| uses.undecided_collections.contains(&it.part.collection)) {
             return Err(request_id_reused_error(
                 "another token has stored it in the same collection, and this one may be a repetition; if it is \
@@ -139,6 +163,10 @@ impl Names<'_> {
         let mut uses = EarlierUses::default();
         for record in uses_of(first_key, read) {
             let record = record?;
+            if record.seq == 0 {
+                let detail = "an earlier transaction of the same commit has this name";
+                return Err(Error::new(Code::Conflict, detail));
+            }
             uses.count += 1;
             let name_use: NameUse = record.document.deserialize()?;
             let is_own = self.is_own(&record);
@@ -146,7 +174,8 @@ impl Names<'_> {
             if !is_own && !is_same_kind {
                 continue;
             }
-            let first = written::read_first_records(self.database, &record, &name_use.parts)?;
+            let transaction = record.transaction.as_deref().unwrap_or_default();
+            let first = written::read_first_records(self.database, transaction, &name_use.parts)?;
             let is_equal = match (&first, &name_use.request, name.content) {
                 (FirstRecords::Lost, ..) => continue,
                 _ if !is_same_kind => Some(false),

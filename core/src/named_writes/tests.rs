@@ -144,3 +144,69 @@ fn a_restore_of_earlier_blocks_frees_a_name_only_if_it_leaves_out_all_of_its_rec
     assert_eq!(payments.insert_once(doc! {}, &id("one")).unwrap(), again);
     assert_eq!(payments.count().unwrap(), 2);
 }
+
+/// Makes each kind of write under the ids from `id`. Returns whether the function was a repetition.
+fn write_each_kind(db: &Db, id: impl Fn(&str) -> RequestId) -> bool {
+    db.collection("payments").insert_once(doc! { "n": 1 }, &id("insert")).unwrap();
+    let mut list = OperationList::default();
+    list.insert("payments", doc! { "n": 2 });
+    list.insert("notes", doc! { "n": 3 });
+    db.run_once(&list, TransactionOptions::default(), &id("list")).unwrap();
+    let function =
+        db.transaction_once(&id("function"), |tx| tx.collection("notes").insert(doc! {}));
+    function.is_err_and(|error| error.reason() == Some(Reason::AlreadyCommitted))
+}
+
+#[test]
+fn names_that_were_stored_as_expiring_results_outlast_a_restore() {
+    let disk = SimDisk::new();
+    let db = open(&disk, 1);
+    let of_token = |name: &str| id(name).of_token("shop");
+    let expiring = |name: &str| RequestId { name: None, ..of_token(name) };
+    assert!(!write_each_kind(&db, expiring));
+    db.collection("notes").insert_once(("n-1", doc! {}), &expiring("erased")).unwrap();
+    db.collection("notes").insert_once(doc! {}, &RequestId::expiring("", "no name")).unwrap();
+    db.collection("notes").insert_once(doc! {}, &id("first after the upgrade")).unwrap();
+    assert_eq!(stored_names(&db).len(), 5);
+    let erasure = EraseOptions { reason: "request 1".to_owned(), ..EraseOptions::default() };
+    db.collection("notes").erase(&["n-1"], &erasure).unwrap();
+    db.backup("/backup").unwrap();
+
+    options(&disk, 2).restore("/backup", "/restored", &[]).unwrap();
+    let db = options(&disk, 3).open("/restored").unwrap();
+    assert!(db.database().shard.snapshot().request_results.is_empty());
+    assert!(write_each_kind(&db, of_token));
+    let payments = db.collection("payments");
+    let reason =
+        |name| payments.insert_once(doc! { "n": 9 }, &of_token(name)).unwrap_err().reason();
+    assert_eq!(reason("insert"), Some(Reason::RequestIdReused));
+    assert_eq!(reason("function"), Some(Reason::RequestIdReused));
+    assert_eq!(reason("erased"), Some(Reason::AlreadyCommitted));
+    assert_eq!(payments.count().unwrap(), 2);
+    assert_eq!(db.collection("notes").count().unwrap(), 4);
+}
+
+#[test]
+fn names_that_were_stored_as_expiring_results_become_records_once_when_a_folder_is_opened() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Db::open(dir.path().join("data")).unwrap();
+    let db = open();
+    let payments = db.create_collection("payments", CollectionOptions::new()).unwrap();
+    payments.insert_once(doc! {}, &RequestId { name: None, ..id("a") }).unwrap();
+    db.close().unwrap();
+    for _ in 0..2 {
+        let db = open();
+        assert_eq!(stored_names(&db).len(), 1);
+        db.close().unwrap();
+    }
+}
+
+#[test]
+fn an_update_and_another_call_that_race_under_one_name_are_not_both_stored() {
+    let db = open(&SimDisk::new(), 1);
+    let update = db.begin_once(TransactionOptions::default(), &id("a").of_update()).unwrap();
+    update.collection("notes").insert(doc! {}).unwrap();
+    db.collection("payments").insert_once(doc! {}, &id("a")).unwrap();
+    assert_eq!(update.commit().unwrap_err().reason(), Some(Reason::RequestIdReused));
+    assert_eq!(db.collection("notes").count().unwrap(), 0);
+}

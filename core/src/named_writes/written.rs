@@ -2,8 +2,6 @@
 //! document has the length that each collection had just before the commit, and the records are the next ones with the
 //! transaction's id.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -85,7 +83,7 @@ impl WrittenPart {
         for leaf in view.leaves_from(self.from.min(view.end_seq)) {
             let leaf = leaf?;
             let is_of_transaction =
-                leaf.txn.as_ref().is_some_and(|id| format_transaction_id(id) == transaction);
+                leaf.txn.as_deref().map_or_default(format_transaction_id) == transaction;
             if leaf.kind != LeafKind::Record || !is_of_transaction {
                 continue;
             }
@@ -134,14 +132,13 @@ impl FoundPart {
     }
 }
 
-/// Reads the records of the commit that has written `name_record`.
+/// Reads the records that `transaction` has written.
 pub(super) fn read_first_records(
-    database: &Arc<Database>,
-    name_record: &Record,
+    database: &Database,
+    transaction: &str,
     parts: &[WrittenPart],
 ) -> Result<FirstRecords> {
-    let transaction = name_record.transaction.clone().unwrap_or_default();
-    let found = parts.iter().map(|part| part.read(database, &transaction));
+    let found = parts.iter().map(|part| part.read(database, transaction));
     let found: Vec<FoundPart> = found.collect::<Result<_>>()?;
     if let Some(index) = found.iter().position(|it| it.is_dropped) {
         return Ok(FirstRecords::Dropped(parts[index].collection.clone()));
@@ -153,7 +150,7 @@ pub(super) fn read_first_records(
         _ => FirstRecords::Stored {
             salts: found.iter().map(|it| it.salts_hash).collect(),
             commit: CommitInfo {
-                transaction,
+                transaction: transaction.to_owned(),
                 timestamp: found
                     .iter()
                     .map(|it| it.time_us)
@@ -174,6 +171,9 @@ impl FirstRecords {
                 let detail = "already committed: the write with this request id was stored and erased; \
                               nothing was written again";
                 return Err(Error::because(Reason::AlreadyCommitted, detail));
+            }
+            FirstRecords::Dropped(name) if name.is_empty() => {
+                "its collection has been dropped since".to_owned()
             }
             FirstRecords::Dropped(name) => format!("collection {name:?} has been dropped since"),
             FirstRecords::Incomplete | FirstRecords::Lost => {

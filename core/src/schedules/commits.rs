@@ -7,7 +7,10 @@ use super::explore_schedules;
 use super::harness::{ScheduleHarness, allow_errors, document_for_key, thread_body};
 use crate::embedded::group_insert::{CommitTurn, InsertGroup, InsertOutcome, InsertWithRequestId};
 use crate::error::Code;
-use crate::{Db, KeyedDocument, Records, TransactionOptions};
+use crate::{
+    CollectionOptions, Db, FieldChanges, KeyedDocument, OperationList, Records, RequestId,
+    TransactionOptions, doc,
+};
 
 /// The keys of two collections in one snapshot.
 fn snapshot_keys(db: &Db) -> [BTreeSet<String>; 2] {
@@ -57,6 +60,40 @@ fn a_snapshot_holds_whole_transactions_and_never_goes_back_in_any_schedule() {
         }
         harness.run_threads(threads);
         assert_eq!(snapshot_keys(&harness.db)[0].len(), 6);
+        harness.close_and_verify();
+    });
+}
+
+#[test]
+fn lists_on_one_key_have_their_effect_once_in_any_schedule() {
+    explore_schedules(300, || {
+        let harness = ScheduleHarness::new(&["a"], 3);
+        let options = CollectionOptions::new().revisions(true).block_records(3);
+        let counters = harness.db.create_collection("counters", options).expect("a new collection");
+        let opening = RequestId::named("", "opening");
+        counters.insert_once(("busy", doc! { "n": 0 }), &opening).expect("a new key");
+        // Two threads have the same key and name, and the last one is refused after its update.
+        let threads =
+            [("1", "x"), ("2", "x"), ("3", "x"), ("3", "y"), ("", "x")].map(|(key, slot)| {
+                thread_body(move |harness| {
+                    let mut list = OperationList::default();
+                    let changes = FieldChanges { add: doc! { "n": 1 }, set: doc! {} };
+                    list.update("counters", "busy", changes, None);
+                    list.insert("a", (key, document_for_key(key)));
+                    let id = RequestId::named("", key).of_token(slot);
+                    let result = harness.db.run_once(&list, TransactionOptions::default(), &id);
+                    assert_eq!(result.is_ok(), !key.is_empty(), "{result:?}");
+                    if result.is_ok() {
+                        harness.record_acknowledged("a", key);
+                        harness.check_acknowledged(&harness.db);
+                    }
+                })
+            });
+        harness.run_threads(threads.into());
+        let revisions = counters.history("busy").expect("reads");
+        let documents: Vec<_> = revisions.into_iter().map(|record| record.document).collect();
+        assert_eq!(documents, [0, 1, 2, 3].map(|n| doc! { "n": n }));
+        harness.check_after_power_loss(1);
         harness.close_and_verify();
     });
 }

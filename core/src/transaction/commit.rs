@@ -208,7 +208,7 @@ impl TransactionSession {
             false => self.permit,
         };
         let mut batch = BatchBuilder::new(permit, Some(self.id)).with_actor(self.actor.clone());
-        inner.write_set.iter_mut().for_each(|part| part.encode(&mut batch));
+        inner.write_set.iter_mut().for_each(|part| part.encode(&(0..u64::MAX), &mut batch));
         batch.finish()
     }
 

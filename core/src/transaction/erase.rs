@@ -49,13 +49,16 @@ impl ErasedRevisions {
 }
 
 /// Selects which revisions of the given keys are erased.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub enum ErasureSelection<'a> {
     /// These revisions. If a rule of the collection protects one of them, nothing is erased.
     Revisions(ErasedRevisions),
-    /// The revisions at these positions, which a search has found. Those that a rule protects are kept and counted.
-    Matching(&'a Positions),
+    /// The revisions that match a search. Those that a rule protects are kept and counted.
+    Matching(RevisionMatcher<'a>),
 }
+
+/// Whether the record with a sequence number matches. An erasure calls it while it holds the lock of the key.
+pub type RevisionMatcher<'a> = &'a dyn Fn(u64) -> Result<bool>;
 
 /// The result of an erasure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +123,7 @@ pub fn erase(
             },
         }
     };
-    // A cancelled erasure must not erase what its caller has written since. Positions cannot name such records.
+    // A cancelled erasure must not erase what its caller has written since. A matcher checks this itself.
     if matches!(selection, ErasureSelection::Revisions(_)) {
         suspension::check_not_cancelled()?;
     }
@@ -261,7 +264,7 @@ fn find_erasable(
         }
         for seq in seqs.into_iter().filter(|seq| !erasures.contains(*seq)) {
             if let ErasureSelection::Matching(matches) = selection {
-                if !matches.contains(seq) {
+                if !matches(seq)? {
                     continue;
                 }
                 if let Err(error) = retention.check_erasable(seq) {
@@ -335,7 +338,7 @@ fn check_erasure_order(key: &str, entries: &[TableEntry], seqs: &[u64]) -> Resul
 /// number of matching revisions that stay for this reason.
 fn revisions_up_to_match(
     entries: &[TableEntry],
-    matches: &Positions,
+    matches: RevisionMatcher<'_>,
     retention: &RetentionChecker<'_>,
 ) -> Result<(Vec<u64>, u64)> {
     let mut candidates = Vec::new();
@@ -348,7 +351,7 @@ fn revisions_up_to_match(
             Err(error) if error.code() == Code::Retained => is_blocked_by_retention = true,
             checked => checked?,
         }
-        match (matches.contains(entry.seq), is_blocked_by_retention) {
+        match (matches(entry.seq)?, is_blocked_by_retention) {
             (true, false) => seqs.append(&mut candidates),
             (true, true) => protected_count += 1,
             (false, _) => {}

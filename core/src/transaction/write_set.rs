@@ -5,6 +5,7 @@
 //! greater than every real sequence number, so queries see the writes as the newest records.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -82,6 +83,11 @@ impl WriteSet {
     /// rejected.
     pub fn remove_empty_collections(&mut self) {
         self.0.retain(|collection_writes| !collection_writes.writes.is_empty());
+    }
+
+    /// Takes back the writes from `ordinal` on.
+    pub fn truncate(&mut self, ordinal: u64) {
+        self.0.iter_mut().for_each(|collection_writes| collection_writes.truncate(ordinal));
     }
 
     /// The collections, sorted by id.
@@ -195,6 +201,26 @@ impl CollectionWrites {
             staged.item = item;
             staged.prepared = prepared;
         }
+        self.collect_unique_values();
+    }
+
+    /// The positions in `writes` of the writes with these ordinals.
+    pub fn positions_of(&self, ordinals: &Range<u64>) -> Range<usize> {
+        let position = |ordinal| self.writes.partition_point(|staged| staged.ordinal < ordinal);
+        position(ordinals.start)..position(ordinals.end)
+    }
+
+    fn truncate(&mut self, ordinal: u64) {
+        while let Some(staged) = self.writes.pop_if(|staged| staged.ordinal >= ordinal) {
+            match staged.prev_write_index {
+                Some(position) => self.newest_write_by_key.insert(staged.item.key, position),
+                None => self.newest_write_by_key.remove(&staged.item.key),
+            };
+        }
+        self.collect_unique_values();
+    }
+
+    fn collect_unique_values(&mut self) {
         self.unique_values.clear();
         for position in self.newest_write_by_key.values() {
             let staged = &self.writes[*position];
@@ -249,17 +275,23 @@ impl CollectionWrites {
         }
     }
 
-    /// Adds the records and their index entries to a batch.
-    pub fn encode(&mut self, batch: &mut BatchBuilder) {
+    /// Adds the records with these ordinals to a batch, with their index entries.
+    pub fn encode(&mut self, ordinals: &Range<u64>, batch: &mut BatchBuilder) {
+        let positions = self.positions_of(ordinals);
+        if positions.is_empty() {
+            return;
+        }
+        let first_position = positions.start as i32;
+        let placeholder = |position| relative_seq_placeholder(position as i32 - first_position);
         batch.begin_collection_records(&self.collection);
         let has_indexes = !self.schema_snapshot.indexes.is_empty();
-        for staged in &mut self.writes {
+        for staged in &mut self.writes[positions] {
             let prepared = &mut staged.prepared;
             batch.add_record(&NewRecord {
                 kind: LeafKind::Record,
                 key: Some(staged.item.key.as_bytes()),
                 revision: staged.revision,
-                prev_seq: staged.prev_write_index.map(relative_seq_placeholder).or(staged.prev_seq),
+                prev_seq: staged.prev_write_index.map(placeholder).or(staged.prev_seq),
                 schema_version: prepared.schema_version,
                 actor: None,
                 body: staged.item.document.as_bytes(),

@@ -117,9 +117,10 @@ pub mod supervision {
         NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, try_non_blocking,
     };
     pub use crate::host::supervision::{
-        DecodingTurn, HelperPermit, MEMORY_STEP_BYTES, MemoryPermit, MemoryReservation, Supervisor,
-        admit_decoding, admit_long_work, begin_json_conversion, check_caller_connected,
-        check_cancelled, check_cancelled_now, release_cpu_permit, with_supervisor,
+        CallerCheck, DecodingTurn, HelperPermit, MEMORY_STEP_BYTES, MemoryPermit,
+        MemoryReservation, Supervisor, admit_decoding, admit_long_work, begin_json_conversion,
+        check_caller_connected, check_cancelled, check_cancelled_now, release_cpu_permit,
+        with_supervisor,
     };
     pub use crate::host::suspension::{BlockingLimit, ResumableCall};
 }

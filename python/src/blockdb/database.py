@@ -514,17 +514,21 @@ def _backed_up(told: tuple[str, str | None]) -> results.BackupReport:
     return results.read(results.BackupReport, report)
 
 
-def _ran(told: tuple[str, str | None, list[str | Record | None]]) -> results.RunResult:
+type _Written = tuple[str, str, int, int]
+
+
+def _ran(native: tuple[str, str | None, list[_Written | Record | None]]) -> results.RunResult:
     """Converts the result of `run`."""
-    transaction, timestamp, found = told
+    transaction, timestamp, found = native
     return results.RunResult(
         transaction=transaction,
         timestamp=None if timestamp is None else results.time(timestamp),
-        results=[
-            results.WrittenInfo(**json.loads(each)) if isinstance(each, str) else each
-            for each in found
-        ],
+        results=[_written(*each) if isinstance(each, tuple) else each for each in found],
     )
+
+
+def _written(collection: str, key: str, seq: int, revision: int) -> results.WrittenInfo:
+    return results.WrittenInfo(collection=collection, key=key, seq=seq, revision=revision)
 
 
 if not TYPE_CHECKING:

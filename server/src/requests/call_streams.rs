@@ -29,7 +29,8 @@ use crate::requests::middleware::{GRPC_SERVICE_PREFIX, Middleware};
 use crate::transport::connections::{ConnectionActivity, InFlightRequest, RequestHandler};
 
 /// The unary methods that programs call in quick succession.
-const STREAMABLE_METHODS: [&str; 6] = ["Get", "GetEach", "Insert", "InsertEach", "Put", "FindPage"];
+const STREAMABLE_METHODS: [&str; 7] =
+    ["Get", "GetEach", "Insert", "InsertEach", "Put", "FindPage", "Transact"];
 
 /// Serves call streams, and passes all other requests on.
 #[derive(Debug)]

@@ -282,6 +282,10 @@ impl App {
         } else {
             self.validate_inserts(encoded)
         };
+        // Named inserts run alone, so they need not wait for the queue.
+        if !groups.iter().any(InsertGroup::needs_commit) {
+            return Ok(groups.into_iter().map(InsertGroup::into_outcomes).collect());
+        }
         let (reply, receiver) = oneshot::channel();
         let client = self.client.clone();
         if self.insert_queue.enqueue(QueuedCall {

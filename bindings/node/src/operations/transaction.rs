@@ -1,7 +1,7 @@
 //! The operations of a transaction, and of a collection within one.
 
 use blockdb::api::calls::run_blocking;
-use blockdb::{Code, Db, Error, LogBound, Reason, RequestId, Result, Transaction};
+use blockdb::{Code, Db, Error, LogBound, RequestId, Result, Transaction};
 
 use crate::operations::cursor::ResultCursor;
 use crate::operations::{NativeObject, unknown_operation_error};
@@ -18,15 +18,9 @@ pub struct CommitLookup {
 impl CommitLookup {
     /// Adds the first commit to the error `already_committed`. Other errors stay as they are.
     fn explain(&self, error: Error) -> Result<NativeResponse> {
-        if error.reason() != Some(Reason::AlreadyCommitted) {
-            return Err(error);
-        }
-        // The failed call must not run again because of a wait.
-        match run_blocking(|| self.db.committed(&self.id)) {
-            Ok(commit) => Ok(NativeResponse::error(&error, commit.as_ref())),
-            // The records were erased, as `cause` says.
-            Err(cause) if cause.reason() == Some(Reason::AlreadyCommitted) => Err(cause),
-            Err(cause) => Err(error.note(format!("its commit cannot be read: {cause}"))),
+        match self.db.with_first_commit(&self.id, error) {
+            (error, None) => Err(error),
+            (error, commit) => Ok(NativeResponse::error(&error, commit.as_ref())),
         }
     }
 }

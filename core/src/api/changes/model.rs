@@ -151,7 +151,7 @@ impl Merge<'_> {
         // A new item could be a changed copy of a removed one, or an unrelated one.
         let has_new_items = sources.contains(&None);
         let is_replaced = has_new_items && unused.values().flatten().any(hides_something);
-        // Items that differ only in hidden values cannot be told apart.
+        // The model shows no difference between items that differ only in hidden values.
         let is_confused = equal_items.iter().any(|(item, indexes)| {
             unused[item].len() < indexes.len()
                 && indexes.iter().any(hides_something)

@@ -90,6 +90,22 @@ impl Db {
         self.engine.outcome(id)
     }
 
+    /// Returns the error of a transaction with the request id `id`, and its first commit if the error is `already_committed`. There
+    /// is none after an erasure.
+    #[doc(hidden)]
+    pub fn with_first_commit(&self, id: &RequestId, error: Error) -> (Error, Option<CommitInfo>) {
+        let is_committed = |error: &Error| error.reason() == Some(Reason::AlreadyCommitted);
+        if !is_committed(&error) {
+            return (error, None);
+        }
+        // The failed call must not run again because of a wait.
+        match suspension::run_blocking(|| self.committed(id)) {
+            Ok(commit) => (error, commit),
+            Err(erased) if is_committed(&erased) => (erased, None),
+            Err(cause) => (error.note(format!("its commit cannot be read: {cause}")), None),
+        }
+    }
+
     /// [`Db::committed`] for a server, whose client may still commit under `id`. See [`Engine::find_commit`].
     #[doc(hidden)]
     pub fn find_commit(

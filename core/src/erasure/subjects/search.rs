@@ -195,7 +195,7 @@ impl SearchableCollection<'_> {
     ) -> Result<SubjectMatches> {
         let view = self.view;
         let collection = &self.view.collection;
-        let marks: Vec<_> = self.schemas.iter().filter_map(DataSubjectMarks::from_schema).collect();
+        let marks = self.marks();
         let mut matches = SubjectMatches::default();
         let mut affected_keys = BTreeSet::new();
         let is_followed = view.descriptor.settings.is_followed();
@@ -232,13 +232,7 @@ impl SearchableCollection<'_> {
             let fields = document.try_to_object()?;
             let fields = if is_followed { with_all_columns(fields) } else { fields };
             let is_authored = is_followed && is_author(&query.subject, &fields);
-            let renamed_values = self.aliases.renamed_values(&fields);
-            let mut best_match = SubjectMatch::None;
-            let mut compare =
-                |value: &Value| best_match = best_match.max(query.subject.compare(value));
-            for fields in renamed_values.iter().chain([&Value::Object(fields)]) {
-                marks.iter().for_each(|marks| marks.for_each_value(fields, &mut compare));
-            }
+            let mut best_match = self.compare(&marks, query, fields);
             // A person who deletes their own row is named only as the author of the deletion.
             let replaces_own_row = |previous: u64| {
                 matches.positions.contains(previous) || erased_before.contains(previous)
@@ -283,6 +277,37 @@ impl SearchableCollection<'_> {
         authored_seqs.retain(|seq| !matches.positions.contains(*seq));
         matches.authored_count = authored_seqs.len() as u64;
         Ok(matches)
+    }
+
+    /// Whether the record at `seq` is about the person. It is a revision that a found key has got since the search.
+    pub fn is_later_match(&self, query: &SubjectQuery<'_>, seq: u64) -> Result<bool> {
+        let LedgerBodySlot::Live { body, .. } = self.view.collection.read(seq)?.body_slot else {
+            return Ok(false);
+        };
+        let fields = Document::from_trusted(body).try_to_object()?;
+        let is_followed = self.view.descriptor.settings.is_followed();
+        let fields = if is_followed { with_all_columns(fields) } else { fields };
+        Ok(query.all_revisions || self.compare(&self.marks(), query, fields) == SubjectMatch::Exact)
+    }
+
+    fn marks(&self) -> Vec<DataSubjectMarks<'_>> {
+        self.schemas.iter().filter_map(DataSubjectMarks::from_schema).collect()
+    }
+
+    /// The best match of a marked field with the subject.
+    fn compare(
+        &self,
+        marks: &[DataSubjectMarks<'_>],
+        query: &SubjectQuery<'_>,
+        fields: Object,
+    ) -> SubjectMatch {
+        let renamed_values = self.aliases.renamed_values(&fields);
+        let mut best_match = SubjectMatch::None;
+        let mut compare = |value: &Value| best_match = best_match.max(query.subject.compare(value));
+        for fields in renamed_values.iter().chain([&Value::Object(fields)]) {
+            marks.iter().for_each(|marks| marks.for_each_value(fields, &mut compare));
+        }
+        best_match
     }
 }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use blockdb_test_support::wait;
+
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
@@ -18,6 +20,31 @@ fn open() -> (Db, SimClock) {
 
 fn erase_options(reason: &str) -> EraseOptions {
     EraseOptions { reason: reason.to_owned(), ..EraseOptions::default() }
+}
+
+#[test]
+fn no_update_that_waits_for_a_key_can_copy_the_erased_person() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = Db::open(dir.path().join("data")).unwrap();
+    let schema = doc! { "properties": { "owner": { "x-subject": true } } }.to_object();
+    let options = CollectionOptions::new().schema(schema).revisions(true);
+    let accounts = db.create_collection("accounts", options).unwrap();
+    accounts.insert(("a", doc! { "owner": "ada", "cents": 0 })).unwrap();
+    let deposit = db.begin(Default::default()).unwrap();
+    deposit.collection("accounts").put("a", doc! { "owner": "ada", "cents": 1 }, None).unwrap();
+    let wait_for_waiters = |count| {
+        wait::until("the calls wait", || db.database().locks.stats().waiting_owner_count == count);
+    };
+    std::thread::scope(|scope| {
+        let erasure = scope.spawn(|| db.erase_subject("ada", "request 17"));
+        wait_for_waiters(1);
+        let next_update =
+            scope.spawn(|| db.transaction(|tx| tx.collection("accounts").get_for_update("a")));
+        wait_for_waiters(2);
+        deposit.commit().unwrap();
+        assert_eq!(next_update.join().unwrap().unwrap_err().code(), Code::Erased);
+        assert_eq!(erasure.join().unwrap().unwrap().records(), 2);
+    });
 }
 
 #[test]

@@ -258,7 +258,7 @@ impl Engine for ClusterEngine {
         let database = &self.router.group_zero_database;
         if let Some(name) = database.lasting_name(request) {
             let actor = self.actor.as_deref().map(str::to_owned);
-            let commit = self.router.call(0, &FindNameCall { name, actor })?;
+            let commit = self.router.call(0, &FindNameCall { name, slot: request.lane, actor })?;
             if commit.is_some() || !may_have_expiring_names(database) {
                 return Ok(commit);
             }

@@ -12,8 +12,9 @@ use blockdb_proto::{Message, v1};
 
 use super::branch_calls::{
     BranchCountCall, BranchReadCall, BranchScope, BranchSearchCall, BranchWriteCall, HeartbeatCall,
-    NextPageCall, RollbackBranchCall, SearchPage,
+    RollbackBranchCall,
 };
+use super::branch_cursor::BranchCursor;
 use super::consistent_snapshot::{BeginSnapshotReadCall, ConsistentSnapshot};
 use super::named_writes::{ClaimNameCall, ListStagedPartsCall};
 use crate::api::engine::{Records, TransactionSession};
@@ -377,13 +378,13 @@ impl TxnCoordinator {
 
     fn search(&self, name: &str, is_scan: bool, request: Vec<u8>) -> Result<Records> {
         self.run_if_active(|progress| {
-            let (group, SearchPage { records, cursor }) = self.send(progress, name, |scope| {
-                BranchSearchCall { scope, is_scan, request: request.clone().into() }
+            let (group, page) = self.send(progress, name, |scope| BranchSearchCall {
+                scope,
+                is_scan,
+                request: request.clone().into(),
             })?;
-            let router = self.router.clone();
             let node = progress.branches[&group];
-            Ok(Box::new(BranchCursor { router, node, group, records: records.into_iter(), cursor })
-                as Records)
+            Ok(Box::new(BranchCursor::new(self.router.clone(), node, group, page)) as Records)
         })
     }
 }
@@ -512,46 +513,5 @@ impl TransactionSession for TxnCoordinator {
 impl Drop for TxnCoordinator {
     fn drop(&mut self) {
         self.rollback();
-    }
-}
-
-/// The records of a search in a branch.
-struct BranchCursor {
-    router: Arc<GroupRouter>,
-    node: u64,
-    group: u32,
-    records: std::vec::IntoIter<Record>,
-    cursor: Option<u64>,
-}
-
-impl Iterator for BranchCursor {
-    type Item = Result<Record>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some(record) = self.records.next() {
-                return Some(Ok(record));
-            }
-            let call = NextPageCall { cursor: self.cursor.take()?, should_fetch_more: true };
-            match self.router.call_node(self.node, self.group, &call) {
-                Ok(page) => (self.records, self.cursor) = (page.records.into_iter(), page.cursor),
-                Err(error) if error.code() == Code::CollectionNotFound => {
-                    return Some(Err(Error::new(Code::Conflict, error.detail())));
-                }
-                Err(error) => return Some(Err(conflict_if_branch_lost(error))),
-            }
-        }
-    }
-}
-
-impl Drop for BranchCursor {
-    fn drop(&mut self) {
-        if let Some(cursor) = self.cursor {
-            self.router.send_one_way(
-                self.node,
-                self.group,
-                &NextPageCall { cursor, should_fetch_more: false },
-            );
-        }
     }
 }

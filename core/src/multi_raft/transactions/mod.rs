@@ -2,6 +2,7 @@
 //! groups. `shard/two_phase/` has the steps that they log.
 
 pub(super) mod branch_calls;
+mod branch_cursor;
 pub(super) mod branches;
 pub(super) mod commit;
 pub(super) mod consistent_snapshot;

@@ -32,7 +32,7 @@ define_rpc_messages! {
     /// Lets the branch in group 0 lock a name and write its record.
     struct ClaimNameCall { scope: BranchScope, name: RequestName, parts: Vec<StagedPart>, }
     /// Lets group 0 look up the commit that a request repeats.
-    struct FindNameCall { name: RequestName, actor: Option<String>, }
+    struct FindNameCall { name: RequestName, slot: [u8; 16], actor: Option<String>, }
     /// Reads the records of a committed transaction in one collection.
     struct ReadWrittenPartCall { part: WrittenPart, transaction: String, }
 }
@@ -70,7 +70,7 @@ impl GroupCall for FindNameCall {
             let session: Box<dyn TransactionSession> =
                 transaction::begin(database, options, &actor.map(Arc::from), None)?;
             Names { database, actor }
-                .find(&self.name, &|key| session.get(NAMES_COLLECTION, key, false))
+                .find(&self.name, self.slot, &|key| session.get(NAMES_COLLECTION, key, false))
         })
     }
 }

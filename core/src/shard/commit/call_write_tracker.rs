@@ -22,6 +22,6 @@ pub fn track_commits<T>(call: impl FnOnce() -> T) -> (T, Option<EpochWritePermit
 }
 
 /// Records a write that was committed with `permit`.
-pub(in crate::shard) fn record_commit(permit: EpochWritePermit) {
+pub(crate) fn record_commit(permit: EpochWritePermit) {
     LAST_COMMIT_PERMIT.set(Some(permit));
 }

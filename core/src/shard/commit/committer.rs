@@ -50,6 +50,9 @@ const GROUP_BYTES_MAX: usize = 4 << 20;
 pub enum CommitWork {
     /// Log and apply these records.
     Write(Proposal),
+    /// Log and apply all of these transactions, or none. Each can revise the records of those before it, and its commit time is
+    /// one microsecond later. The result has the first time, and the first sequence number of each collection in the order of ids.
+    Series(Vec<Proposal>),
     /// End the current blocks of these collections with a single entry. Collections without pending records are
     /// skipped. All these blocks together are one consistent state of the database. Returns the first sequence number
     /// after each block.
@@ -67,13 +70,18 @@ pub enum CommitWork {
 impl CommitWork {
     /// Returns the permit of a write.
     pub(in crate::shard) fn permit(&self) -> Option<EpochWritePermit> {
-        if let CommitWork::Write(proposal) = self { Some(proposal.permit()) } else { None }
+        match self {
+            CommitWork::Write(proposal) => Some(proposal.permit()),
+            CommitWork::Series(proposals) => proposals.first().map(Proposal::permit),
+            _ => None,
+        }
     }
 
     /// Returns the approximate encoded size.
     pub(in crate::shard) fn size_bytes(&self) -> usize {
         match self {
             CommitWork::Write(proposal) => proposal.size_bytes(),
+            CommitWork::Series(proposals) => proposals.iter().map(Proposal::size_bytes).sum(),
             CommitWork::Seal(ids) => 128 * ids.len(),
             CommitWork::RotateMemtable(_) => 128,
             CommitWork::TwoPhase(request) => request.size_bytes(),

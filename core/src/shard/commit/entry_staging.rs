@@ -1,6 +1,7 @@
 //! Staging a group: numbering its entries and computing the state of each collection after them, before
 //! anything in memory changes. A group is the work of one group commit.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -269,6 +270,13 @@ impl Shard {
                     Err(rejection) => Ok(Err(rejection)),
                 }
             }
+            CommitWork::Series(proposals) => {
+                let check = |proposal| self.check_proposal(commit_state, staged_group, proposal);
+                match proposals.iter().try_for_each(check) {
+                    Ok(()) => self.stage_series(commit_state, staged_group, proposals).map(Ok),
+                    Err(rejection) => Ok(Err(rejection)),
+                }
+            }
             CommitWork::Seal(ids) => {
                 for ids in ids.chunks(SEALS_PER_ENTRY_MAX) {
                     self.stage_seals(commit_state, staged_group, ids)?;
@@ -340,6 +348,29 @@ impl Shard {
             outcome.first_seqs.extend(next.first_seqs);
         }
         Ok(outcome)
+    }
+
+    /// Stages [`CommitWork::Series`]. Full blocks end after the last batch, so that the records of each collection are consecutive.
+    fn stage_series(
+        &self,
+        commit_state: &mut CommitState,
+        staged_group: &mut StagedGroup,
+        proposals: Vec<Proposal>,
+    ) -> Result<CommitOutcome> {
+        let first_time_us = staged_group.time_us;
+        let mut first_seqs = BTreeMap::new();
+        let mut ids_with_full_block = BTreeSet::new();
+        for (proposal, time_us) in proposals.into_iter().zip(first_time_us..) {
+            for (id, _) in proposal.parts() {
+                let next_seq =
+                    staged_group.staged_collection_mut(commit_state, id).progress.next_seq;
+                first_seqs.entry(id).or_insert(next_seq);
+            }
+            let (_, ids) = self.stage_batch(commit_state, staged_group, proposal, time_us)?;
+            ids_with_full_block.extend(ids);
+        }
+        self.stage_seals(commit_state, staged_group, &Vec::from_iter(ids_with_full_block))?;
+        Ok(CommitOutcome { time_us: first_time_us, first_seqs: first_seqs.into_values().collect() })
     }
 
     fn stage_write(

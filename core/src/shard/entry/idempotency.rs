@@ -18,7 +18,7 @@ use imbl::{HashMap, OrdSet};
 use crate::collection::CollectionId;
 use crate::disk::fields::{BinaryField, U16PrefixedVec, impl_binary_field};
 use crate::error::{Error, Reason, Result};
-use crate::limits::STORED_REQUEST_RESULTS_MAX;
+use crate::limits::{REQUEST_RESULT_SECONDS_MAX, STORED_REQUEST_RESULTS_MAX};
 use crate::proof::Positions;
 use crate::shard::entry::WriteBatch;
 use crate::shard::prepared::TxnId;
@@ -30,7 +30,7 @@ pub fn request_id_reused_error(hint: &str) -> Error {
 
 /// The digest of a transaction, whose content is not hashed. It also replaces the hash of a request whose documents were
 /// erased.
-const NO_DIGEST: u64 = 0;
+pub(crate) const NO_DIGEST: u64 = 0;
 /// Results of automatically numbered requests expire within this time. Those of transactions are kept
 /// longer.
 const SHORT_TTL_US: i64 = 2 * 3600 * 1_000_000;
@@ -280,6 +280,12 @@ impl RequestResults {
         self.by_expiry
             .iter()
             .filter_map(|(_, request_slot)| Some((request_slot, self.results.get(request_slot)?)))
+    }
+
+    /// Returns the results of names from before the feature level 7, with their request slots.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (&[u8; 16], &RequestResult)> {
+        let ttl_us = i64::from(REQUEST_RESULT_SECONDS_MAX) * 1_000_000;
+        self.iter().filter(move |(_, it)| it.number == 0 && it.expires_at_us - it.time_us >= ttl_us)
     }
 
     /// Returns the number of stored results.

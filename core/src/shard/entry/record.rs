@@ -43,7 +43,7 @@ pub struct NewRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// Revision number. A new key has revision 1.
     pub revision: u64,
-    /// Sequence number of the previous revision, or the result of [`relative_seq_placeholder`] if that revision is in the same batch.
+    /// Sequence number of the previous revision, or the result of [`relative_seq_placeholder`] if that revision is not committed yet.
     pub prev_seq: Option<u64>,
     /// Version of the schema that the record was checked against, or 0.
     pub schema_version: u32,
@@ -135,12 +135,13 @@ impl NewRecord<'_> {
     }
 }
 
-/// Flag for `prev_seq`: the previous revision is in the same batch. Real sequence numbers are smaller.
+/// Flag for `prev_seq`: the previous revision is not committed yet. Real sequence numbers are smaller.
 const RELATIVE_SEQ_FLAG: u64 = 1 << 63;
 
-/// Returns a placeholder for the sequence number of record `index` of the same part, which is not assigned yet.
-pub fn relative_seq_placeholder(index: usize) -> u64 {
-    RELATIVE_SEQ_FLAG | index as u64
+/// Returns a placeholder for a sequence number that is not assigned yet. `offset` counts from the first record of the same part.
+/// It is negative for a record in an earlier batch of a series.
+pub fn relative_seq_placeholder(offset: i32) -> u64 {
+    RELATIVE_SEQ_FLAG | u64::from(offset.cast_unsigned())
 }
 
 /// The position of a record in the payload of its batch. Each pending record needs one, so it contains only what is
@@ -259,7 +260,7 @@ impl RecordLocation {
         let Some(offset) = self.offset_of(FLAG_PREV_SEQ) else { return };
         let prev_seq = u64_at(payload, offset);
         if prev_seq & RELATIVE_SEQ_FLAG != 0 {
-            let prev_seq = first_seq + (prev_seq & !RELATIVE_SEQ_FLAG);
+            let prev_seq = first_seq.strict_add_signed(i64::from(prev_seq as i32));
             payload[offset..offset + 8].copy_from_slice(&prev_seq.to_le_bytes());
         }
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use super::deadlock::{WaitEdges, find_cycle_through};
 use super::enclosing::EnclosingTransactions;
+use super::offers::Offer;
 use super::owner::{LockOwner, LockTarget};
 use super::predicates::{PredicateEntryRef, PredicateSlotNumber, PredicateTable};
 use super::table::{AcquireResult, LockEntry, LockTable};
@@ -30,23 +31,6 @@ use crate::host::{BackgroundMode, Clock, call_timeout, supervision};
 /// All locks of a shard. Clones share the same locks.
 #[derive(Clone, Debug)]
 pub struct LockManager(pub(super) Arc<LockManagerInner>);
-
-/// Metrics of the lock manager. All are zero when no owner holds or waits for anything.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LockStats {
-    /// Locks held, each counted once.
-    pub locks: usize,
-    /// Predicates, intents of waiting writers, and writes of prepared transactions.
-    pub predicates: usize,
-    /// Owners that wait.
-    pub waiting_owner_count: usize,
-    /// Locks with waiting owners.
-    pub queues: usize,
-    /// Predicates, intents and prepared writes with waiting owners.
-    pub watched_entries: usize,
-    /// Owners of prepared transactions, which have no handle.
-    pub prepared_owner_count: usize,
-}
 
 /// The locks and predicates of an owner. They remain when the owner is detached from its handle.
 #[derive(Debug, Default)]
@@ -158,19 +142,6 @@ impl LockManager {
     pub fn is_closing(&self) -> bool {
         self.0.wait_queues.lock().is_closing
     }
-
-    /// Counts all locks and waits.
-    pub fn stats(&self) -> LockStats {
-        let [waiting, queues, watched] = self.0.wait_queues.lock().wait_queue_and_watch_counts();
-        LockStats {
-            locks: self.0.table.len(),
-            predicates: self.0.predicates.len(),
-            waiting_owner_count: waiting,
-            queues,
-            watched_entries: watched,
-            prepared_owner_count: self.0.detached_locks.lock().len(),
-        }
-    }
 }
 
 impl LockManagerInner {
@@ -180,6 +151,7 @@ impl LockManagerInner {
         owner: OwnerId,
         lock: u64,
         mode: LockMode,
+        offer: Option<Offer>,
         deadline: Deadline,
     ) -> SlowPathResult {
         let enclosing = EnclosingTransactions::blocked_by_call(self, owner);
@@ -190,6 +162,7 @@ impl LockManagerInner {
             AcquireResult::Busy { is_upgrade } => is_upgrade,
         };
         let waiter = self.enqueue(&mut waits, lock, QueuedRequest { owner, mode, is_upgrade });
+        waiter.set_offer(offer);
         waits.add_waiting_call(&enclosing, owner);
         self.break_cycles(&mut waits, owner);
         self.end_if_closing(&mut waits, owner);
@@ -364,7 +337,7 @@ impl LockManagerInner {
     }
 
     /// Grants the lock to the next owners after a waiter has left its queue.
-    fn grant_next(&self, waits: &mut WaitQueues, blocked_on: &BlockedOn) {
+    pub(super) fn grant_next(&self, waits: &mut WaitQueues, blocked_on: &BlockedOn) {
         if let BlockedOn::Lock { lock_id: lock, .. } = blocked_on {
             self.table.update_entry(*lock, |entry| grant_queued(waits, *lock, entry));
             self.break_holder_cycles(waits, *lock);

@@ -37,7 +37,7 @@
 //!   (`enclosing.rs`), the transaction waits for every call that the function makes. The graph
 //!   contains these edges too. A call outside of the transaction that closes such a cycle is
 //!   rejected.
-//! - **Every wait ends** with a grant, as a victim, or at its deadline. Each waiter sleeps on its
+//! - **Every wait ends** with a grant, as a victim, at its deadline, or with its executed offer (`offers.rs`). Each waiter sleeps on its
 //!   own condition variable and checks its outcome before it sleeps.
 //! - **Locks and predicates end with their owner**, when [`LockOwner`] is dropped. Those of a prepared
 //!   transaction end with [`LockManager::release_detached`].
@@ -67,10 +67,12 @@
 mod deadlock;
 mod enclosing;
 mod manager;
+mod offers;
 mod owner;
 mod predicates;
 mod prepared;
 mod scan_predicate;
+mod stats;
 mod table;
 mod types;
 mod wait_queues;
@@ -80,8 +82,10 @@ mod waiter;
 mod tests;
 
 pub use enclosing::{EnclosingTransactions, TransactionFunction};
-pub use manager::{LockManager, LockStats};
+pub use manager::LockManager;
+pub use offers::Offer;
 pub use owner::{LockOwner, LockTarget, PredicateConflict};
 pub use predicates::{PendingWrite, Predicate};
 pub use scan_predicate::ScanPredicate;
+pub use stats::LockStats;
 pub use types::{Deadline, LockMode, OwnerId, lock_id_for_key};

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::manager::{HeldLocks, LockManagerInner, LockWait, SlowPathResult};
+use super::offers::Offer;
 use super::predicates::{
     BlockedWrites, EarlierWrites, PendingWrite, Predicate, PredicateEntryRef, PredicateSlotNumber,
     WriteIntent, to_write_intent,
@@ -136,21 +137,36 @@ impl LockOwner {
     fn lock_sorted(&mut self, locks: &[u64], mode: LockMode, deadline: Deadline) -> Result<()> {
         let mut remaining = locks;
         loop {
-            let held = &mut self.held_locks.locks;
-            let on_acquired = |lock| held.push(lock);
-            remaining = &remaining
-                [self.manager.table.acquire_sorted(self.id, remaining, mode, on_acquired)..];
+            remaining = &remaining[self.lock_until_busy(remaining, mode)..];
             let Some((busy_lock, rest)) = remaining.split_first() else { return Ok(()) };
-            match self.manager.lock_slow_path(self.id, *busy_lock, mode, deadline) {
-                SlowPathResult::Granted => self.held_locks.locks.push(*busy_lock),
-                SlowPathResult::AlreadyHeld => {}
-                SlowPathResult::Waiting(wait) => {
-                    self.wait = Some(wait);
-                    self.resume_wait()?;
-                }
-            }
+            self.lock_busy(*busy_lock, mode, None, deadline)?;
             remaining = rest;
         }
+    }
+
+    /// Takes the locks of a sorted list until one is busy, and never waits. Returns how many it has taken.
+    pub fn lock_until_busy(&mut self, locks: &[u64], mode: LockMode) -> usize {
+        let held = &mut self.held_locks.locks;
+        self.manager.table.acquire_sorted(self.id, locks, mode, |lock| held.push(lock))
+    }
+
+    /// Waits for a lock that is probably busy. If its holder executes `offer`, the wait ends without the lock.
+    pub fn lock_busy(
+        &mut self,
+        lock: u64,
+        mode: LockMode,
+        offer: Option<Offer>,
+        deadline: Deadline,
+    ) -> Result<()> {
+        match self.manager.lock_slow_path(self.id, lock, mode, offer, deadline) {
+            SlowPathResult::Granted => self.held_locks.locks.push(lock),
+            SlowPathResult::AlreadyHeld => {}
+            SlowPathResult::Waiting(wait) => {
+                self.wait = Some(wait);
+                self.resume_wait()?;
+            }
+        }
+        Ok(())
     }
 
     /// Continues the wait of this owner, if it has one. A call that was suspended (`host/suspension.rs`)
@@ -162,7 +178,7 @@ impl LockOwner {
         let result = self.manager.finish_wait(self.id, &mut self.wait);
         if self.wait.is_none() {
             match &result {
-                Ok(_) => self.held_locks.locks.extend(lock),
+                Ok(is_skipped) => self.held_locks.locks.extend(lock.filter(|_| !is_skipped)),
                 Err(_) => {
                     if !matches!(target, LockTarget::Lock(_)) {
                         self.manager.remove_intents(self.id, &self.held_locks.predicate_slots);

@@ -316,6 +316,11 @@ impl LockTable {
         inspect(stripe.get(&lock).map_or(&LockHolders::Free, |entry| &entry.holders))
     }
 
+    /// Whether an owner may wait for `lock`.
+    pub fn has_waiters(&self, lock: u64) -> bool {
+        self.stripe(lock).lock().get(&lock).is_some_and(|entry| entry.has_waiters)
+    }
+
     /// Number of locks held.
     pub fn len(&self) -> usize {
         self.stripes.iter().map(|stripe| stripe.0.lock().len()).sum()

@@ -156,6 +156,12 @@ impl WaitQueues {
         self.waiting.keys().copied().collect()
     }
 
+    /// The waiters in the queue of `lock`, from the first one on.
+    pub fn waiters_for(&self, lock: u64) -> impl Iterator<Item = &Waiter> {
+        let requests = self.queues.get(&lock).into_iter().flatten();
+        requests.map(|request| &*self.waiting[&request.owner].waiter)
+    }
+
     /// Records that the functions of the `enclosing` transactions are suspended while `caller` waits.
     pub fn add_waiting_call(&mut self, enclosing: &[OwnerId], caller: OwnerId) {
         for owner in enclosing {

@@ -5,6 +5,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::offers::Offer;
 use super::types::{Deadline, OwnerId};
 use crate::host::Clock;
 use crate::host::bugs::seeded_bug;
@@ -16,7 +17,8 @@ use crate::host::sync::{Condvar, Mutex};
 pub(super) enum WaitOutcome {
     /// The owner got what it waited for.
     Granted,
-    /// The wait was optional and was cancelled to break a deadlock. The owner continues without it.
+    /// The owner continues without what it waited for. Either the wait was optional and was cancelled to break a
+    /// deadlock, or another owner has executed its offer.
     Skipped,
     /// The owner was chosen to break a deadlock. The text describes the cycle.
     DeadlockVictim(String),
@@ -37,9 +39,19 @@ pub(super) struct Waiter {
     /// The suspended call to wake. `register_suspended_call` sets it before it reads `outcome`, and `deliver` takes
     /// it after it has set `outcome`. So no wakeup is lost.
     call: Mutex<Option<Weak<ResumableCall>>>,
+    /// The work that the holder of the lock can take over.
+    offer: Mutex<Option<Offer>>,
 }
 
 impl Waiter {
+    pub fn set_offer(&self, offer: Option<Offer>) {
+        *self.offer.lock() = offer;
+    }
+
+    pub fn take_offer(&self) -> Option<Offer> {
+        self.offer.lock().take()
+    }
+
     /// Ends the wait. Called at most once, under the `waits` mutex. Returns the suspended call, which
     /// the caller wakes after it has released this mutex.
     #[must_use]

@@ -25,6 +25,8 @@
 //! (`shard/open_transactions.rs`), whichever comes first. Dropping the handle rolls an open transaction
 //! back.
 
+mod guests;
+mod locking;
 mod options;
 mod reads;
 mod writes;
@@ -32,23 +34,21 @@ mod writes;
 use std::sync::{Arc, Weak};
 
 use crate::collection::CollectionId;
-use crate::error::{Code, Error, Result, check_limit};
+use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 use crate::host::suspension::{self, ResumableCall};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
-use crate::limits::TRANSACTION_LOCKS_MAX;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
 use crate::shard::epoch::EpochWritePermit;
 use crate::shard::open_transactions::{ExpirableSession, SessionKey, SessionOutcome};
 use crate::shard::state::{CollectionView, ShardState};
-use crate::transaction::locks::{
-    Deadline, LockManager, LockMode, LockOwner, OwnerId, ScanPredicate, lock_id_for_key,
-};
+use crate::transaction::locks::{Deadline, LockManager, LockOwner, OwnerId, ScanPredicate};
 use crate::transaction::write::is_item_rejection;
 use crate::transaction::write_set::WriteSet;
 
+pub use guests::{Guest, SeriesCommit};
 pub use options::TransactionOptions;
 
 /// The state of a transaction.
@@ -110,6 +110,8 @@ pub(super) struct SessionInner {
     record_count: u64,
     /// Their estimated size in a log entry.
     size_bytes: usize,
+    /// The other transactions whose writes follow its own ones in `write_set`.
+    guests: Vec<guests::StagedGuest>,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
     suspended_call: Option<(Weak<ResumableCall>, Vec<String>)>,
     /// Calls without a thread that wait for the end of this call.
@@ -190,6 +192,7 @@ impl TransactionSession {
                 revised_journals: Vec::new(),
                 record_count: 0,
                 size_bytes: 0,
+                guests: Vec::new(),
                 suspended_call: None,
                 queued_calls: Vec::new(),
             }),
@@ -320,7 +323,8 @@ impl TransactionSession {
         if error.code() == Code::LockTimeout && suspension::check_not_cancelled().is_err() {
             return error;
         }
-        let rejects_only_this_call = is_item_rejection(&error)
+        let rejects_only_this_call = !inner.guests.is_empty()
+            || is_item_rejection(&error)
             || matches!(
                 error.code(),
                 Code::PreconditionFailed | Code::Unsupported | Code::CollectionNotFound
@@ -416,6 +420,7 @@ impl TransactionSession {
         };
         inner.owner.restart_keeping_age();
         inner.write_set = WriteSet::default();
+        inner.guests.clear();
         inner.predicates.clear();
         inner.movable_collections_read.clear();
         if let Some((call, _)) = inner.suspended_call.take() {
@@ -423,41 +428,6 @@ impl TransactionSession {
         }
         self.wake_queued_calls(inner);
         self.shard.open_transactions.unregister(self.registration, outcome);
-    }
-
-    pub(super) fn lock_deadline(&self) -> Deadline {
-        self.deadline.min(self.locks.deadline_in_ms(self.lock_timeout_ms.load(Ordering::Relaxed)))
-    }
-
-    fn lock(
-        &self,
-        inner: &mut SessionInner,
-        view: &CollectionView,
-        key: &[u8],
-        mode: LockMode,
-    ) -> Result<()> {
-        self.track_movable_collection_read(inner, view);
-        let lock = lock_id_for_key(view.collection.id, key);
-        self.lock_all(inner, vec![lock], mode).map_err(|error| {
-            let key = String::from_utf8_lossy(key);
-            error
-                .note(format!("while locking key {key:?} of collection {:?}", view.descriptor.name))
-        })
-    }
-
-    pub(super) fn lock_all(
-        &self,
-        inner: &mut SessionInner,
-        lock_ids: Vec<u64>,
-        mode: LockMode,
-    ) -> Result<()> {
-        let lock_count = inner.owner.held_lock_count() + lock_ids.len();
-        check_limit(
-            "the number of keys and unique values locked by a transaction",
-            lock_count,
-            TRANSACTION_LOCKS_MAX,
-        )?;
-        inner.owner.lock_all(lock_ids, mode, self.lock_deadline())
     }
 }
 

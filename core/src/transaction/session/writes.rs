@@ -36,25 +36,26 @@ impl TransactionSession {
         self.run_call(|inner| self.stage_write(inner, view, item, precondition))
     }
 
-    /// Describes the writes so far, for the record of a name.
+    /// Describes the writes so far, or those of the last guest, for the record of a name.
     pub(crate) fn staged_parts(&self) -> Result<Vec<StagedPart>> {
         self.run_call(|inner| {
-            inner.write_set.remove_empty_collections();
+            let ordinals = inner.current_ordinals();
             let state = self.shard.snapshot();
             let describe = |writes: &CollectionWrites| {
                 let id = writes.collection.id;
+                let staged_writes = &writes.writes[writes.positions_of(&ordinals)];
                 let mut salts = Sha256::new();
-                writes.writes.iter().for_each(|staged| salts.update(staged.prepared.salt));
+                staged_writes.iter().for_each(|staged| salts.update(staged.prepared.salt));
                 let part = WrittenPart {
                     collection: writes.name.clone(),
                     id: WrittenPart::short_id(id),
                     // The commit refuses a collection that is gone.
                     from: state.live_view(id).map_or(0, |view| view.end_seq),
-                    count: writes.writes.len() as u64,
+                    count: staged_writes.len() as u64,
                 };
                 StagedPart { part, salts_hash: salts.finalize().into() }
             };
-            Ok(inner.write_set.iter().map(describe).collect())
+            Ok(inner.write_set.iter().map(describe).filter(|it| it.part.count > 0).collect())
         })
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use blockdb::Result;
 use blockdb::unstable::supervision::{
-    self, DecodingTurn, HelperPermit, MemoryPermit, MemoryReservation, Supervisor,
+    self, CallerCheck, DecodingTurn, HelperPermit, MemoryPermit, MemoryReservation, Supervisor,
 };
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -242,6 +242,11 @@ impl Supervisor for CallSupervisor {
         self.client
             .as_ref()
             .map_or(Ok(()), |client| client.check_may_continue(self.cancel_on_disconnect))
+    }
+
+    fn caller_check(&self) -> Option<CallerCheck> {
+        let (client, cancel_on_disconnect) = (self.client.clone()?, self.cancel_on_disconnect);
+        Some(Box::new(move || client.check_may_continue(cancel_on_disconnect)))
     }
 
     fn release_cpu_permit(&self) {
