@@ -329,6 +329,28 @@ fn request_ids_of_the_earlier_build_count_and_names_last_once_all_nodes_are_upgr
 
 #[test]
 #[ignore = "`cargo xtask upgrade 1ef28edb0` builds the earlier program"]
+fn request_ids_of_the_earlier_build_outlast_a_restore_of_the_upgraded_folder() {
+    let shell = Shell::new();
+    let old_program = format!("'{}' --db shop", std::env::var("BLOCKDB_OLDER").unwrap());
+    shell.run_ok(&format!("{old_program} create paid --revisions"));
+    shell.write("named.json", r#"[{"op": "insert", "collection": "paid", "document": {"n": 3}}]"#);
+    let write_with_names = |program: &str| {
+        let commands = [r#"insert paid '{"n": 1}'"#, r#"put paid a '{"n": 2}'"#, "txn named.json"];
+        let outputs = commands.iter().enumerate().map(|(number, command)| {
+            shell.run_ok(&format!("{program} --output json {command} --request-id call-{number}"))
+        });
+        outputs.collect::<Vec<_>>()
+    };
+    let first_outputs = write_with_names(&old_program);
+    shell.run_ok("blockdb --db shop insert paid '{}'");
+    shell.run_ok("blockdb --db shop backup copy");
+    shell.run_ok("blockdb --db restored restore copy");
+    assert_eq!(write_with_names("blockdb --db restored"), first_outputs);
+    assert_eq!(shell.run_ok("blockdb --db restored count paid").trim(), "4");
+}
+
+#[test]
+#[ignore = "`cargo xtask upgrade 1ef28edb0` builds the earlier program"]
 fn an_earlier_node_joins_an_upgraded_leader_and_copies_an_archived_collection() {
     let mut cluster = MixedVersionCluster::bootstrap();
     ArchiveWorkload::populate(&cluster);

@@ -245,11 +245,12 @@ pub fn describe_connection_failure(url: &str, status: &Status) -> (tonic::Code, 
         source = inner.source();
     }
     let is_closed = ["closed", "reset", "broken pipe"].iter().any(|word| cause.contains(word));
+    let code = grpc_code_of(status);
     let (code, advice) = match permanent_error_advice(url, &cause) {
         Some(advice) => (PERMANENT_FAILURE_CODE, advice),
-        None if cause.contains("refused") => (status.code(), refused_advice(url)),
-        None if is_closed => (status.code(), closed_advice(url)),
-        None => (status.code(), String::new()),
+        None if cause.contains("refused") => (code, refused_advice(url)),
+        None if is_closed => (code, closed_advice(url)),
+        None => (code, String::new()),
     };
     (code, format!("cannot use {url}: {cause}{advice}"))
 }
@@ -328,12 +329,19 @@ fn grpc_code(code: Code) -> tonic::Code {
     }
 }
 
+/// The code of a status. If HTTP/2 ends a connection because of its load, this is no refusal: a call may have been executed.
+fn grpc_code_of(status: &Status) -> tonic::Code {
+    let is_from_connection = std::error::Error::source(status).is_some();
+    match status.code() {
+        tonic::Code::ResourceExhausted if is_from_connection => tonic::Code::Unavailable,
+        code => code,
+    }
+}
+
 /// Converts the code of a status that comes from the connection or a proxy, and not from a BlockDB server.
 fn from_grpc_code(status: &Status) -> Code {
     use tonic::Code as Grpc;
-    match status.code() {
-        // HTTP/2 has ended the stream or the connection, so this is no refusal, and the call may have been executed.
-        Grpc::ResourceExhausted if std::error::Error::source(status).is_some() => Code::Unavailable,
+    match grpc_code_of(status) {
         Grpc::InvalidArgument | Grpc::OutOfRange => Code::InvalidArgument,
         Grpc::Unauthenticated => Code::Unauthenticated,
         Grpc::PermissionDenied => Code::PermissionDenied,
@@ -439,6 +447,7 @@ mod tests {
         assert_eq!(error_from_grpc_status(&status).code(), Code::RateLimited);
         status.set_source(std::sync::Arc::new(std::io::Error::other("connection error received")));
         assert_eq!(error_from_grpc_status(&status).code(), Code::Unavailable);
+        assert_eq!(describe_connection_failure("http://a:1", &status).0, tonic::Code::Unavailable);
     }
 
     #[test]

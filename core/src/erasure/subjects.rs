@@ -11,6 +11,7 @@ mod report;
 mod search;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use crate::disk::damage::none_if_corrupt;
 use crate::document::Timestamp;
@@ -67,12 +68,15 @@ impl Eraser<'_> {
         check_reason(reason)?;
         let searched_ids = RefCell::new(Vec::new());
         let has_concurrent_revision = Cell::new(false);
+        let erased_match_count = Cell::new(0);
         let reason = &requested_erasure_reason(reason);
         let erase = |collection: &SearchableCollection<'_>, matches: &SubjectMatches| {
             let view = collection.view;
-            self.erase_matches(collection, query, matches, reason, actor)?;
-            has_concurrent_revision
-                .set(has_concurrent_revision.get() || self.has_newer_revision(view, matches)?);
+            let later_matches = self.erase_matches(collection, query, matches, reason, actor)?;
+            has_concurrent_revision.update(|it| it || !later_matches.is_empty());
+            let all_matches = matches.positions.iter().chain(later_matches);
+            let erased_count = all_matches.filter(|seq| view.collection.is_erased(*seq)).count();
+            erased_match_count.update(|count| count + erased_count as u64);
             searched_ids.borrow_mut().push(view.collection.id);
             // An earlier call may have erased the records, and an operator may have put old objects back since.
             let check_archive = || {
@@ -88,10 +92,14 @@ impl Eraser<'_> {
             Ok(CollectionOutcome { erasable_positions: Positions::default(), is_removed })
         };
         let mut report = self.search_and_report(query, reason, false, erase)?;
-        // The report and the postponed erasures must cover the revisions that were committed during the search.
+        // The transactions that have revised a record during the search may have copied its data to other records.
         if has_concurrent_revision.get() {
             searched_ids.take();
+            let earlier_revisions = report.earlier_revisions;
             report = self.search_and_report(query, reason, false, erase)?;
+            report.found = erased_match_count.get() + report.retained();
+            report.earlier_revisions += earlier_revisions;
+            report.set_outcome();
         }
         let searched_ids = searched_ids.into_inner();
         if !searched_ids.is_empty()
@@ -201,7 +209,8 @@ impl Eraser<'_> {
         Ok(report)
     }
 
-    /// Erases the records that a search has found, and postpones the erasure of those that a rule protects.
+    /// Erases the records that a search has found, and postpones the erasure of those that a rule protects. Returns the
+    /// matching revisions that their keys have got since the search.
     fn erase_matches(
         &self,
         collection: &SearchableCollection<'_>,
@@ -209,12 +218,18 @@ impl Eraser<'_> {
         matches: &SubjectMatches,
         reason: &str,
         actor: &Actor,
-    ) -> Result<()> {
+    ) -> Result<BTreeSet<u64>> {
         let view = collection.view;
         // Each update of a busy key copies the person's data to the next revision. Only the key's lock stops this.
-        let is_match = |seq| match seq < view.end_seq {
-            true => Ok(matches.positions.contains(seq)),
-            false => check_not_cancelled().and_then(|()| collection.is_later_match(query, seq)),
+        let later_matches = RefCell::new(BTreeSet::new());
+        let is_match = |seq| {
+            if seq < view.end_seq {
+                return Ok(matches.positions.contains(seq));
+            }
+            check_not_cancelled()?;
+            let is_match = collection.is_later_match(query, seq)?;
+            later_matches.borrow_mut().extend(is_match.then_some(seq));
+            Ok(is_match)
         };
         let keys: Vec<&str> = matches.keys.iter().map(String::as_str).collect();
         for keys in keys.chunks(KEYS_PER_ERASURE) {
@@ -229,27 +244,7 @@ impl Eraser<'_> {
             let admin_op = AdminOp::begin(self.shard)?.with_actor(actor);
             postpone_erasure(&admin_op, view, retained.iter().copied().collect(), reason)?;
         }
-        Ok(())
-    }
-
-    /// Whether a key that was found has got a revision since `view`.
-    fn has_newer_revision(&self, view: &CollectionView, matches: &SubjectMatches) -> Result<bool> {
-        let state = self.shard.snapshot();
-        let current_view = state
-            .collections
-            .get(&view.collection.id)
-            .filter(|it| it.descriptor.settings.revisions);
-        let Some(current_view) = current_view else { return Ok(false) };
-        for key in &matches.keys {
-            if current_view
-                .collection
-                .newest_revision(key.as_bytes(), current_view.end_seq)?
-                .is_some_and(|it| it.seq >= view.end_seq)
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(later_matches.take())
     }
 
     /// When the minimum age stops protecting the record at `seq`. `None` if it does not protect it now.

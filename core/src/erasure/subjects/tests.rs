@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use blockdb_test_support::wait;
 
+use super::SubjectOutcome;
 use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
@@ -23,28 +24,39 @@ fn erase_options(reason: &str) -> EraseOptions {
 }
 
 #[test]
-fn no_update_that_waits_for_a_key_can_copy_the_erased_person() {
-    let dir = tempfile::tempdir().unwrap();
-    let db = Db::open(dir.path().join("data")).unwrap();
-    let schema = doc! { "properties": { "owner": { "x-subject": true } } }.to_object();
-    let options = CollectionOptions::new().schema(schema).revisions(true);
-    let accounts = db.create_collection("accounts", options).unwrap();
-    accounts.insert(("a", doc! { "owner": "ada", "cents": 0 })).unwrap();
-    let deposit = db.begin(Default::default()).unwrap();
-    deposit.collection("accounts").put("a", doc! { "owner": "ada", "cents": 1 }, None).unwrap();
-    let wait_for_waiters = |count| {
-        wait::until("the calls wait", || db.database().locks.stats().waiting_owner_count == count);
-    };
-    std::thread::scope(|scope| {
-        let erasure = scope.spawn(|| db.erase_subject("ada", "request 17"));
-        wait_for_waiters(1);
-        let next_update =
-            scope.spawn(|| db.transaction(|tx| tx.collection("accounts").get_for_update("a")));
-        wait_for_waiters(2);
-        deposit.commit().unwrap();
-        assert_eq!(next_update.join().unwrap().unwrap_err().code(), Code::Erased);
-        assert_eq!(erasure.join().unwrap().unwrap().records(), 2);
-    });
+fn an_erasure_covers_the_transaction_that_it_waits_for_and_no_later_update_can_copy_the_person() {
+    for personal_keys in ["false", "true"] {
+        let dir = tempfile::tempdir().unwrap();
+        let db = Db::open(dir.path().join("data")).unwrap();
+        let schema = doc! { "properties": { "owner": { "x-subject": true } } }.to_object();
+        let options = || CollectionOptions::new().schema(schema.clone());
+        let account_options = options().revisions(true).set("personal_keys", personal_keys);
+        let accounts = db.create_collection("accounts", account_options).unwrap();
+        let journal = db.create_collection("journal", options()).unwrap();
+        accounts.insert(("a", doc! { "owner": "ada", "cents": 0 })).unwrap();
+        let deposit = db.begin(Default::default()).unwrap();
+        deposit.collection("accounts").put("a", doc! { "owner": "ada", "cents": 1 }, None).unwrap();
+        deposit.collection("journal").insert(doc! { "owner": "ada" }).unwrap();
+        let waiting_count = || db.database().locks.stats().waiting_owner_count;
+        std::thread::scope(|scope| {
+            let erasure = scope.spawn(|| db.erase_subject("ada", "request 17"));
+            wait::until("the erasure waits", || waiting_count() == 1);
+            let next_update =
+                scope.spawn(|| db.transaction(|tx| tx.collection("accounts").get_for_update("a")));
+            wait::until("the update waits", || waiting_count() == 2);
+            deposit.commit().unwrap();
+            match next_update.join().unwrap() {
+                Ok(record) => assert_eq!(record, None),
+                Err(error) => assert_eq!(error.code(), Code::Erased),
+            }
+            let report = erasure.join().unwrap().unwrap();
+            assert_eq!(
+                (report.outcome, report.found, report.records()),
+                (SubjectOutcome::Erased, 3, 3)
+            );
+        });
+        assert_eq!(journal.count().unwrap(), 0);
+    }
 }
 
 #[test]
