@@ -25,12 +25,12 @@ fn erase_options(reason: &str) -> EraseOptions {
 
 #[test]
 fn an_erasure_covers_the_transaction_that_it_waits_for_and_no_later_update_can_copy_the_person() {
-    for personal_keys in ["false", "true"] {
+    for personal_keys in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         let schema = doc! { "properties": { "owner": { "x-subject": true } } }.to_object();
         let options = || CollectionOptions::new().schema(schema.clone());
-        let account_options = options().revisions(true).set("personal_keys", personal_keys);
+        let account_options = options().revisions(true).personal_keys(personal_keys);
         let accounts = db.create_collection("accounts", account_options).unwrap();
         let journal = db.create_collection("journal", options()).unwrap();
         accounts.insert(("a", doc! { "owner": "ada", "cents": 0 })).unwrap();
