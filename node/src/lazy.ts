@@ -3,7 +3,13 @@
 // read to its end before the commit.
 
 import { invalid } from './errors.js'
-import { checkFinished, checkFinishedSync, checkQueriesRead, objectsIn, valuesIn } from './functions.js'
+import {
+  checkFinished,
+  checkFinishedSync,
+  checkQueriesRead,
+  objectsIn,
+  valuesIn,
+} from './functions.js'
 import type { Handle } from './native.js'
 import { feeds } from './watching.js'
 
