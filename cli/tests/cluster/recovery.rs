@@ -180,3 +180,27 @@ fn a_follower_creates_an_administrator_after_the_token_was_lost() {
     let file = format!("node-{node}/data/global_metadata/admin.token");
     shell.run_ok(&format!("blockdb --db {urls} --token-file {file} token revoke lost"));
 }
+
+#[test]
+fn the_loss_that_a_recovery_reports_begins_at_the_last_record_of_the_node() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::start(&shell.path(""), |_| {});
+    let blockdb = format!("blockdb --db {}", cluster.urls());
+    shell.run_ok(&format!("{blockdb} create pay && {blockdb} configure pay seal_interval_ms=0"));
+    let inserted = shell.run_ok(&format!("{blockdb} insert pay '{{}}'"));
+    let time = inserted.trim().split('\t').nth(3).expect(&inserted);
+    let leader = cluster.leader();
+    (1..=3).for_each(|node| cluster.kill(node));
+
+    // The other nodes can have had later records. The recovery ends the open block much later.
+    shell.run_ok(&format!("blockdb --db node-{leader}/data cluster recover --yes"));
+    cluster.start_node(leader);
+    let blockdb = format!("blockdb --db {}", cluster.url(leader));
+    shell.run_ok(&format!("{blockdb} checkpoint pay && {blockdb} verifier-key > log.key"));
+    let report = shell.run(&format!("{blockdb} verify --verifier-key log.key"));
+    let finding = report.stdout.lines().find(|line| line.contains(r#""pay" was restored"#));
+    assert!(
+        finding.is_some_and(|it| it.contains(&format!("to its state of {time}"))),
+        "{time}: {report:?}"
+    );
+}

@@ -10,9 +10,14 @@ use crate::proof::{LeafKind, LogName};
 
 /// Says which time the restore with this leaf has cut out of its log.
 pub(super) fn restore_event(leaf: &AdminLeaf, inputs: &AuditInputs<'_>) -> Result<RetentionEvent> {
+    let body = leaf.document()?.try_to_object()?;
+    // A recovery ends the open block itself. So the time of this header is not one at which the node had all writes.
+    let is_recovery = body.get("cause").and_then(Value::as_str) == Some("recovery");
     let mut restored_to_us = leaf.time_us;
-    (inputs.read_leaves)(leaf.seq.saturating_sub(1)..leaf.seq, &mut |previous_leaves| {
-        restored_to_us = previous_leaves.last().map_or(restored_to_us, |it| it.time_us);
+    (inputs.read_leaves)(leaf.seq.saturating_sub(2)..leaf.seq, &mut |previous_leaves| {
+        let last =
+            previous_leaves.iter().rfind(|it| !is_recovery || it.kind != LeafKind::BlockHeader);
+        restored_to_us = last.map_or(restored_to_us, |it| it.time_us);
         Ok(())
     })?;
     let text = format!(
@@ -20,7 +25,6 @@ pub(super) fn restore_event(leaf: &AdminLeaf, inputs: &AuditInputs<'_>) -> Resul
         to_timestamp(leaf.time_us),
         to_timestamp(restored_to_us)
     );
-    let body = leaf.document()?.try_to_object()?;
     let log_number = body.get("incarnation").and_then(Value::as_i64).map_or(0, i64::unsigned_abs);
     let kind = RetentionEventKind::Restore(log_number);
     Ok(RetentionEvent::at_leaf(kind, &format!("restore {log_number}"), leaf, text))
