@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod bucket;
+mod destinations;
 mod drills;
 mod life;
 mod operator_lives;
@@ -100,6 +101,12 @@ fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
         shell.run_ok(&format!(
             "rm -r shop/data && blockdb --db shop {restore} --replace --at {time}"
         ));
+        // The server begins the new backup when it starts. It is lost before this has a state.
+        let server = protected.serve("shop");
+        protected.run_ok_as("operator", "backup --now");
+        assert!(server.terminate().success());
+        shell.run_ok("cd \"$(ls -d shop/backup/restore-* | tail -n 1)\" && find . -mindepth 1 ! -name owner -delete");
+        shell.run_ok("rm -f shop/data/global_metadata/backups");
         shell.run_ok("ls -d shop/backup/restore-* | tail -n 1").trim().to_owned()
     };
     shell.run_ok("blockdb --db shop create orders");
@@ -221,9 +228,13 @@ fn the_folder_of_an_earlier_init_is_served_checked_and_replaced() {
             shell.run_ok("blockdb --db shop count orders --since 2026-03-02 --until 2026-03-02"),
             "1\n"
         );
-        shell.run_ok(
-            "blockdb backup --verify shop/backup --recovery safe && cp -r shop/backup earlier",
+        // The backup is intact, but too old for the drill.
+        let drill = shell.run("blockdb backup --verify shop/backup --recovery safe");
+        assert!(
+            drill.status != 0 && drill.stderr.contains("the drill has not passed"),
+            "{drill:?}"
         );
+        shell.run_ok("cp -r shop/backup earlier");
 
         let server = protected.serve("shop");
         protected.run_ok_as("operator", "backup --now");

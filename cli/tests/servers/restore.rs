@@ -42,7 +42,9 @@ impl FakeBucket {
             }
             self.stall_after_parts = Some((remaining_parts - 1, notify));
         }
+        let is_conditional = header_lines.iter().any(|line| line.starts_with("if-none-match: "));
         let (status, content) = match (method, path.split_once("prefix=")) {
+            ("PUT", _) if is_conditional && self.objects.contains_key(&key) => (412, Vec::new()),
             ("PUT", _) => {
                 (200, self.objects.insert(key, body).map(|_| Vec::new()).unwrap_or_default())
             }
@@ -331,7 +333,7 @@ fn a_backup_on_request_uses_the_settings_that_were_just_edited_and_names_its_pla
 }
 
 #[test]
-fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_bucket() {
+fn backups_on_the_disk_of_the_database_raise_the_alert_but_those_in_a_bucket_do_not() {
     const WARNING: &str = "they are on the disk of the database";
     let (_bucket, variables) = start_fake_bucket();
     for is_local in [true, false] {
@@ -347,8 +349,13 @@ fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_b
         });
         let stats = shell.run_ok(&format!("blockdb --db {} stats", server.url));
         assert_eq!(stats.contains(WARNING), is_local, "{stats}");
+        if is_local {
+            let health = shell
+                .wait_for_response(&format!("{}/health/ready", server.url), r#""alert":"backup""#);
+            assert!(health.contains(WARNING), "{health}");
+        }
         let log = startup_log + &server.log_after_kill();
-        assert_eq!(log.matches(WARNING).count(), usize::from(is_local), "{log}");
+        assert_eq!(log.contains(WARNING), is_local, "{log}");
     }
 }
 

@@ -31,6 +31,7 @@ struct Owner {
     generation: u64,
     /// The generations of the earlier owners.
     earlier: Vec<u64>,
+    token: Option<String>,
 }
 
 impl Database {
@@ -130,11 +131,17 @@ impl BackupManager<'_> {
         // A server reports a damaged record, and ignores that of another database.
         let owner = has(OWNER_FILE).then(read_owner).transpose()?.flatten();
         let owner = owner.and_then(|it| serde_json::from_slice::<Owner>(&it).ok());
-        let has_other_owner = owner.is_some_and(|owner| {
-            owner.database == self.shard.env.system_collection_id.to_string()
-                && owner.generation != generation
-                && (owner.generation > generation || owner.earlier.contains(&generation))
-        });
+        let owner =
+            owner.filter(|it| it.database == self.shard.env.system_collection_id.to_string());
+        let (has_other_owner, is_used_by_clone) = match owner {
+            Some(Owner { generation: theirs, token: Some(token), .. }) if theirs == generation => {
+                (false, !self.is_own_token(&token)?)
+            }
+            Some(Owner { generation: theirs, earlier, .. }) if theirs != generation => {
+                (theirs > generation || earlier.contains(&generation), false)
+            }
+            _ => (false, false),
+        };
         let dir = dir.display();
         let detail = if has(SUCCESSOR_LINK_FILE) {
             format!(
@@ -144,6 +151,11 @@ impl BackupManager<'_> {
         } else if has_other_owner {
             format!(
                 "a restored copy of this database has taken over the backups in {dir}; use a new folder"
+            )
+        } else if is_used_by_clone {
+            format!(
+                "another copy of this database's folder has used the backups in {dir}, so one of the two is a clone or a snapshot; \
+                 use a new folder"
             )
         } else {
             return Ok(());

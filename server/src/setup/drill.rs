@@ -29,8 +29,10 @@ const ESSENTIAL_SETTINGS: [&str; 8] = [
     "server.origins",
     "server.proxies",
 ];
-/// A scheduled backup that is later than this is reported.
+/// A backup is stale if the next one is later than this.
 const BACKUP_DELAY_US_MAX: i64 = 3600 * 1_000_000;
+/// A backup by hand has no schedule, so the next one counts as due after a day.
+const MANUAL_INTERVAL_US: i64 = 24 * 3600 * 1_000_000;
 
 /// The result of the comparison.
 #[derive(Debug, Default)]
@@ -39,7 +41,9 @@ pub struct DrillFindings {
     pub missing: Vec<String>,
     /// The address to which the server has moved its backups since this one.
     pub moved_to: Option<String>,
-    /// What could not be checked, and differences with which a replacement works.
+    /// Why it is not known that a replacement works and has the recent writes. A restore continues, but a drill fails.
+    pub doubts: Vec<String>,
+    /// Differences with which a replacement works.
     pub warnings: Vec<String>,
 }
 
@@ -54,7 +58,7 @@ impl RecoveryFolder {
     ) -> Result<DrillFindings> {
         let mut findings = DrillFindings::default();
         let Some(needs) = RecoveryNeeds::read(address, options)? else {
-            findings.warnings.push(
+            findings.doubts.push(
                 "the signing keys, the authority and the settings in the recovery folder were not checked, because this backup \
                  does not describe its server. Run `blockdb backup --now`, and repeat this command"
                     .to_owned(),
@@ -62,17 +66,23 @@ impl RecoveryFolder {
             return Ok(findings);
         };
         if newest_state.is_some_and(|time| time.micros() > needs.backup_us) {
-            findings.warnings.push(format!(
+            findings.doubts.push(format!(
                 "the recovery folder was checked against the backup of {}, because the newest one does not describe its server",
                 Timestamp::from_micros(needs.backup_us)
             ));
         }
-        if let Some(due_us) = needs.next_backup_us
-            && now().micros() > due_us.saturating_add(BACKUP_DELAY_US_MAX)
-        {
-            findings.warnings.push(format!(
+        let due_us =
+            needs.next_backup_us.unwrap_or(needs.time_us.saturating_add(MANUAL_INTERVAL_US));
+        if now().micros() > due_us.saturating_add(BACKUP_DELAY_US_MAX) {
+            findings.doubts.push(format!(
                 "the next backup was due at {}. If the server ran since then, its backups have failed, or have another address",
                 Timestamp::from_micros(due_us)
+            ));
+        }
+        if needs.time_us > now().micros().saturating_add(BACKUP_DELAY_US_MAX) {
+            findings.doubts.push(format!(
+                "the backup has the time {}, which is in the future. Correct the clock of this machine or of the server",
+                Timestamp::from_micros(needs.time_us)
             ));
         }
         findings.moved_to.clone_from(&needs.moved_to);
@@ -193,6 +203,15 @@ impl RecoveryFolder {
 }
 
 impl DrillFindings {
+    /// What a restore without a recovery folder can find out: whether the server has left the backup at `address`.
+    pub fn without_recovery_folder(
+        address: &str,
+        options: &ObjectStoreOptions,
+    ) -> Result<DrillFindings> {
+        let moved_to = RecoveryNeeds::read(address, options)?.and_then(|needs| needs.moved_to);
+        Ok(DrillFindings { moved_to, ..DrillFindings::default() })
+    }
+
     /// Fails with `precondition_failed` if the server has made later backups at another address.
     pub fn check_is_newest(&self) -> Result<()> {
         let Some(address) = &self.moved_to else { return Ok(()) };
@@ -200,6 +219,18 @@ impl DrillFindings {
             "this is not the newest backup, because a server of this database has made later ones in {address}; use that address, \
              unless that server was a copy for tests. To restore this one all the same, give its time with `restore --at`"
         );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// The verdict of the drill. Fails with `precondition_failed` unless the backup is fresh, and can rebuild the server together
+    /// with `recovery`.
+    pub fn check_drill(&self, recovery: &Path) -> Result<()> {
+        self.check_is_newest()?;
+        self.check(recovery)?;
+        if self.doubts.is_empty() {
+            return Ok(());
+        }
+        let detail = format!("the drill has not passed: {}", self.doubts.join(". Also, "));
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Db, Error, MasterKey, Options, Result};
+use blockdb_storage::runtime::block_on;
 
 use super::renewal::TRUSTED_AUTHORITIES;
 use super::server_folder::has_database;
@@ -17,8 +18,7 @@ use crate::config::Config;
 use crate::config::paths::server_folder_from_config;
 use crate::config::protection::Protection;
 use crate::jobs::backups::destination::BackupDestination;
-use crate::jobs::backups::ownership::{self, Entitlement};
-use crate::jobs::backups::state_file::DestinationState;
+use crate::jobs::backups::state_file::{DestinationState, Replacement};
 use crate::jobs::protections::{read_required_protections, rebase_paths};
 use crate::transport::tls::authority::CertificateSubject;
 
@@ -105,8 +105,7 @@ impl ServerReplacement {
             self.add_master_key(master_key)?;
             self.add_certificates_and_tokens()?;
             self.add_named_files()?;
-            // This comes after all that can fail, because it stops the backups of the original.
-            self.take_over_backups(&db, full_backup)
+            self.prepare_backups(&db, full_backup)
         };
         complete().and(db.close())?;
 
@@ -169,45 +168,38 @@ impl ServerReplacement {
         Ok(())
     }
 
-    /// Makes the restored database the owner of its destination. That may be lost too, and must not keep the server from
-    /// starting.
-    fn take_over_backups(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
-        let place = self.config.backup.place.clone();
+    /// Lets the server take the destination of its original when it starts. Until then, the destination stays as it is, so the
+    /// restore can be repeated. It may be lost too, and must not keep the server from starting.
+    fn prepare_backups(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
+        let place = &self.config.backup.place;
         if place.is_empty() {
             return Ok(());
         }
-        let acquire = || {
-            let options = self.sources()?.store_options_of(&self.config, Path::new(&place));
-            let first = BackupDestination::with_options(&self.config.backup, options)?;
-            let entitlement = Entitlement::Replacement {
-                full_backup: full_backup.map(Path::to_owned),
-                restored_time: self.restored_time.clone(),
-            };
-            ownership::acquire(&first, db.database(), &entitlement)
+        let options = self.sources()?.store_options_of(&self.config, Path::new(place));
+        // The server has another working directory.
+        let full_backup = full_backup.map(|it| it.canonicalize().unwrap_or_else(|_| it.to_owned()));
+        let mut replacement = Replacement {
+            generation: db.database().restore_generation(),
+            full_backup,
+            restored_time: self.restored_time.clone(),
+            newest_backup_us: None,
         };
-        let step = match acquire() {
-            // Backups into the empty folder of a missing mount would report success, and no restore would find them.
-            Ok(owned) if owned.is_unused && !Path::new(&place).starts_with(&self.root) => {
-                let place = owned.destination.to_string();
-                let step = format!(
-                    "No backups are made yet, because {place} lacks those of the original. Mount it, or set backup.place."
-                );
-                DestinationState { destination: place, had_backups: true, ..Default::default() }
-                    .store(db.database())?;
-                step
-            }
-            Ok(owned) => {
-                let unchanged = || format!("New backups go to {}.", owned.destination);
-                self.manual_steps.push(owned.notice.clone().unwrap_or_else(unchanged));
-                return Ok(());
-            }
-            Err(error) => format!(
-                "The server takes over {place} when it can write there, and raises an alert until then. Now this has failed: {error}"
-            ),
-        };
-        self.config.backup.take_over = ownership::restore_name(db.database());
-        self.manual_steps.push(step);
-        Ok(())
+        // Backups into the empty folder of a missing mount would report success, and no restore would find them.
+        let had_backups = !Path::new(place).starts_with(&self.root);
+        let first = BackupDestination::with_options(&self.config.backup, options);
+        let destination = first.as_ref().map_or_else(|_| place.clone(), ToString::to_string);
+        let step = first.and_then(|first| match had_backups && block_on(|| first.is_empty())? {
+            true => Ok(format!(
+                "No backups are made yet, because {first} lacks those of the original. Mount it, or set backup.place."
+            )),
+            false => replacement.inspect(&first),
+        });
+        self.manual_steps.push(step.unwrap_or_else(|error| {
+            format!("The server takes over {place} when it can write there, and raises an alert until then. Now this has failed: {error}")
+        }));
+        let replacement = Some(replacement);
+        DestinationState { destination, had_backups, replacement, ..Default::default() }
+            .store(db.database())
     }
 
     /// Installs the key that has opened the backup, unless a program supplies it.

@@ -1,4 +1,4 @@
-//! Where a restore or a drill finds the master key and the credentials of the bucket. The order is always the same: the
+//! Where a restore or a drill finds the master key, and the service and the credentials of the bucket. The order is always the same: the
 //! folder of the server, the environment, and the recovery folder.
 
 use std::path::Path;
@@ -57,10 +57,18 @@ impl RestoreSources {
 
     /// How to reach the bucket of the backup at `address`.
     pub fn store_options(&self, address: &Path) -> ObjectStoreOptions {
-        match &self.settings {
-            Some(settings) => self.store_options_of(settings, address),
-            None => ObjectStoreOptions::default(),
+        let Some(mut settings) = self.settings.clone() else {
+            return ObjectStoreOptions::default();
+        };
+        if let Some(endpoint) = ObjectStoreOptions::from_environment().endpoint
+            && !self.has_server_folder
+            && endpoint != settings.backup.endpoint
+        {
+            // The region in the recovery folder belongs to the service that is named there.
+            settings.backup.endpoint = endpoint;
+            settings.backup.region.clear();
         }
+        self.store_options_of(&settings, address)
     }
 
     /// Like [`RestoreSources::store_options`], for a bucket that `settings` describe.

@@ -72,6 +72,19 @@ impl ObjectStoreOptions {
         }
     }
 
+    /// The service that these options reach, as a value for `endpoint`.
+    pub fn service(&self) -> String {
+        self.endpoint().unwrap_or_else(|| AMAZON_ENDPOINT_NAME.to_owned())
+    }
+
+    /// `address` for a message. That of a bucket includes its service, because two services can have the same bucket.
+    pub fn describe(&self, address: &str) -> String {
+        match address.starts_with("s3://") {
+            true => format!("{address} at {}", self.endpoint().as_deref().unwrap_or("Amazon S3")),
+            false => address.to_owned(),
+        }
+    }
+
     pub(crate) fn authority_file(&self) -> Option<PathBuf> {
         self.authority_file
             .clone()

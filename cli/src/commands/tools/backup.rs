@@ -32,7 +32,8 @@ in a bucket; --now makes the next one at once.
 
 --verify needs no database. Its master key is that of the server's folder in --db, of the environment,
 or of --recovery. It marks damage in the backup, so that the next backup repairs it, and then exits
-with status 3. With --recovery, it also fails if this folder could not rebuild the server.")]
+with status 3. With --recovery, it also fails if this folder could not rebuild the server, or if the
+backup is stale.")]
 pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
@@ -98,7 +99,12 @@ impl BackupCommand {
             let store_options = settings.map(|config| config.backup.store_options_for(location));
             let store_options = store_options.unwrap_or_default();
             let report = blockdb_storage::verify_backup(&cli.options()?, location, &store_options)?;
-            return print_verification_report(&report, location, output);
+            return print_verification_report(
+                &report,
+                location,
+                &store_options.describe(&report.place),
+                output,
+            );
         };
         let recovery = RecoveryFolder::open(recovery_path)?;
         let sources = RestoreSources::new(&recovery, settings)?;
@@ -108,23 +114,25 @@ impl BackupCommand {
             blockdb_storage::verify_backup(&options, location, &store_options)
         });
         let report = report?;
-        print_verification_report(&report, location, output)?;
+        print_verification_report(
+            &report,
+            location,
+            &store_options.describe(&report.place),
+            output,
+        )?;
         let newest_state = report.states.last().map(|it| blockdb::Timestamp::parse(&it.time));
         let findings = recovery.compare_with_backup(
             &report.place,
             &store_options,
             newest_state.transpose()?,
         )?;
-        super::restore::print_drill_warnings(&findings, cli);
-        findings.check_is_newest()?;
-        findings.check(recovery_path)?;
-        if findings.warnings.is_empty() {
-            let folder = recovery_path.display();
-            print_note(
-                cli.output,
-                &format!("this backup and the recovery folder {folder} can rebuild the server"),
-            );
-        }
+        super::restore::print_warnings(&findings.warnings, cli);
+        findings.check_drill(recovery_path)?;
+        let folder = recovery_path.display();
+        print_note(
+            cli.output,
+            &format!("this backup and the recovery folder {folder} can rebuild the server"),
+        );
         Ok(())
     }
 
@@ -137,14 +145,16 @@ impl BackupCommand {
             )
             .into());
         }
-        print_verification_report(&cli.options()?.verify_backup(location)?, location, output)
+        let report = cli.options()?.verify_backup(location)?;
+        print_verification_report(&report, location, &report.place, output)
     }
 }
 
-/// Prints the states and the faults. Fails if there are faults.
+/// Prints the states and the faults. Fails if there are faults. `location` describes the backup that was read.
 fn print_verification_report(
     report: &VerifiedBackup,
     first_address: &Path,
+    location: &str,
     output: &mut Output,
 ) -> CommandResult {
     if report.place != first_address.to_string_lossy() {
@@ -170,7 +180,6 @@ fn print_verification_report(
         }
     }
     output.flush()?;
-    let location = &report.place;
     if report.faults.is_empty() {
         // The report has only the id of the master key, and not the secret.
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));

@@ -89,10 +89,10 @@ fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     }
 }
 
-/// Prints what a drill could not check, and the differences with which a replacement works.
+/// Prints what the comparison of a backup with the recovery folder has found.
 #[cfg(feature = "server")]
-pub(super) fn print_drill_warnings(findings: &DrillFindings, cli: &Cli) {
-    for warning in &findings.warnings {
+pub(super) fn print_warnings(warnings: &[String], cli: &Cli) {
+    for warning in warnings {
         print_note(cli.output, &format!("warning: {warning}"));
     }
 }
@@ -119,13 +119,21 @@ impl RestoreCommand {
         #[cfg(not(feature = "server"))]
         let store_options = ();
         let report = self.restore(&cli.write_options()?, &store_options, target_dir)?;
-        self.print_report(&report, cli, output)?;
+        self.print_report(&report, &store_options, cli, output)?;
         if let Some(keys) = cli.stored_signing_keys_dir() {
             let keys = keys.display();
             print_note(
                 cli.output,
                 &format!("nothing is signed until the signing keys are back in {keys}"),
             );
+        }
+        #[cfg(feature = "server")]
+        if self.at.is_none() {
+            let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
+            let findings = DrillFindings::without_recovery_folder(&source, &store_options);
+            findings
+                .and_then(|it| it.check_is_newest())
+                .map_err(|error| error.note("the restored database was kept"))?;
         }
         Ok(())
     }
@@ -170,11 +178,16 @@ impl RestoreCommand {
     fn print_report(
         &self,
         report: &RestoreReport,
+        store_options: &StoreOptions,
         cli: &Cli,
         output: &mut Output,
     ) -> CommandResult {
         let time = &report.time;
-        let source = report.source.as_ref().unwrap_or(&self.dir).display();
+        let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
+        #[cfg(feature = "server")]
+        let source = store_options.describe(&source);
+        #[cfg(not(feature = "server"))]
+        let () = store_options;
         print_note(cli.output, &format!("restored the state of {time} from {source}"));
         // Without these options, the restore can be a trial.
         #[cfg(feature = "server")]

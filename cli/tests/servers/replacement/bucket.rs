@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The content of the objects, by their keys.
@@ -11,7 +12,14 @@ pub type Objects = BTreeMap<String, Vec<u8>>;
 
 pub struct Bucket {
     pub endpoint: String,
-    objects: Arc<Mutex<Objects>>,
+    service: Arc<Service>,
+}
+
+#[derive(Default)]
+struct Service {
+    objects: Mutex<Objects>,
+    ignores_conditions: AtomicBool,
+    refuses_writes: AtomicBool,
 }
 
 impl Bucket {
@@ -19,32 +27,41 @@ impl Bucket {
     pub fn start(allowed_prefix: &'static str) -> Bucket {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let objects = Arc::<Mutex<Objects>>::default();
-        let shared = Arc::downgrade(&objects);
+        let service = Arc::<Service>::default();
+        let shared = Arc::downgrade(&service);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let Some(objects) = shared.upgrade() else { return };
-                std::thread::spawn(move || respond(stream, &objects, allowed_prefix));
+                let Some(service) = shared.upgrade() else { return };
+                std::thread::spawn(move || respond(stream, &service, allowed_prefix));
             }
         });
-        Bucket { endpoint, objects }
+        Bucket { endpoint, service }
     }
 
     pub fn objects(&self) -> MutexGuard<'_, Objects> {
-        self.objects.lock().unwrap()
+        self.service.objects.lock().unwrap()
+    }
+
+    pub fn set_refuses_writes(&self, refuses: bool) {
+        self.service.refuses_writes.store(refuses, Ordering::Relaxed);
+    }
+
+    /// Whether a write with `If-None-Match` replaces an object, as some services do.
+    pub fn set_ignores_conditions(&self, ignores: bool) {
+        self.service.ignores_conditions.store(ignores, Ordering::Relaxed);
     }
 }
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        // The listening thread ends at the first connection after the objects are gone.
-        self.objects = Arc::default();
+        // The listening thread ends at the first connection after the service is gone.
+        self.service = Arc::default();
         let _ = TcpStream::connect(self.endpoint.trim_start_matches("http://"));
     }
 }
 
 /// Responds to one request. Returns `None` if the client has gone.
-fn respond(mut stream: TcpStream, objects: &Mutex<Objects>, allowed_prefix: &str) -> Option<()> {
+fn respond(mut stream: TcpStream, service: &Service, allowed_prefix: &str) -> Option<()> {
     let mut reader = BufReader::new(&stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
@@ -57,12 +74,13 @@ fn respond(mut stream: TcpStream, objects: &Mutex<Objects>, allowed_prefix: &str
     let key = prefix.unwrap_or(path.strip_prefix("/b")?.trim_start_matches('/'));
     let key = key.replace("%2F", "/");
 
-    let mut objects = objects.lock().unwrap();
+    let is_conditional =
+        header("if-none-match").is_some() && !service.ignores_conditions.load(Ordering::Relaxed);
+    let mut objects = service.objects.lock().unwrap();
     let (status, content) = match method {
         _ if !key.starts_with(allowed_prefix) => (403, Vec::new()),
-        "PUT" if header("if-none-match").is_some() && objects.contains_key(&key) => {
-            (412, Vec::new())
-        }
+        "PUT" | "DELETE" if service.refuses_writes.load(Ordering::Relaxed) => (403, Vec::new()),
+        "PUT" if is_conditional && objects.contains_key(&key) => (412, Vec::new()),
         "PUT" => {
             objects.insert(key, body);
             (200, Vec::new())

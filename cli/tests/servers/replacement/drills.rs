@@ -1,51 +1,57 @@
 //! Single cases of a stale recovery folder, of keys and credentials from other sources, and of successors in a bucket.
 
-use super::site::{Keys, Site, commit_time};
+use super::site::{BACK_UP_NOW, Keys, Site};
 
 const BACK_UP_BY_HAND: &str = "blockdb --db shop backup share";
-const BACK_UP_NOW: &str = "blockdb --db shop backup --now";
-
-/// Inserts a record, and returns its commit time.
-fn insert(site: &Site, key: &str) -> String {
-    commit_time(&site.run_ok(&format!("blockdb --db shop insert orders --key {key} '{{}}'")))
-}
-
-/// Starts the server, makes a backup, and stops it.
-fn serve_and_back_up(site: &Site) {
-    let server = site.serve("shop");
-    site.run_ok(BACK_UP_NOW);
-    assert!(server.terminate().success());
-}
 
 /// Restores the state before a mistake, and makes a backup of the new server. Returns the output of the restore.
 fn undo_a_mistake(site: &Site) -> String {
-    let good_time = insert(site, "good");
-    insert(site, "bad");
-    serve_and_back_up(site);
+    let good_time = site.insert("good");
+    site.insert("bad");
+    site.serve_and_back_up();
     let restore = site.restore_command("shop", &format!("--replace --at {good_time}"));
     let output = site.run_ok(&format!("rm -r shop/data && {restore}"));
-    insert(site, "after");
-    serve_and_back_up(site);
+    site.insert("after");
+    site.serve_and_back_up();
     output
 }
 
 #[test]
-fn only_a_drill_without_warnings_says_that_the_server_can_be_rebuilt() {
+fn a_drill_passes_with_a_harmless_difference_but_not_with_a_stale_or_unchecked_backup() {
+    const VERDICT: &str = "the recovery folder safe can rebuild the server";
     let site = Site::with_folder();
-    site.run_ok(BACK_UP_BY_HAND);
-    let passed = site.run_ok(&site.drill_command());
-    assert!(passed.contains("the recovery folder safe can rebuild the server"), "{passed}");
-
     site.protected.append_settings("shop", "[alerts]\noutage_seconds_max = 60\n");
     site.run_ok(BACK_UP_BY_HAND);
-    let warned = site.run_ok(&site.drill_command());
-    assert!(warned.contains("warning:") && !warned.contains("can rebuild"), "{warned}");
+    let passed = site.run_ok(&site.drill_command());
+    assert!(passed.contains("warning:") && passed.contains(VERDICT), "{passed}");
+
+    let shell = &site.protected.shell;
+    let needs: serde_json::Value = serde_json::from_slice(&shell.read("share/needs")).unwrap();
+    let two_days_ago_us = needs["time_us"].as_i64().unwrap() - 48 * 3600 * 1_000_000;
+    // The first field dates a backup by hand, and the second one a scheduled backup.
+    for field in ["time_us", "next_backup_us"] {
+        let mut stale = needs.clone();
+        stale[field] = two_days_ago_us.into();
+        shell.write("share/needs", stale.to_string());
+        let error = site.run_refused(&site.drill_command(), "the next backup was due");
+        assert!(!error.contains(VERDICT), "{error}");
+    }
+    // An old backup is still better than none.
+    assert!(site.run_ok(&site.restore_command("trial", "")).contains("the next backup was due"));
+
+    let mut future = needs.clone();
+    future["time_us"] = (two_days_ago_us + 96 * 3600 * 1_000_000).into();
+    shell.write("share/needs", future.to_string());
+    site.run_refused(&site.drill_command(), "in the future");
+
+    site.run_ok("rm share/needs");
+    site.run_refused(&site.drill_command(), "were not checked");
 }
 
 #[test]
 fn both_drills_fail_until_the_recovery_folder_has_the_new_signing_key() {
     let site = Site::with_folder();
-    insert(&site, "first");
+    site.insert("first");
     let keys = site.protected.shell.run_json("--db shop key list", 0);
     let old_key = keys[0]["id"].as_str().unwrap();
     site.run_ok(&format!("blockdb --db shop key rotate && blockdb --db shop key revoke {old_key}"));
@@ -77,7 +83,7 @@ fn a_replacement_gets_the_master_key_that_has_opened_the_backup() {
         site.run_refused(&with_key(drill), "because it lacks the master key");
     }
     site.run_ok(&with_key(site.restore_command("shop", "--replace")));
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
 }
 
 #[test]
@@ -87,7 +93,7 @@ fn a_replacement_names_a_missing_file_of_credentials_or_gets_its_copy() {
     shell.write("shop/bucket.env", "AWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=secret\n");
     let settings = format!("[backup]\ncredentials = {:?}\n", shell.path("shop/bucket.env"));
     site.protected.append_settings("shop", &settings);
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
     site.run_refused(&site.drill_command(), "backup.credentials");
     site.run_ok("cp -r safe stale");
     site.renew("");
@@ -102,7 +108,7 @@ fn a_replacement_names_a_missing_file_of_credentials_or_gets_its_copy() {
     assert!(!steps.contains("backup.place"), "{steps}");
 
     site.run_ok(&format!("rm -r shop && {restore}"));
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
 }
 
 #[test]
@@ -138,7 +144,7 @@ fn a_new_authority_reaches_replacements_and_invitations_through_a_renewal() {
     site.run_ok(&format!("{} && cmp old-ca.key safe/earlier/*-ca.key", site.drill_command()));
     site.run_ok(&format!("rm -r shop && {}", site.restore_command("shop", "--replace")));
     site.run_ok("cmp new-ca/ca.crt shop/certs/ca.crt");
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
     site.run_ok(invite);
 }
 
@@ -183,7 +189,7 @@ fn the_advice_to_delete_an_old_backup_keeps_the_current_one() {
             }
         }
         assert_eq!(site.restored_keys(), Keys::from(["good", "after"].map(str::to_owned)));
-        serve_and_back_up(&site);
+        site.serve_and_back_up();
     }
 }
 
@@ -199,8 +205,8 @@ fn set_place(site: &Site, folder: &str, place: &str) {
 #[test]
 fn only_a_real_move_of_the_backups_fails_the_drill_of_the_earlier_place() {
     let site = Site::with_folder();
-    insert(&site, "first");
-    serve_and_back_up(&site);
+    site.insert("first");
+    site.serve_and_back_up();
 
     site.run_ok(
         "cp -a shop staging && sed 's,/shop/,/staging/,' shop/blockdb.toml > staging/blockdb.toml",
@@ -213,11 +219,11 @@ fn only_a_real_move_of_the_backups_fails_the_drill_of_the_earlier_place() {
 
     site.run_ok("ln -s share alias");
     set_place(&site, "shop", "alias");
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
     site.run_ok(&site.drill_command());
 
     set_place(&site, "shop", "new-share");
-    serve_and_back_up(&site);
+    site.serve_and_back_up();
     site.run_refused(&site.drill_command(), "new-share");
 }
 

@@ -19,7 +19,7 @@ pub enum Step {
     Drill,
     /// `restore --replace` in the folder of the server, which has lost only its database.
     Replace(RestoredState),
-    /// `restore --replace` on another machine. The original then takes its destination back.
+    /// `restore --replace` on another machine. If its server has run, the original then takes its destination back.
     Abandon {
         state: RestoredState,
         has_run: bool,
@@ -315,15 +315,17 @@ impl Life {
 
     fn abandon_replacement(&mut self, state: RestoredState, has_run: bool) {
         let (options, keys) = self.prepare_restore(state);
-        if has_run {
-            self.stop();
-            self.run_second_machine(&options, keys);
-            self.check_trial();
-            self.start("shop");
-        } else {
+        if !has_run {
+            // A restore only reads, so the original keeps its destination.
             let restore = self.site.restore_command("other", &options);
             self.site.run_ok(&format!("{restore} && rm -r other"));
+            self.write();
+            return self.back_up("shop");
         }
+        self.stop();
+        self.run_second_machine(&options, keys);
+        self.check_trial();
+        self.start("shop");
 
         self.write();
         let refusal = self.site.run_refused("blockdb --db shop backup --now", "has taken over");

@@ -9,6 +9,8 @@ use super::bucket::Bucket;
 use crate::shell::protected_server::ProtectedServer;
 use crate::shell::{CommandOutput, Shell, parse_json_lines};
 
+pub const BACK_UP_NOW: &str = "blockdb --db shop backup --now";
+
 /// The keys of the records in the collection `orders`.
 pub type Keys = BTreeSet<String>;
 
@@ -81,6 +83,18 @@ impl Site {
             if output.status == 0 { Ok(()) } else { Err(output) }
         });
         server
+    }
+
+    /// Inserts a record into the database in `shop`, and returns its commit time.
+    pub fn insert(&self, key: &str) -> String {
+        commit_time(&self.run_ok(&format!("blockdb --db shop insert orders --key {key} '{{}}'")))
+    }
+
+    /// Starts the server in `shop`, makes a backup, and stops it.
+    pub fn serve_and_back_up(&self) {
+        let server = self.serve("shop");
+        self.run_ok(BACK_UP_NOW);
+        assert!(server.terminate().success());
     }
 
     /// Runs `renew-recovery` with these further `options`.

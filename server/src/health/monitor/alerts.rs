@@ -127,7 +127,8 @@ pub enum Alert {
     /// DESTINATION` for details. After a contradiction, the alert lasts until you restart the server.
     Publish,
     /// The scheduled backup is late, refused or partial, or the master keys of the nodes differ. Or the stored backup
-    /// is missing, unreadable or damaged, or the server has repaired it in the last 24 hours.
+    /// is missing, unreadable or damaged, or the server has repaired it in the last 24 hours. Or the destination is on the
+    /// disk of the database, or has failed its test.
     ///
     /// Remove the cause, and run `blockdb backup --now`.
     Backup,

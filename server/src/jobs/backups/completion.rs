@@ -28,19 +28,24 @@ pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64
     Ok(())
 }
 
-/// After a change of `backup.place`, notes the new address in the earlier destination. A link would be more convenient,
-/// but a copy of the folder with a new place would then redirect the restores of its original. The original's next
-/// backup removes this note.
+/// After a change of `backup.place` or of its service, notes the new address in the earlier destination. A link would be
+/// more convenient, but a copy of the folder with a new place would then redirect the restores of its original. The
+/// original's next backup removes this note.
 fn mark_earlier_destination(
     plan: &BackupPlan,
     database: &Database,
     options: &ObjectStoreOptions,
 ) -> Result<()> {
     let place = plan.first_destination.to_string();
-    let Some(earlier) = DestinationState::load_any(database)?.filter(|it| it.destination != place)
-    else {
+    let earlier = DestinationState::load(database, &place)?.of_last_backup();
+    let is_other_service =
+        earlier.endpoint.is_some() && earlier.endpoint != plan.destination.endpoint();
+    if earlier.destination == place && !is_other_service {
         return Ok(());
-    };
+    }
+    let moved_to = Some(options.describe(&place));
+    let endpoint = earlier.endpoint.clone().or_else(|| options.endpoint.clone());
+    let options = &ObjectStoreOptions { endpoint, ..options.clone() };
     let is_node = database.restart_point_member_state().is_some();
     // A database in another folder may be a copy whose original still uses the earlier place.
     if !is_node && !earlier.is_in_recorded_folder(database)? {
@@ -55,8 +60,8 @@ fn mark_earlier_destination(
     let is_from_other_server = !is_node
         && needs.next_backup_us.is_some()
         && own_backup_us.is_some_and(|own_us| needs.backup_us > own_us);
-    if is_from_other_server || address == plan.destination.to_string() {
+    if is_from_other_server || (address == plan.destination.to_string() && !is_other_service) {
         return Ok(());
     }
-    RecoveryNeeds { moved_to: Some(place), ..needs }.write(&address, options)
+    RecoveryNeeds { moved_to, ..needs }.write(&address, options)
 }

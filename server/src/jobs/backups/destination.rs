@@ -7,7 +7,7 @@ use std::sync::Arc;
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice};
 use blockdb::unstable::system::{RealVfs, list_if_exists};
-use blockdb::{Error, Result};
+use blockdb::{Code, Error, Result};
 use blockdb_storage::backup::{self, BlockingBucket};
 use blockdb_storage::runtime::{block_on, run_blocking};
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor, folder_from_file_url};
@@ -159,6 +159,28 @@ impl BackupDestination {
                     && run_blocking(read_link).await?.is_none())
             }
         }
+    }
+
+    /// Tests whether a bucket works as backups need it. Fails if an unused one does not. One that has backups continues to
+    /// get them, so the error of its test is returned instead.
+    pub async fn test(&self) -> Result<Option<Error>> {
+        let (BackupDestination::BucketViaLocalCopy { object_store, .. }
+        | BackupDestination::DirectBucket { object_store, .. }) = self
+        else {
+            return Ok(None);
+        };
+        match backup::probe(object_store).await {
+            Err(error) if error.code() != Code::Unavailable && !self.is_empty().await? => {
+                Ok(Some(error))
+            }
+            result => result.map(|()| None),
+        }
+    }
+
+    /// The service of its bucket. `None` for a folder.
+    pub fn endpoint(&self) -> Option<String> {
+        let is_folder = matches!(self, BackupDestination::Folder(_));
+        (!is_folder).then(|| self.store_options().service())
     }
 
     /// Whether its backup has marked damage.

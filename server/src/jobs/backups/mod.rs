@@ -40,7 +40,7 @@ use crate::config::paths::{LOCAL_BACKUPS_WARNING, is_on_same_device};
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
 use completion::complete_backup;
-use ownership::{Entitlement, OwnedDestination};
+use ownership::OwnedDestination;
 use plan::{BackupPlan, LocalCopyCache};
 use recovery_needs::RecoveryNeeds;
 use scrubbing::BackupScrubState;
@@ -49,6 +49,8 @@ use status::partial_warning;
 
 /// How often the schedule is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two renewals of the owner's token, and between two tests of a destination in use.
+const RENEWAL_PAUSE_US: u64 = 600 * 1_000_000;
 
 const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `blockdb backup --now` \
                            renews only the backup of the node that gets the call";
@@ -210,8 +212,52 @@ impl BackupScheduler {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// Makes sure that this database owns the destination. Returns `plan`, or the plan for the destination's successor.
+    /// Makes sure that this database owns the destination, and can use it. Returns `plan`, or the plan for the destination's
+    /// successor.
     async fn acquire_destination(
+        &self,
+        plan: &Arc<BackupPlan>,
+        database: &Arc<Database>,
+        copy_cache: &mut LocalCopyCache,
+    ) -> Result<Arc<BackupPlan>> {
+        let plan = self.acquire_ownership(plan, database, copy_cache).await?;
+        let now_us = database.host().clock.monotonic_us();
+        if now_us < self.lock_state().renewal_due_us {
+            return Ok(plan);
+        }
+        self.test_destination(&plan).await?;
+        let (first, database) = (plan.first_destination.clone(), database.clone());
+        // After a failure, such as a full disk, the earlier token stays valid. So backups continue.
+        if let Err(error) = run_blocking(move || ownership::renew(&first, &database)).await {
+            tracing::warn!(%error, "the ownership of the backups was not renewed, so a clone of this folder could take it");
+        }
+        if let Some(mut state) = self.lock_if_current(&plan) {
+            state.renewal_due_us = now_us + RENEWAL_PAUSE_US;
+        }
+        Ok(plan)
+    }
+
+    /// Tests the destination, unless it has passed already.
+    async fn test_destination(&self, plan: &Arc<BackupPlan>) -> Result<()> {
+        if self.lock_state().is_tested {
+            return Ok(());
+        }
+        let failure = plan.first_destination.test().await?;
+        let Some(mut state) = self.lock_if_current(plan) else { return Ok(()) };
+        match failure {
+            None => (state.is_tested, state.defect) = (true, None),
+            Some(error) if error.code() == Code::Unsupported => {
+                state.defect = Some(error.detail().to_owned())
+            }
+            // A refusal that lasts makes the backups fail too, and these raise the alert.
+            Some(error) => {
+                tracing::warn!(%error, "the test of the destination of the backups is postponed")
+            }
+        }
+        Ok(())
+    }
+
+    async fn acquire_ownership(
         &self,
         plan: &Arc<BackupPlan>,
         database: &Arc<Database>,
@@ -219,8 +265,7 @@ impl BackupScheduler {
     ) -> Result<Arc<BackupPlan>> {
         let (task_plan, task_database) = (plan.clone(), database.clone());
         let acquired = run_blocking(move || {
-            let entitlement = Entitlement::Setting(task_plan.take_over.clone());
-            ownership::acquire(&task_plan.first_destination, &task_database, &entitlement)
+            ownership::acquire(&task_plan.first_destination, &task_database, &task_plan.take_over)
         });
         let acquired = acquired.await;
         let mut state = self.lock_if_current(plan);

@@ -1,4 +1,5 @@
-//! Decides which copy of a database may write to a destination. Servers and `restore --replace` both call [`acquire`].
+//! Decides which copy of a database may write to a destination. A restore changes nothing there: its server calls
+//! [`acquire`] when it starts.
 //!
 //! A backup has one history. A new owner that lacks records of the backup begins another one, in a subfolder, and
 //! leaves a link to it. Restores and servers follow the links, so the first address stays valid.
@@ -9,18 +10,20 @@
 //! ```
 //!
 //! A backup without the file `owner` belongs to the copy that has made it. Each backup records that copy's generation.
+//! A clone of a folder has the generation of its original, so the owner also keeps a token in this file.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::OWNER_FILE;
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::block_on;
-use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup, backup_successor};
+use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor};
 use serde::{Deserialize, Serialize};
 
 use super::destination::BackupDestination;
+use super::recovery_needs::RecoveryNeeds;
+use super::state_file::{DestinationState, Replacement};
 
 /// The content of the file `owner`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -33,20 +36,9 @@ struct Owner {
     copy_generation: Option<u64>,
     /// The generations of the earlier owners, in their order.
     earlier: Vec<u64>,
-}
-
-/// Why a database may take a destination from its owner.
-#[derive(Clone, Debug)]
-pub enum Entitlement {
-    /// The server has this `backup.take_over`, which may be empty.
-    Setting(String),
-    /// `restore --replace` has just made the database.
-    Replacement {
-        /// The backup that it has restored, if it has restored all of it.
-        full_backup: Option<PathBuf>,
-        /// The time of the restored state, if `--at` with this time gives the same state.
-        restored_time: Option<String>,
-    },
+    /// The last token of the owning folder or cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
 }
 
 /// The result of [`acquire`].
@@ -54,57 +46,63 @@ pub enum Entitlement {
 pub struct OwnedDestination {
     /// Where the next backup belongs.
     pub destination: BackupDestination,
-    /// Whether it has no trace of any backup or owner.
-    pub is_unused: bool,
     /// What the operator has to know, if this call has begun a new backup.
     pub notice: Option<String>,
 }
 
 /// The value of `backup.take_over` with which the restored `database` takes the destination of its original.
-pub fn restore_name(database: &Database) -> String {
+fn restore_name(database: &Database) -> String {
     format!("restore-{}", database.restore_generation())
 }
 
 /// Follows the links from `first`, and takes the last destination if `database` may. Otherwise fails with
-/// `precondition_failed`, and says how to take it. This blocks.
+/// `precondition_failed`, and says how to take it. `take_over` is the setting, and may be empty. This blocks.
 pub fn acquire(
     first: &BackupDestination,
     database: &Arc<Database>,
-    entitlement: &Entitlement,
+    take_over: &str,
 ) -> Result<OwnedDestination> {
     let last = LastDestination::read(first, database)?;
     let own_generation = database.restore_generation();
-    let kept = |is_unused| OwnedDestination {
-        destination: last.destination.clone(),
-        is_unused,
-        notice: None,
-    };
-    let Some(owner) = &last.owner else { return Ok(kept(true)) };
+    let kept = || OwnedDestination { destination: last.destination.clone(), notice: None };
+    let Some(owner) = &last.owner else { return Ok(kept()) };
+    if let Some(token) = owner.token_of_clone(database)? {
+        let value = format!("copy-{token}");
+        if take_over != value {
+            return Err(clone_refusal(first, &value));
+        }
+        let new_owner = owner.with_new_token(database)?;
+        if last.backup_generation.is_some() && last.destination.is_ahead_of(database)? {
+            return begin_successor(first, &last.destination, database, &new_owner, None);
+        }
+        new_owner.write(&last.destination)?;
+        return Ok(kept());
+    }
     if owner.is(database) {
         // The stored backups can include one of another owner, because version 0.2 did not read the record.
         let has_foreign_backup = last.backup_generation.is_some_and(|it| it != own_generation);
         return match has_foreign_backup && last.destination.is_ahead_of(database)? {
             true => begin_successor(first, &last.destination, database, owner, None),
-            false => Ok(kept(false)),
+            false => Ok(kept()),
         };
     }
     let is_recovered = owner.is_recovered_as(database);
-    let (may_continue, restored_time) = match entitlement {
-        Entitlement::Replacement { full_backup, restored_time } => {
-            let is_restored = |backup: &PathBuf| last.destination.is_at(backup);
-            (full_backup.as_ref().is_some_and(is_restored), restored_time.clone())
+    let replacement = DestinationState::load(database, &first.to_string())?.replacement;
+    let replacement =
+        replacement.filter(|it| it.generation == own_generation && owner.precedes(database));
+    let (may_continue, restored_time) = match replacement {
+        Some(it) if !it.is_overtaken(&last.destination)? => {
+            (it.has_all_of(&last.destination), it.restored_time)
         }
-        Entitlement::Setting(value)
-            if is_recovered || *value == owner.take_over_value(database) =>
-        {
-            // The other groups of a recovered cluster can still lose records.
+        // The other groups of a recovered cluster can still lose records.
+        _ if is_recovered || take_over == owner.take_over_value(database) => {
             (!(is_recovered && database.status().has_groups), None)
         }
-        Entitlement::Setting(_) => return Err(owner.refusal(first, database)),
+        _ => return Err(owner.refusal(first, database)),
     };
 
     let earlier = [&owner.earlier[..], &[owner.generation]].concat();
-    let new_owner = Owner { earlier, ..Owner::of(database) };
+    let new_owner = Owner { earlier, ..Owner::of(database) }.with_new_token(database)?;
     let keeps_destination = match last.backup_generation {
         None => true,
         Some(generation) => {
@@ -115,12 +113,35 @@ pub fn acquire(
     };
     if keeps_destination {
         new_owner.write(&last.destination)?;
-        return Ok(kept(false));
+        return Ok(kept());
     }
     begin_successor(first, &last.destination, database, &new_owner, restored_time)
 }
 
-/// Tests a new destination, gives it to `new_owner`, and then links `last` to it.
+/// Gives the destination the next token, so that each clone from before now is refused. Does nothing unless `database`
+/// owns it. This blocks.
+pub fn renew(first: &BackupDestination, database: &Database) -> Result<()> {
+    let state = DestinationState::load(database, &first.to_string())?;
+    let last = LastDestination::read(first, database)?;
+    // An owner without this field is not recorded yet. The next backup records it.
+    let Some(owner) = last.owner.filter(|it| it.copy_generation.is_some()) else { return Ok(()) };
+    if !owner.is_folder_of(database)? || state.record_folder_or_detect_copy(database)?.is_copy {
+        return Ok(());
+    }
+    let renewed = owner.with_new_token(database)?;
+    if renewed == owner { Ok(()) } else { renewed.write(&last.destination) }
+}
+
+fn clone_refusal(first: &BackupDestination, take_over_value: &str) -> Error {
+    let detail = format!(
+        "another copy of this folder has used the backups in {first}, so one of the two is a clone or a snapshot. If this is a \
+         copy for tests, set another backup.place. To take the destination, stop the other copy, and set backup.take_over = \
+         \"{take_over_value}\""
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}
+
+/// Gives a new destination to `new_owner`, and then links `last` to it.
 fn begin_successor(
     first: &BackupDestination,
     last: &BackupDestination,
@@ -129,18 +150,56 @@ fn begin_successor(
     restored_time: Option<String>,
 ) -> Result<OwnedDestination> {
     let next = first.with_address(&successor_address(first, last, new_owner.generation))?;
-    let storage = open(&next)?;
-    block_on(|| backup::probe(&storage))?;
     new_owner.write(&next)?;
     let now = Timestamp::from_micros(database.wall_us());
     let (old, new) = (last.to_string(), next.to_string());
     backup_successor::write_link(&old, &new, now, restored_time, &next.store_options())?;
-    let notice = format!(
-        "New backups go to {new}, because {old} may have records that this database lacks. A restore from {first} finds them. \
-         Erasures do not reach the old backup. When you no longer need it, delete only these folders directly in {old}: {}.",
+    Ok(OwnedDestination { destination: next, notice: Some(successor_notice(first, last, &new)) })
+}
+
+fn successor_notice(
+    first: &BackupDestination,
+    last: &BackupDestination,
+    successor: &str,
+) -> String {
+    format!(
+        "New backups go to {successor}, because {last} may have records that this database lacks. A restore from {first} finds them. \
+         Erasures do not reach the old backup. When you no longer need it, delete only these folders directly in {last}: {}.",
         last.data_folders().join(", ")
-    );
-    Ok(OwnedDestination { destination: next, is_unused: false, notice: Some(notice) })
+    )
+}
+
+impl Replacement {
+    /// Whether the database has all records of the backup that `destination` had during the restore.
+    fn has_all_of(&self, destination: &BackupDestination) -> bool {
+        self.full_backup.as_ref().is_some_and(|backup| destination.is_at(backup))
+    }
+
+    /// Whether a backup was made since the restore. Then the original is still in use, or was so for longer.
+    fn is_overtaken(&self, destination: &BackupDestination) -> Result<bool> {
+        let Some(seen_us) = self.newest_backup_us else { return Ok(false) };
+        Ok(newest_backup_us(destination)?.is_some_and(|newest_us| newest_us > seen_us))
+    }
+
+    /// Notes the newest backup, and says where the next ones will go. This only reads the destination, and blocks.
+    pub fn inspect(&mut self, first: &BackupDestination) -> Result<String> {
+        let options = first.store_options();
+        let last = match backup_successor::last_successor(&first.to_string(), &options)? {
+            Some((address, _)) => first.with_address(&address)?,
+            None => first.clone(),
+        };
+        self.newest_backup_us = newest_backup_us(&last)?;
+        if self.has_all_of(&last) || !backup_successor::has_backup(&last.to_string(), &options)? {
+            return Ok(format!("New backups go to {}.", options.describe(&last.to_string())));
+        }
+        Ok(successor_notice(first, &last, &successor_address(first, &last, self.generation)))
+    }
+}
+
+/// The time of the newest backup that a server has described in `destination`.
+fn newest_backup_us(destination: &BackupDestination) -> Result<Option<i64>> {
+    let needs = RecoveryNeeds::read(&destination.to_string(), &destination.store_options())?;
+    Ok(needs.map(|it| it.backup_us))
 }
 
 /// Must be called after a backup to `used`. Fails if another copy has taken the destination meanwhile, because a restore
@@ -160,7 +219,7 @@ pub fn confirm(
         Some(owner) if owner.copy_generation.is_some() => Ok(()),
         owner => {
             let earlier = owner.map(|it| it.earlier).unwrap_or_default();
-            Owner { earlier, ..Owner::of(database) }.write(used)
+            Owner { earlier, ..Owner::of(database) }.with_new_token(database)?.write(used)
         }
     }
 }
@@ -171,7 +230,8 @@ pub fn owned_by(
     database: &Database,
 ) -> Result<Option<BackupDestination>> {
     let last = LastDestination::read(first, database)?;
-    Ok(last.owner.is_some_and(|owner| owner.is(database)).then_some(last.destination))
+    let Some(owner) = last.owner else { return Ok(None) };
+    Ok(owner.is_folder_of(database)?.then_some(last.destination))
 }
 
 /// The destination at the end of the links.
@@ -216,8 +276,26 @@ impl Owner {
             database: database.status().id.to_string(),
             generation: database.restore_generation(),
             copy_generation: Some(database.copy_generation()),
-            earlier: Vec::new(),
+            ..Owner::default()
         }
+    }
+
+    /// Its token, if another folder with the generation of `database` has written it.
+    fn token_of_clone(&self, database: &Database) -> Result<Option<&str>> {
+        match self.token.as_deref().filter(|_| self.is(database)) {
+            Some(token) if !database.backups().is_own_token(token)? => Ok(Some(token)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether it is `database`, and not a clone of it.
+    fn is_folder_of(&self, database: &Database) -> Result<bool> {
+        Ok(self.is(database) && self.token_of_clone(database)?.is_none())
+    }
+
+    fn with_new_token(&self, database: &Database) -> Result<Owner> {
+        let token = Some(database.backups().next_token(self.token.as_deref())?);
+        Ok(Owner { token, ..self.clone() })
     }
 
     fn read(
@@ -238,7 +316,7 @@ impl Owner {
 
     fn write(&self, destination: &BackupDestination) -> Result<()> {
         let text = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
-        let storage = open(destination)?;
+        let storage = ObjectStorage::open(&destination.to_string(), &destination.store_options())?;
         block_on(|| storage.put(OWNER_FILE, text.into()))
     }
 
@@ -286,10 +364,6 @@ impl Owner {
         };
         Error::new(Code::PreconditionFailed, detail)
     }
-}
-
-fn open(destination: &BackupDestination) -> Result<ObjectStorage> {
-    ObjectStorage::open(&destination.to_string(), &destination.store_options())
 }
 
 /// The address of the destination after `last`. It is within `first`, because credentials and rules of a bucket often

@@ -180,6 +180,8 @@ impl BackupScrubState {
         if backup_time_us.is_some() {
             self.state.had_backups = true;
             self.state.last_backup_us = backup_time_us;
+            self.state.endpoint = plan.destination.endpoint();
+            self.state.earlier = None;
             if self.state.is_damaged
                 && let Err(error) = self.inspect_destination(plan, database).await
             {

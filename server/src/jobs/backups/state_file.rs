@@ -37,6 +37,25 @@ pub struct DestinationState {
     pub is_damaged: bool,
     /// When the last damage was repaired.
     pub repaired_us: Option<i64>,
+    /// The service of the bucket that has got the last backup of this node.
+    pub endpoint: Option<String>,
+    /// The state for the destination of this node's last backup, until it has made one in the new destination.
+    pub earlier: Option<Box<DestinationState>>,
+    /// What `restore --replace` has noted for the first start of its server.
+    pub replacement: Option<Replacement>,
+}
+
+/// Lets a restored database take the destination from its original.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// The generation that the restore has given to the database.
+    pub generation: u64,
+    /// The backup that it has restored, if it has restored all of it.
+    pub full_backup: Option<PathBuf>,
+    /// The time of the restored state, if `--at` with this time gives the same state.
+    pub restored_time: Option<String>,
+    /// The time of the newest backup in the destination, if the restore could read it.
+    pub newest_backup_us: Option<i64>,
 }
 
 impl DestinationState {
@@ -47,15 +66,25 @@ impl DestinationState {
 
     /// Reads the state for the destination `place`.
     pub fn load(database: &Database, place: &str) -> Result<DestinationState> {
-        let initial =
-            || DestinationState { destination: place.to_owned(), ..DestinationState::default() };
-        let stored = DestinationState::load_any(database)?;
-        Ok(stored.filter(|state| state.destination == place).unwrap_or_else(initial))
+        let earlier = match DestinationState::load_any(database)? {
+            Some(stored) if stored.destination == place => return Ok(stored),
+            stored => stored.map(|it| Box::new(it.of_last_backup())),
+        };
+        Ok(DestinationState {
+            destination: place.to_owned(),
+            earlier,
+            ..DestinationState::default()
+        })
+    }
+
+    /// The state for the destination of this node's last backup.
+    pub fn of_last_backup(mut self) -> DestinationState {
+        self.earlier.take().map_or(self, |earlier| *earlier)
     }
 
     /// Reads the state, for whichever destination. A damaged file is logged and counts as missing, because it must not
     /// stop backups.
-    pub fn load_any(database: &Database) -> Result<Option<DestinationState>> {
+    fn load_any(database: &Database) -> Result<Option<DestinationState>> {
         let path = DestinationState::path(database);
         let parse = |bytes: Vec<u8>| {
             serde_json::from_slice(&bytes)

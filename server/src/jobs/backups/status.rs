@@ -9,6 +9,7 @@ use blockdb::{BackupReport, Code, Error, Result, Timestamp};
 use super::plan::BackupPlan;
 use super::scrubbing::BackupScrubState;
 use crate::config::BackupSettings;
+use crate::config::paths::LOCAL_BACKUPS_WARNING;
 
 /// The pauses after failures.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
@@ -29,6 +30,12 @@ pub struct BackupStatus {
     pub(super) successor: Option<String>,
     /// Why this database must not use the destination.
     pub(super) ownership_refusal: Option<String>,
+    /// When the owner's token is renewed next, in monotonic microseconds.
+    pub(super) renewal_due_us: u64,
+    /// Whether the destination has passed its test since these settings came into force.
+    pub(super) is_tested: bool,
+    /// Why the destination has failed this test, although it has backups.
+    pub(super) defect: Option<String>,
     /// The newest backup that another node has reported. A newer one makes this node read the destination again.
     pub(super) peer_backup_us: Option<i64>,
     /// Set when `peer_backup_us` advances.
@@ -145,7 +152,8 @@ impl BackupStatus {
         self.failure.clone().or_else(|| partial_warning(&self.missing_groups))
     }
 
-    /// A message for operators if the backups are gone, damaged, partial, or late by more than `minutes_max`.
+    /// A message for operators if the backups are gone, damaged, partial, late by more than `minutes_max`, or on the
+    /// disk of the database.
     pub fn alert_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
         if self.ownership_refusal.is_some() {
             return self.ownership_refusal.clone();
@@ -159,7 +167,11 @@ impl BackupStatus {
             .overdue_message(now_us, minutes_max)
             .or(unreached)
             .into_iter()
-            .chain(scrub_message);
+            .chain(self.defect.clone())
+            .chain(scrub_message)
+            .chain(
+                (self.is_on_database_disk == Some(true)).then(|| LOCAL_BACKUPS_WARNING.to_owned()),
+            );
         messages.reduce(|first, second| format!("{first}. Also, {second}"))
     }
 
@@ -170,6 +182,7 @@ impl BackupStatus {
             .clone()
             .or_else(|| self.scrub_state.damage_or_failure_message(self.failure.as_deref()))
             .or_else(|| self.overdue_message(now_us, minutes_max))
+            .or_else(|| self.defect.clone())
     }
 
     /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.

@@ -7,7 +7,7 @@ use blockdb::{Code, Error};
 use blockdb_command::server_folder::check_folder_owner;
 use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, RestoreSources, ServerReplacement};
 
-use super::{RestoreCommand, print_drill_warnings};
+use super::{RestoreCommand, print_warnings};
 use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, escape_control_chars, print_note};
@@ -32,7 +32,7 @@ impl RestoreCommand {
             self.restore(&blockdb_command::open::options().master_key(key), &store_options, dir)
         });
         let report = report?;
-        self.print_report(&report, cli, output)?;
+        self.print_report(&report, &store_options, cli, output)?;
         let master_key_path = recovery.path("master.key");
         let text = format!(
             "this is a trial, which signs, publishes and backs up nothing; to read it, set BLOCKDB_MASTER_KEY={}",
@@ -41,7 +41,7 @@ impl RestoreCommand {
         print_note(cli.output, &text);
         let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
         let findings = recovery.compare_with_backup(&source, &store_options, None)?;
-        print_drill_warnings(&findings, cli);
+        print_warnings(&[&findings.doubts[..], &findings.warnings].concat(), cli);
         let newest_result = if self.at.is_none() { findings.check_is_newest() } else { Ok(()) };
         Ok(newest_result
             .and(findings.check(recovery_path))
@@ -104,7 +104,7 @@ impl RestoreCommand {
         })?;
         if let Some(source) = result.as_ref().ok().and_then(|report| report.source.as_ref()) {
             match recovery.compare_with_backup(&source.to_string_lossy(), &store_options, None) {
-                Ok(findings) if findings.missing.is_empty() => print_drill_warnings(&findings, cli),
+                Ok(findings) if findings.missing.is_empty() => print_warnings(&[findings.doubts, findings.warnings].concat(), cli),
                 Ok(findings) => next_steps.push(format!(
                     "The recovery folder lacks {}. If the server's folder was lost too, put this right now. Then run `blockdb \
                      renew-recovery`.",
@@ -113,12 +113,19 @@ impl RestoreCommand {
                 Err(error) => next_steps.push(format!("The recovery folder was not checked: {error}")),
             }
         }
-        next_steps.push(format!(
-            "Start the server with `blockdb serve {}`.",
-            shell_quote(&root.to_string_lossy())
-        ));
+        let start_command = format!("`blockdb serve {}`", shell_quote(&root.to_string_lossy()));
+        next_steps.push(match result {
+            Ok(_) => format!("Start the server with {start_command}."),
+            Err(_) => format!(
+                "This database is incomplete. If you can bring back what it lacks, delete {}, and repeat the restore. Otherwise start \
+                 the server with {start_command}.",
+                dir.display()
+            ),
+        });
 
-        result.iter().try_for_each(|report| self.print_report(report, cli, output))?;
+        result
+            .iter()
+            .try_for_each(|report| self.print_report(report, &store_options, cli, output))?;
         for step in &next_steps {
             if output.is_json() {
                 print_note(cli.output, step)
