@@ -66,7 +66,8 @@ impl RecoveryFolder {
             return Ok(findings);
         };
         if newest_state.is_some_and(|time| time.micros() > needs.backup_us) {
-            findings.doubts.push(format!(
+            // A server describes itself a moment after its backup. The description must still be fresh.
+            findings.warnings.push(format!(
                 "the recovery folder was checked against the backup of {}, because the newest one does not describe its server",
                 Timestamp::from_micros(needs.backup_us)
             ));

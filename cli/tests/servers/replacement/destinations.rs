@@ -135,6 +135,18 @@ fn a_clone_is_refused_also_by_hand_and_if_either_copy_has_become_a_cluster() {
 }
 
 #[test]
+fn a_new_cluster_writes_its_token_as_soon_as_the_destination_is_back() {
+    let site = Site::with_folder();
+    site.serve_and_back_up();
+    make_cluster(&site);
+    site.run_ok("cp share/owner before && mv share away");
+    let _server = site.serve("shop");
+    site.run_refused(BACK_UP_NOW, "are gone");
+    // Further nodes lack the tokens of the single server.
+    site.run_ok(&format!("mv away share && {BACK_UP_NOW} && ! cmp before share/owner"));
+}
+
+#[test]
 fn a_replacement_that_starts_after_further_backups_of_its_original_is_refused() {
     let site = Site::with_folder();
     site.serve_and_back_up();
@@ -150,17 +162,24 @@ fn a_replacement_that_starts_after_further_backups_of_its_original_is_refused() 
 fn after_a_move_to_a_copy_of_the_destination_the_old_one_names_the_new_one() {
     let site = Site::with_folder();
     site.serve_and_back_up();
-    site.run_ok("cp -a share copied && sed 's,/share,/copied,' shop/blockdb.toml > edited");
-    site.run_ok("cp edited shop/blockdb.toml && cp shop/data/global_metadata/backups before");
-    // The server records the new destination before it has made a backup there.
-    let server = site.serve("shop");
-    site.protected.retry_until_ok("! cmp before shop/data/global_metadata/backups");
-    assert!(server.terminate().success());
+    // The server records each new destination before it has made a backup there.
+    for (old, new) in [("share", "between"), ("between", "copied")] {
+        site.run_ok(&format!(
+            "cp -a {old} {new} && sed 's,/{old},/{new},' shop/blockdb.toml > edited"
+        ));
+        site.run_ok("cp edited shop/blockdb.toml && cp shop/data/global_metadata/backups before");
+        let server = site.serve("shop");
+        site.protected.retry_until_ok("! cmp before shop/data/global_metadata/backups");
+        assert!(server.terminate().success());
+    }
     site.insert("later");
     site.serve_and_back_up();
 
     let without_recovery = "BLOCKDB_MASTER_KEY=safe/master.key blockdb --db plain restore share";
-    for line in [&site.drill_command(), &site.restore_command("trial", ""), without_recovery] {
+    let between = "blockdb backup --verify between --recovery safe";
+    for line in
+        [&site.drill_command(), &site.restore_command("trial", ""), without_recovery, between]
+    {
         assert!(site.run_refused(line, "not the newest backup").contains("/copied"));
     }
 }

@@ -39,6 +39,12 @@ fn a_drill_passes_with_a_harmless_difference_but_not_with_a_stale_or_unchecked_b
     // An old backup is still better than none.
     assert!(site.run_ok(&site.restore_command("trial", "")).contains("the next backup was due"));
 
+    // A drill can begin after a backup, and before the server has described itself.
+    let mut previous = needs.clone();
+    previous["backup_us"] = (needs["backup_us"].as_i64().unwrap() - 1).into();
+    shell.write("share/needs", previous.to_string());
+    site.run_ok(&site.drill_command());
+
     let mut future = needs.clone();
     future["time_us"] = (two_days_ago_us + 96 * 3600 * 1_000_000).into();
     shell.write("share/needs", future.to_string());

@@ -18,8 +18,11 @@ pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64
     ownership::confirm(&plan.first_destination, &plan.destination, database)?;
     let options = plan.destination.store_options();
     // This comes first, because the earlier place may be another spelling of this one. It may also be gone for good.
-    if let Err(error) = mark_earlier_destination(plan, database, &options) {
-        tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
+    let mut state = DestinationState::load(database, &plan.first_destination.to_string())?;
+    for earlier in std::mem::take(&mut state.earlier).into_iter().chain([state]) {
+        if let Err(error) = mark_earlier_destination(earlier, plan, database, &options) {
+            tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
+        }
     }
     if let Some(needs) = RecoveryNeeds::of_server_if_readable(database, time_us) {
         let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
@@ -32,12 +35,12 @@ pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64
 /// more convenient, but a copy of the folder with a new place would then redirect the restores of its original. The
 /// original's next backup removes this note.
 fn mark_earlier_destination(
+    earlier: DestinationState,
     plan: &BackupPlan,
     database: &Database,
     options: &ObjectStoreOptions,
 ) -> Result<()> {
     let place = plan.first_destination.to_string();
-    let earlier = DestinationState::load(database, &place)?.of_last_backup();
     let is_other_service =
         earlier.endpoint.is_some() && earlier.endpoint != plan.destination.endpoint();
     if earlier.destination == place && !is_other_service {

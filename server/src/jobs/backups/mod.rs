@@ -11,6 +11,7 @@
 //! takes over if it does not. Between backups, `scrubbing.rs` verifies them. `ownership.rs` decides whether this
 //! database may use the destination.
 
+mod acquisition;
 mod completion;
 pub(crate) mod destination;
 pub(crate) mod ownership;
@@ -40,7 +41,6 @@ use crate::config::paths::{LOCAL_BACKUPS_WARNING, is_on_same_device};
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
 use completion::complete_backup;
-use ownership::OwnedDestination;
 use plan::{BackupPlan, LocalCopyCache};
 use recovery_needs::RecoveryNeeds;
 use scrubbing::BackupScrubState;
@@ -49,8 +49,6 @@ use status::partial_warning;
 
 /// How often the schedule is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two renewals of the owner's token, and between two tests of a destination in use.
-const RENEWAL_PAUSE_US: u64 = 600 * 1_000_000;
 
 const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `blockdb backup --now` \
                            renews only the backup of the node that gets the call";
@@ -212,91 +210,6 @@ impl BackupScheduler {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// Makes sure that this database owns the destination, and can use it. Returns `plan`, or the plan for the destination's
-    /// successor.
-    async fn acquire_destination(
-        &self,
-        plan: &Arc<BackupPlan>,
-        database: &Arc<Database>,
-        copy_cache: &mut LocalCopyCache,
-    ) -> Result<Arc<BackupPlan>> {
-        let plan = self.acquire_ownership(plan, database, copy_cache).await?;
-        let now_us = database.host().clock.monotonic_us();
-        if now_us < self.lock_state().renewal_due_us {
-            return Ok(plan);
-        }
-        self.test_destination(&plan).await?;
-        let (first, database) = (plan.first_destination.clone(), database.clone());
-        // After a failure, such as a full disk, the earlier token stays valid. So backups continue.
-        if let Err(error) = run_blocking(move || ownership::renew(&first, &database)).await {
-            tracing::warn!(%error, "the ownership of the backups was not renewed, so a clone of this folder could take it");
-        }
-        if let Some(mut state) = self.lock_if_current(&plan) {
-            state.renewal_due_us = now_us + RENEWAL_PAUSE_US;
-        }
-        Ok(plan)
-    }
-
-    /// Tests the destination, unless it has passed already.
-    async fn test_destination(&self, plan: &Arc<BackupPlan>) -> Result<()> {
-        if self.lock_state().is_tested {
-            return Ok(());
-        }
-        let failure = plan.first_destination.test().await?;
-        let Some(mut state) = self.lock_if_current(plan) else { return Ok(()) };
-        match failure {
-            None => (state.is_tested, state.defect) = (true, None),
-            Some(error) if error.code() == Code::Unsupported => {
-                state.defect = Some(error.detail().to_owned())
-            }
-            // A refusal that lasts makes the backups fail too, and these raise the alert.
-            Some(error) => {
-                tracing::warn!(%error, "the test of the destination of the backups is postponed")
-            }
-        }
-        Ok(())
-    }
-
-    async fn acquire_ownership(
-        &self,
-        plan: &Arc<BackupPlan>,
-        database: &Arc<Database>,
-        copy_cache: &mut LocalCopyCache,
-    ) -> Result<Arc<BackupPlan>> {
-        let (task_plan, task_database) = (plan.clone(), database.clone());
-        let acquired = run_blocking(move || {
-            ownership::acquire(&task_plan.first_destination, &task_database, &task_plan.take_over)
-        });
-        let acquired = acquired.await;
-        let mut state = self.lock_if_current(plan);
-        if let Some(state) = &mut state {
-            match &acquired {
-                Ok(_) => state.ownership_refusal = None,
-                Err(error) if error.code() == Code::PreconditionFailed => {
-                    state.ownership_refusal = Some(error.detail().to_owned());
-                }
-                Err(_) => {}
-            }
-        }
-        let OwnedDestination { destination, notice, .. } = acquired?;
-        notice.iter().for_each(|notice| tracing::warn!("{notice}"));
-        let address = destination.to_string();
-        if address == plan.destination.to_string() {
-            return Ok(plan.clone());
-        }
-        let moved_plan = Arc::new(plan.with_destination(destination));
-        *copy_cache = LocalCopyCache::default();
-        if let Some(mut state) = state {
-            state.successor = Some(address);
-            state.last_backup_us = None;
-            state.last_started_us = None;
-            state.due_us = database.wall_us();
-            state.scrub_state.forget_backup();
-            self.plan.store(Some(moved_plan.clone()));
-        }
-        Ok(moved_plan)
-    }
-
     fn record_failure(&self, plan: &Arc<BackupPlan>, error: &Error, now_us: i64) {
         if let Some(mut state) = self.lock_if_current(plan) {
             state.record_failure(error, now_us);
@@ -426,7 +339,7 @@ impl BackupScheduler {
             Ok(newest) => {
                 if newest.is_some() {
                     let mut scrub_state = self.lock_state().scrub_state.clone();
-                    scrub_state.record_has_backups(database).await;
+                    scrub_state.record_has_backups(&plan, database).await;
                     self.set_scrub_state(&plan, scrub_state);
                 }
                 let Some(mut state) = self.lock_if_current(&plan) else { return };

@@ -118,18 +118,23 @@ pub fn acquire(
     begin_successor(first, &last.destination, database, &new_owner, restored_time)
 }
 
-/// Gives the destination the next token, so that each clone from before now is refused. Does nothing unless `database`
-/// owns it. This blocks.
-pub fn renew(first: &BackupDestination, database: &Database) -> Result<()> {
+/// Gives the destination the next token, so that each clone from before now is refused. Returns false, and does nothing,
+/// unless `database` owns it. This blocks.
+pub fn renew(first: &BackupDestination, database: &Database) -> Result<bool> {
     let state = DestinationState::load(database, &first.to_string())?;
     let last = LastDestination::read(first, database)?;
     // An owner without this field is not recorded yet. The next backup records it.
-    let Some(owner) = last.owner.filter(|it| it.copy_generation.is_some()) else { return Ok(()) };
+    let Some(owner) = last.owner.filter(|it| it.copy_generation.is_some()) else {
+        return Ok(false);
+    };
     if !owner.is_folder_of(database)? || state.record_folder_or_detect_copy(database)?.is_copy {
-        return Ok(());
+        return Ok(false);
     }
     let renewed = owner.with_new_token(database)?;
-    if renewed == owner { Ok(()) } else { renewed.write(&last.destination) }
+    if renewed != owner {
+        renewed.write(&last.destination)?;
+    }
+    Ok(true)
 }
 
 fn clone_refusal(first: &BackupDestination, take_over_value: &str) -> Error {

@@ -164,8 +164,10 @@ impl BackupScrubState {
     }
 
     /// Records that the destination has a backup of this database.
-    pub async fn record_has_backups(&mut self, database: &Arc<Database>) {
+    pub async fn record_has_backups(&mut self, plan: &BackupPlan, database: &Arc<Database>) {
         self.state.had_backups = true;
+        // After a change of the service, the earlier one stays here until the next backup has left its note there.
+        self.state.endpoint = self.state.endpoint.take().or_else(|| plan.destination.endpoint());
         self.persist(database).await;
     }
 
@@ -181,7 +183,7 @@ impl BackupScrubState {
             self.state.had_backups = true;
             self.state.last_backup_us = backup_time_us;
             self.state.endpoint = plan.destination.endpoint();
-            self.state.earlier = None;
+            self.state.earlier.clear();
             if self.state.is_damaged
                 && let Err(error) = self.inspect_destination(plan, database).await
             {

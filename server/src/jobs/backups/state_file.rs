@@ -37,10 +37,10 @@ pub struct DestinationState {
     pub is_damaged: bool,
     /// When the last damage was repaired.
     pub repaired_us: Option<i64>,
-    /// The service of the bucket that has got the last backup of this node.
+    /// The service of the bucket in which this node has made its last backup, or else has first seen one.
     pub endpoint: Option<String>,
-    /// The state for the destination of this node's last backup, until it has made one in the new destination.
-    pub earlier: Option<Box<DestinationState>>,
+    /// The states for the other destinations since this node's last backup. In a cluster, other nodes may have used them.
+    pub earlier: Vec<DestinationState>,
     /// What `restore --replace` has noted for the first start of its server.
     pub replacement: Option<Replacement>,
 }
@@ -66,20 +66,20 @@ impl DestinationState {
 
     /// Reads the state for the destination `place`.
     pub fn load(database: &Database, place: &str) -> Result<DestinationState> {
-        let earlier = match DestinationState::load_any(database)? {
-            Some(stored) if stored.destination == place => return Ok(stored),
-            stored => stored.map(|it| Box::new(it.of_last_backup())),
-        };
+        let mut earlier = Vec::new();
+        if let Some(mut stored) = DestinationState::load_any(database)? {
+            if stored.destination == place {
+                return Ok(stored);
+            }
+            earlier = std::mem::take(&mut stored.earlier);
+            earlier.retain(|it| it.destination != stored.destination);
+            earlier.push(stored);
+        }
         Ok(DestinationState {
             destination: place.to_owned(),
             earlier,
             ..DestinationState::default()
         })
-    }
-
-    /// The state for the destination of this node's last backup.
-    pub fn of_last_backup(mut self) -> DestinationState {
-        self.earlier.take().map_or(self, |earlier| *earlier)
     }
 
     /// Reads the state, for whichever destination. A damaged file is logged and counts as missing, because it must not
