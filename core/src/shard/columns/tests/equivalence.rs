@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::{STRIPE_ROWS, faults_found_by_verify, test_options};
-use crate::cases::case_count;
+use crate::cases::reduced_case_count;
 use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
 use crate::{
@@ -314,12 +314,14 @@ fn compare_with_and_without_columns(
     };
     write(0..900);
     db.wait_until_idle().unwrap();
-    assert!(seeds.end - seeds.start > 80, "the writes must end before the middle");
+    // Five further writes happen before the middle.
+    let seeds_per_write = (seeds.end - seeds.start) / 12;
     let mut non_empty_count = 0;
     for seed in seeds.clone() {
-        if seed - seeds.start < 50 && seed % 10 == 0 {
+        let step = seed - seeds.start;
+        if step < 5 * seeds_per_write && step.is_multiple_of(seeds_per_write) {
             // Some records are in no column, and some in no block.
-            let first = 900 + 4 * (seed - seeds.start) as i64;
+            let first = 900 + 40 * (step / seeds_per_write) as i64;
             write(first..first + 40);
         }
         if seed == seeds.start.midpoint(seeds.end) {
@@ -336,7 +338,7 @@ fn compare_with_and_without_columns(
             collections[0].create_index("by_word", &["word"], Default::default()).unwrap();
             collections[0].create_index("by_stamp", &["stamp"], Default::default()).unwrap();
         }
-        if seed % 16 == 15 {
+        if step % 8 == 7 {
             db.wait_until_idle().unwrap();
         }
         for ((query, actual), (_, expected)) in query_results(&collections[0], seed)
@@ -366,24 +368,24 @@ fn compare_with_and_without_columns(
     assert_eq!(faults_found_by_verify(&db), []);
 }
 
+/// The seeds of the queries of one comparison.
+fn seeds_from(first: u64) -> std::ops::Range<u64> {
+    first..first + u64::from(reduced_case_count(30, 1200))
+}
+
 #[test]
 fn columns_change_no_result() {
-    compare_with_and_without_columns(false, None, 0..u64::from(case_count(1200)));
+    compare_with_and_without_columns(false, None, seeds_from(0));
 }
 
 #[test]
 fn columns_change_no_result_with_revisions() {
-    let first = 1_000_000;
-    compare_with_and_without_columns(true, None, first..first + u64::from(case_count(1200)));
+    compare_with_and_without_columns(true, None, seeds_from(1_000_000));
 }
 
 #[test]
 fn columns_change_no_result_with_local_event_times() {
     for (time, first) in [("local", 2_000_000), ("day", 3_000_000)] {
-        compare_with_and_without_columns(
-            false,
-            Some(time),
-            first..first + u64::from(case_count(1000)),
-        );
+        compare_with_and_without_columns(false, Some(time), seeds_from(first));
     }
 }

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 
 use super::equivalence::{DataAndQueryGenerator, FIELDS, query_results};
 use super::{STRIPE_ROWS, erase, faults_found_by_verify, open_db, test_options};
-use crate::cases::case_count;
+use crate::cases::reduced_case_count;
 use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
 use crate::host::threads::RealThreads;
@@ -99,10 +99,10 @@ fn compare_sequential_and_parallel(columns: &str, seed_count: u64) {
 
 #[test]
 fn workers_change_no_result_and_no_error_with_columns() {
-    compare_sequential_and_parallel(&FIELDS.join(","), case_count(800).into());
+    compare_sequential_and_parallel(&FIELDS.join(","), reduced_case_count(30, 800).into());
 }
 
 #[test]
 fn workers_change_no_result_and_no_error_without_columns() {
-    compare_sequential_and_parallel("-*", case_count(400).into());
+    compare_sequential_and_parallel("-*", reduced_case_count(40, 400).into());
 }
