@@ -249,9 +249,6 @@ To keep this database, name a new folder with --db.")]
     /// Set up a server with TLS, tokens, encryption and backups
     #[cfg(feature = "server")]
     Init(blockdb_command::init::InitCommand),
-    /// Copy a server's keys and settings to its recovery folder
-    #[cfg(feature = "server")]
-    RenewRecovery(crate::commands::servers::renew_recovery::RenewRecoveryCommand),
     /// Start a server for the database, with HTTP and gRPC
     #[cfg(feature = "server")]
     Serve(blockdb_command::serve::ServeCommand),

@@ -115,6 +115,10 @@ fn usage_tip(kind: UsageKind, words: impl Iterator<Item = String>) -> Option<&'s
                     "records are never deleted; blockdb put appends a revision, blockdb erase erases a document for \
                      ever, and blockdb drop drops a collection",
                 ),
+                "renew-recovery" => Some(
+                    "each backup now has the current keys and settings. Delete this call. For a server of 0.3, run \
+                     `blockdb --db FOLDER key recovery RECOVERY` once",
+                ),
                 "ls" | "list" => Some("blockdb collections lists the collections, and blockdb scan the records of one"),
                 _ => None,
             })
@@ -142,6 +146,11 @@ fn advice_for_error(error: &Error, cli: &Cli) -> Option<String> {
             "put an intact copy of this file or object back, or restore another backup; an earlier state (--at TIME) or an earlier \
              block of its collection (--block NAME=N) may not need it"
                 .to_owned()
+        }
+        Code::Unauthenticated
+            if let Some(path) = cli.token_file.as_ref().filter(|it| it.ends_with("tokens/operator.token")) =>
+        {
+            format!("put a valid token with the role operator into {}, or name another file with --token-file", path.display())
         }
         _ => return general_advice(error, cli),
     };

@@ -82,8 +82,6 @@ pub fn run(cli: &Cli, output: &mut Output) -> CommandResult {
         #[cfg(feature = "server")]
         Command::Init(args) => Ok(output.write_raw(args.run(cli)?.as_bytes())?),
         #[cfg(feature = "server")]
-        Command::RenewRecovery(args) => args.run(cli, output),
-        #[cfg(feature = "server")]
         Command::Serve(args) => Ok(output.write_raw(args.run(cli)?.as_bytes())?),
         #[cfg(feature = "server")]
         Command::Ui(args) => args.run(cli, output),

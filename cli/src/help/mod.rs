@@ -36,7 +36,7 @@ const COMMANDS_BY_HEADING: [(&str, &str); 5] = [
     ("Protection of data", "erase erasures hold expire encrypt key token role tenant certs"),
     (
         "Servers and tools",
-        "init serve ui health cluster dev backup restore renew-recovery archive repair stats top bench demo completions man",
+        "init serve ui health cluster dev backup restore archive repair stats top bench demo completions man",
     ),
 ];
 

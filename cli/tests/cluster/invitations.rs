@@ -319,6 +319,38 @@ fn all_nodes_report_the_same_backup_and_a_new_destination_keeps_the_other_settin
 }
 
 #[test]
+fn a_new_recovery_key_reaches_all_nodes_and_a_replacement_has_the_names_of_all() {
+    clusters::lock_exclusive_cluster_run();
+    let server = ProtectedServer::run_init(Shell::new(), "--backup share");
+    let shell = &server.shell;
+    let first = server.serve("shop");
+    let port = ports::reserve_with_offsets(&[0, 1]);
+    shell.run_ok(&format!("blockdb --db shop cluster invite 127.0.0.2:{port} --recovery safe"));
+    let second = server.serve(&format!("two --join shop/127.0.0.2-{port}.invitation"));
+    let drill = "blockdb backup --verify share --recovery safe";
+    server.retry_until_ok(&format!("blockdb --db two backup --now && {drill}"));
+
+    shell.run_ok("blockdb --db two key recovery safe");
+    server.retry_until_ok(&format!("blockdb --db shop backup --now && {drill}"));
+    // Each certificate of the cluster has only the name of its own node.
+    shell.run_ok("cp -r share from-first");
+    server.retry_until_ok("blockdb --db two backup --now");
+    drop((first, second));
+    for (folder, backup) in [("new-1", "from-first"), ("new-2", "share")] {
+        shell.run_ok(&format!("blockdb --db {folder} restore {backup} --recovery safe --replace"));
+        let settings = shell.run_ok(&format!("blockdb serve {folder} --print-config"));
+        assert!(
+            settings.contains(&format!("listen = \"127.0.0.1:{}\"", server.port)),
+            "{settings}"
+        );
+    }
+    let _server = server.serve(&format!("new-1 --listen 127.0.0.2:{port}"));
+    server.retry_until_ok(
+        &server.client_command(port, "app", "collections").replace("127.0.0.1", "127.0.0.2"),
+    );
+}
+
+#[test]
 fn an_invitation_carries_the_certificate_of_the_time_stamp_authority() {
     clusters::lock_exclusive_cluster_run();
     let server = ProtectedServer::run_init(Shell::new(), "");

@@ -44,7 +44,6 @@ fn init_tests_its_buckets_and_both_kinds_of_backups_there_are_verified_and_repai
         let extra_settings =
             format!("[backup]\ncredentials = {:?}\ncopy = {copy_folder:?}\n", shell.path("aws"));
         shell.write("shop/blockdb.toml", settings + &extra_settings);
-        shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
 
         let server = ServerProcess::from_command(
             shell.blockdb_command(&format!("serve shop --listen {}", ports::ANY_PORT_ADDRESS)),

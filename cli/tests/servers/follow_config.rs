@@ -52,9 +52,10 @@ fn a_recovered_or_invited_node_gets_the_address() {
     let read = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap();
     let section = "[follow]\naddress = 'postgres://audit@127.0.0.1:1/shop'\ntables = ['orders']";
     shell.write("shop/blockdb.toml", format!("{}\n{section}\n", read("shop/blockdb.toml")));
-    shell.run_ok("blockdb --db shop renew-recovery shop/recovery");
+    shell.run_ok("blockdb --db shop backup copy");
+    shell.run_ok("blockdb --db again restore copy --recovery shop/recovery --replace");
     shell.run_ok("blockdb --db shop cluster invite 127.0.0.1:7430");
-    for name in ["shop/recovery/blockdb.toml", "shop/127.0.0.1-7430.invitation"] {
+    for name in ["again/blockdb.toml", "shop/127.0.0.1-7430.invitation"] {
         assert!(read(name).contains("postgres://audit@127.0.0.1:1/shop"), "{name}");
     }
 }

@@ -1,4 +1,4 @@
-//! Restores with the recovery folder, in which `init` keeps the keys and settings for a lost machine:
+//! Restores with the recovery folder, in which `init` keeps the key for a lost machine:
 //! trial restores, and servers that replace their original.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -8,6 +8,7 @@ mod destinations;
 mod drills;
 mod life;
 mod operator_lives;
+mod recovery_keys;
 mod site;
 
 use crate::shell::protected_server::ProtectedServer;
@@ -53,7 +54,6 @@ fn a_lost_machine_comes_back_from_the_backup_and_the_recovery_folder() {
             && next_steps.contains("is for db.example.com"),
         "{next_steps}"
     );
-    protected.configure_reserved_port("again");
     assert_protections_work(&protected, "again");
     let report = shell.run_json("--db trial restore share --recovery safe", 0);
     assert!(report.iter().any(|it| it["name"] == "orders" && it["records"] == 2), "{report:?}");
@@ -197,7 +197,7 @@ fn revocations_stay_in_force_and_bring_their_replacements() {
         shell.run_ok(&format!("blockdb --db shop {command}"));
     }
 
-    shell.run_ok("cp shop/data/global_metadata/keys/* safe/keys && rm -r shop/data");
+    shell.run_ok("rm -r shop/data");
     let output = shell.run(&format!(
         "blockdb --db shop restore shop/backup --recovery safe --replace --at {good_time}"
     ));

@@ -85,11 +85,9 @@ fn the_recovery_folder_verifies_a_backup_and_the_next_backup_repairs_it() {
     shell.run_ok("blockdb key master >> shop/master.key && blockdb --db shop key rotate --master");
     shell.run_json(verify_command, 0);
     shell.run_ok("blockdb --db shop backup nas");
-    for command in [verify_command, "--db trial restore nas --recovery shop/recovery"] {
-        let refusal = shell.run(&format!("blockdb {command}")).stderr;
-        assert!(refusal.contains("was replaced") && refusal.contains("renew"), "{refusal}");
-    }
-    shell.run_ok(&format!("cp shop/master.key shop/recovery && blockdb {verify_command}"));
+    let with_old_key = "BLOCKDB_MASTER_KEY=shop/recovery/master.key blockdb backup --verify nas";
+    assert!(shell.run(with_old_key).stderr.contains("was replaced"));
+    shell.run_json(verify_command, 0);
 }
 
 #[test]

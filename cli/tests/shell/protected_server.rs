@@ -8,6 +8,10 @@ use super::Shell;
 /// Settings with which alerts and checkpoints come soon, and a small disk raises no alert.
 pub const FAST_SETTINGS: &str = "[alerts]\ndisk_free_bytes_min = 1\n[health]\ninterval_ms = 200\n[publish]\ninterval_ms = 200\n";
 
+/// Moves the recovery folder away. The clients keep their tokens there too, so these outlast the server's folder.
+pub const KEEP_KEYS_AND_TOKENS: &str =
+    "mv shop/recovery safe && cp -r shop/tokens shop/auditor safe";
+
 /// The folder of a server that `blockdb init` has set up with TLS, tokens, encryption and backups.
 pub struct ProtectedServer {
     pub shell: Shell,
@@ -18,7 +22,7 @@ pub struct ProtectedServer {
 impl ProtectedServer {
     /// Runs `init` with these further `options`.
     pub fn run_init(shell: Shell, options: &str) -> ProtectedServer {
-        shell.run_ok(&format!("blockdb init shop {options} && mv shop/recovery safe"));
+        shell.run_ok(&format!("blockdb init shop {options} && {KEEP_KEYS_AND_TOKENS}"));
         ProtectedServer::from_existing(shell)
     }
 

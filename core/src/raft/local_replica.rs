@@ -36,6 +36,14 @@ impl Database {
         self.shard.restart_point_member_state().map(|(_, member)| member)
     }
 
+    /// The addresses of the present members for clients, in the order of their numbers. Empty for a single server.
+    pub fn member_client_addresses(&self) -> Result<Vec<String>> {
+        let Some((_, member)) = self.shard.applied_member_state() else { return Ok(Vec::new()) };
+        let members = crate::raft::log::encoding::membership_from_bytes(&member.membership.bytes)?;
+        let addresses = members.nodes().map(|(_, member)| member.client_address().to_owned());
+        Ok(addresses.filter(|address| !address.is_empty()).collect())
+    }
+
     /// Returns a permit to evaluate writes. Fails with `Code::NotLeader` if another node evaluates them.
     pub fn write_permit(&self) -> Result<EpochWritePermit> {
         self.shard.write_permit()

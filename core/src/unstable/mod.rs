@@ -58,6 +58,7 @@ pub mod backups {
     pub use crate::backup::partial::format_group_names;
     pub use crate::backup::schedule::BackupSchedule;
     pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
+    pub use crate::database::proofs::keyring::content_signature::ContentSignature;
     pub use crate::maps::audit::MapAuditResult;
 }
 

@@ -14,7 +14,7 @@ use crate::output::{OutputFormat, escape_control_chars, print_note};
 
 /// What the operator does with each part of the folder.
 const FOLDER_CONTENTS: [(&str, &str); 5] = [
-    ("recovery", "move it to another machine: keys, and the administrator's token"),
+    ("recovery", "move it to another machine: the recovery key, and the administrator's token"),
     ("tokens", "app.token for your programs, operator.token for backups, keys and metrics"),
     ("certs/ca.crt", "give it to all clients (BLOCKDB_CA)"),
     ("logs.txt", "give it to each witness"),
@@ -72,7 +72,7 @@ impl InitCommand {
         };
         let report = setup::init(&self.folder, &options, global.write_options()?)?;
         if global.signing_key.is_some() || global.signing_command.is_some() {
-            let text = "recovery has no copy of your signing keys, and serve needs the same options for them";
+            let text = "neither recovery nor the backups get your signing keys, and serve needs the same options for them";
             print_note(global.output, text);
         }
         if global.output == OutputFormat::Json {

@@ -1,4 +1,4 @@
-//! Writes settings as TOML, for `--print-config`, the folder of a server, its recovery folder and invitations.
+//! Writes settings as TOML, for `--print-config`, the folder of a server, its backups and invitations.
 
 use super::{Config, SETTINGS, Setting};
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::unstable::system::{
-    FileReadPermission, FileReplacement, RealVfs, list_if_exists, make_private_folder,
+    FileReadPermission, FileReplacement, RealVfs, make_private_folder,
 };
 use blockdb::{Error, MasterKey, Result};
 
@@ -34,7 +34,8 @@ pub fn copy(purpose: &str, from: &Path, to: &Path) -> Result<()> {
     write_bytes(&absolute(to)?, &read_file(purpose, &from.to_string_lossy())?)
 }
 
-fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
+/// Like [`write()`], for bytes.
+pub fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
     path.parent().into_iter().try_for_each(create_folder)?;
     FileReplacement::new(path).readable_by(read_permission_of(path)).write(&RealVfs, bytes)
 }
@@ -44,15 +45,9 @@ pub fn create_folder(path: &Path) -> Result<()> {
     make_private_folder(&RealVfs, path)
 }
 
-/// Copies those files of the folder `from` that `to` lacks.
-pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
-    for entry in list_if_exists(&RealVfs, from)?.iter().filter(|entry| !entry.is_dir) {
-        let target = to.join(&entry.name);
-        if !target.exists() {
-            copy("a copy", &from.join(&entry.name), &target)?;
-        }
-    }
-    Ok(())
+/// Writes the file `path`, unless it exists.
+pub fn write_missing(path: &Path, bytes: &[u8]) -> Result<()> {
+    if path.exists() { Ok(()) } else { write_bytes(&absolute(path)?, bytes) }
 }
 
 /// Adds the keys of `source` to the end of the file of master keys at `path`. The file keeps its other keys, because
@@ -60,8 +55,14 @@ pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
 pub fn add_master_keys(path: &Path, source: &MasterKey) -> Result<()> {
     let new_keys = source.export(&RealVfs)?;
     let mut keys = if path.exists() { MasterKey::file(path).export(&RealVfs)? } else { Vec::new() };
-    keys.retain(|key| !new_keys.contains(key));
-    let lines = keys.iter().chain(&new_keys).flat_map(|(_, text)| [text.as_str(), "\n"]);
+    if new_keys.iter().all(|key| keys.contains(key)) {
+        return Ok(());
+    }
+    for key in new_keys {
+        keys.retain(|earlier| *earlier != key);
+        keys.push(key);
+    }
+    let lines = keys.iter().flat_map(|(_, text)| [text.as_str(), "\n"]);
     write(&absolute(path)?, &lines.collect::<String>())
 }
 

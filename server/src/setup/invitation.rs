@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::new_folder::NewFolder;
 use super::{
-    NAMED_FILES_FOLDER, OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files,
-    set_certificate_paths, settings_text,
+    OPERATOR_TOKEN_FILE, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificate_paths,
+    settings_text,
 };
 use crate::add_ons::AddOns;
 use crate::config::Config;
 use crate::config::protection::Protection;
+use crate::jobs::backups::server_files::{MASTER_KEY_FILE, named_file};
 use crate::process::bootstrap::NodeAddresses;
 use crate::transport::tls::authority::{CertificateSubject, with_localhost_names};
 
@@ -25,7 +26,6 @@ use crate::transport::tls::authority::{CertificateSubject, with_localhost_names}
 pub const EXTENSION: &str = "invitation";
 
 const CA_CERTIFICATE_FILE: &str = "certs/ca.crt";
-const MASTER_KEY_FILE: &str = "master.key";
 const JWT_KEY_FILE: &str = "certs/identity-provider.pem";
 /// The only files that an invitation can create, besides those that its settings name.
 const ALLOWED_FILES: [&str; 8] = [
@@ -209,11 +209,6 @@ impl Invitation {
             folder.write(SETTINGS_FILE, &settings_text(&config))
         })
     }
-}
-
-/// The name of the file for `setting` in an invitation, and its path in the folder of the node.
-fn named_file(setting: &str) -> String {
-    format!("{NAMED_FILES_FOLDER}/{setting}")
 }
 
 fn cluster_id_of(options: &Options, dir: &Path) -> Result<String> {

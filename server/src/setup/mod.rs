@@ -1,13 +1,14 @@
 //! Makes the folder of a server with TLS, tokens and encryption: `blockdb init`. `invite.rs` and
 //! `invitation.rs` make those of further nodes, and `replacement.rs` rebuilds one around a restored database.
-//! `drill.rs` checks the recovery folder, and `renewal.rs` renews it.
+//! `restore_sources.rs` finds the keys and settings for a restore, and `drill.rs` judges them.
 //!
 //! | in the folder | content | for |
 //! |---|---|---|
 //! | `blockdb.toml`, `data`, `master.key`, `certs` | settings, the encrypted database, its key, TLS | the server |
+//! | `recovery.pub` | the public half of the recovery key | the server |
 //! | `backup`, `checkpoints` | the default destinations | the server |
 //! | `tokens` | a writer and an operator | the team |
-//! | `recovery` | the administrator's token, the authority, and copies of the keys, the tokens and the settings | another machine |
+//! | `recovery` | the recovery key, the authority, the administrator's token, and the first keys and settings | another machine |
 //! | `logs.txt` | the verifier keys | witnesses |
 //! | `auditor` | the auditor's file, a token and the authority's certificate | the auditor |
 //!
@@ -20,7 +21,6 @@ mod invitation;
 mod invite;
 mod new_folder;
 mod recovery;
-mod renewal;
 mod replacement;
 mod restore_sources;
 mod server_folder;
@@ -28,21 +28,23 @@ mod server_folder;
 use std::path::{Path, PathBuf};
 
 use blockdb::unstable::access::{AccessRequest, AccessResult, NewToken};
-use blockdb::unstable::system::Host;
+use blockdb::unstable::system::{Host, RealVfs, list_if_exists};
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 
-pub use self::drill::{DrillFindings, record_recovery_needs};
+pub use self::drill::DrillFindings;
 pub use self::invitation::Invitation;
 pub use self::invite::{InviteReport, invite};
 use self::new_folder::NewFolder;
-pub use self::recovery::RecoveryFolder;
+pub use self::recovery::{RecoveryFolder, replace_recovery_key};
 pub use self::replacement::ServerReplacement;
 pub use self::restore_sources::RestoreSources;
 pub use self::server_folder::ServerFolder;
 use crate::config::Config;
 pub use crate::config::paths::DATA_FOLDER;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, SETTINGS_FILE, is_on_same_device};
+use crate::jobs::backups::recovery_needs::RecoveryNeeds;
+use crate::jobs::backups::server_files::{SIGNING_KEYS_FOLDER, named_file};
 use crate::jobs::protections::record_initial_protections;
 use crate::transport::tls::authority::{
     CERTIFICATE_VALIDITY_DAYS, CertificateAuthority, CertificateSubject, check_hosts,
@@ -58,9 +60,6 @@ const INITIAL_TOKENS: [(&str, &str, &str); 4] = [
 ];
 /// Where a database stores its signing keys.
 const KEYS_FOLDER: &str = "data/global_metadata/keys";
-/// The copies of the files that settings name, in a recovery folder or in the folder of a server. Each has the name of its
-/// setting.
-const NAMED_FILES_FOLDER: &str = "files";
 const OPERATOR_TOKEN_FILE: &str = "tokens/operator.token";
 const WRITER_TOKEN_FILE: &str = "tokens/app.token";
 const DEFAULT_PORT: u16 = 7420;
@@ -68,7 +67,6 @@ const DEFAULT_PORT: u16 = 7420;
 const SETTINGS_FILE_HEADER: &str = "\
 # The settings that differ from the defaults. `blockdb serve FOLDER --print-config` describes all of them.
 # You can append a table again: its values replace the earlier ones.
-# After an edit, copy it to the recovery folder with `blockdb --db FOLDER renew-recovery RECOVERY`.
 ";
 
 /// What the operator chooses for a new server.
@@ -113,10 +111,7 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
         ] {
             custom_destination.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
-        for (from, to) in [(KEYS_FOLDER, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
-            files::copy_missing(&folder.path(from), &folder.path("recovery").join(to))?;
-        }
-        RecoveryFolder::open(&folder.path("recovery"))?.store_settings(&config)?;
+        write_first_copies(folder, &config)?;
         folder.write(SETTINGS_FILE, &settings_text(&config))
     })?;
     let name = init_options.hosts.first().map_or("localhost", String::as_str);
@@ -127,6 +122,25 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
         config: dir.join(SETTINGS_FILE),
         local_risks: local_risks(dir, &config),
     })
+}
+
+/// Must be called after a command has backed up `db` into `dir` itself, so that this backup has the keys and settings too.
+pub fn record_recovery_needs(db: &Db, dir: &Path) -> Result<()> {
+    RecoveryNeeds::record_in_folder(db.database(), &files::absolute(dir)?)
+}
+
+/// Copies the signing keys and the settings into the recovery folder. The settings tell a restore how to reach the bucket.
+/// The keys serve for a backup that has none, such as one that a program has made.
+fn write_first_copies(folder: &NewFolder<'_>, config: &Config) -> Result<()> {
+    let recovery = folder.path("recovery");
+    for entry in list_if_exists(&RealVfs, &folder.path(KEYS_FOLDER))? {
+        let copy = recovery.join(SIGNING_KEYS_FOLDER).join(&entry.name);
+        files::copy("a key", &folder.path(KEYS_FOLDER).join(&entry.name), &copy)?;
+    }
+    for file in config.clone().named_files().into_iter().filter(|file| !file.path.is_empty()) {
+        files::copy(file.setting, Path::new(file.path), &recovery.join(named_file(file.setting)))?;
+    }
+    files::write(&recovery.join(SETTINGS_FILE), &settings_text(config))
 }
 
 /// The checked settings. Their paths are absolute, so that the server can start in any directory.
@@ -230,6 +244,7 @@ fn write_database(
     let options = options.master_key(MasterKey::file(folder.path("master.key")));
     let db = options.create(true).open(folder.path(DATA_FOLDER))?;
     let write_result = write_tokens_and_keys(folder, init_options, &db)
+        .and_then(|()| replace_recovery_key(folder.root(), &db, &folder.path("recovery")).map(drop))
         .and_then(|()| record_initial_protections(db.database(), folder.root(), config));
     // The database must be closed before a failure removes its files.
     write_result.and(db.close())
@@ -269,7 +284,7 @@ fn auditor_key_file_text(keys: &str, init_options: &InitOptions) -> String {
 fn local_risks(dir: &Path, config: &Config) -> Vec<String> {
     let recovery = dir.join("recovery");
     let mut risks = vec![format!(
-        "recovery: {} has the only spare copies of the keys. Move it to another machine, because no backup can be restored without it",
+        "recovery: {} has the recovery key. Move it to another machine, because no backup can be restored without it",
         recovery.display()
     )];
     if is_on_same_device(&config.backup.place, dir) {

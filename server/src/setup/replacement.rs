@@ -1,32 +1,37 @@
 //! Makes a restored database the successor of its original: `blockdb restore --replace`. The folder of the
-//! server keeps what it still has, and gets the rest from the recovery folder and from the protections that
-//! the database requires. The recovery folder is made by `init`, and has keys and a copy of the settings. A
-//! protection is a safeguard such as backups or witnesses.
+//! server keeps what it still has, and gets the rest from the backup and from the protections that
+//! the database requires. A protection is a safeguard such as backups or witnesses.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use blockdb::{Code, Db, Error, MasterKey, Options, Result};
+use blockdb::unstable::access::AccessRegistry;
+use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use blockdb_storage::runtime::block_on;
 
-use super::renewal::TRUSTED_AUTHORITIES;
 use super::server_folder::has_database;
 use super::{
-    DATA_FOLDER, KEYS_FOLDER, NAMED_FILES_FOLDER, RecoveryFolder, RestoreSources, SETTINGS_FILE,
-    ServerFolder, default_secure_config, files, settings_text,
+    DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, RestoreSources, SETTINGS_FILE, ServerFolder,
+    default_secure_config, files, settings_text,
 };
 use crate::config::Config;
 use crate::config::paths::server_folder_from_config;
 use crate::config::protection::Protection;
 use crate::jobs::backups::destination::BackupDestination;
+use crate::jobs::backups::recovery_key::PUBLIC_KEY_FILE;
+use crate::jobs::backups::server_files::{
+    AUTHORITIES_FILE, SIGNING_KEYS_FOLDER, ServerFiles, named_file,
+};
 use crate::jobs::backups::state_file::{DestinationState, Replacement};
 use crate::jobs::protections::{read_required_protections, rebase_paths};
-use crate::transport::tls::authority::CertificateSubject;
+use crate::transport::tls::authority::{CertificateSubject, with_localhost_names};
+use crate::transport::tls::subject_alt_names;
 
 /// The folder of a server whose database is being restored.
 #[derive(Debug)]
 pub struct ServerReplacement {
     root: PathBuf,
-    recovery_folder: RecoveryFolder,
+    sources: RestoreSources,
     config: Config,
     /// Whether the folder still has its settings. Otherwise `config` is from a copy, which can be older than the
     /// database.
@@ -38,8 +43,13 @@ pub struct ServerReplacement {
 }
 
 impl ServerReplacement {
-    /// Prepares the restore into the server's folder `root`, which may be missing.
-    pub fn begin(root: &Path, recovery: RecoveryFolder) -> Result<ServerReplacement> {
+    /// Prepares the restore of the backup at `address` into the server's folder `root`, which may be missing.
+    pub fn begin(
+        root: &Path,
+        recovery: RecoveryFolder,
+        address: &Path,
+        at: Option<Timestamp>,
+    ) -> Result<ServerReplacement> {
         if let Some(existing) =
             [root.to_owned(), root.join(DATA_FOLDER)].iter().find(|dir| has_database(dir))
         {
@@ -51,14 +61,13 @@ impl ServerReplacement {
         }
         let root = files::absolute(root)?;
         let has_settings = root.join(SETTINGS_FILE).exists();
-        let config = if has_settings {
-            ServerFolder::open(&root)?.settings()?
-        } else {
-            settings_from_recovery(&recovery, &root)?
-        };
+        let own_settings =
+            has_settings.then(|| ServerFolder::open(&root)?.settings()).transpose()?;
+        let sources = RestoreSources::read(recovery, own_settings.as_ref(), address, at)?;
+        let config = own_settings.map_or_else(|| settings_for_folder(&sources.files, &root), Ok)?;
         Ok(ServerReplacement {
             root,
-            recovery_folder: recovery,
+            sources,
             config,
             has_settings,
             restored_time: None,
@@ -71,9 +80,9 @@ impl ServerReplacement {
         &self.config
     }
 
-    /// Where the restore finds the master key and the credentials.
-    pub fn sources(&self) -> Result<RestoreSources> {
-        RestoreSources::new(&self.recovery_folder, self.has_settings.then(|| self.config.clone()))
+    /// The master keys, and the way to the bucket.
+    pub fn sources(&self) -> &RestoreSources {
+        &self.sources
     }
 
     /// Creates the folder for the new database, and returns it.
@@ -96,14 +105,20 @@ impl ServerReplacement {
         master_key: &MasterKey,
         full_backup: Option<&Path>,
     ) -> Result<Vec<String>> {
-        files::copy_missing(&self.recovery_folder.path("keys"), &self.root.join(KEYS_FOLDER))?;
+        for (name, key) in self.sources.files.in_folder(SIGNING_KEYS_FOLDER) {
+            files::write_missing(&self.root.join(KEYS_FOLDER).join(name), key)?;
+        }
+        if let Some(key) = self.sources.files.get(PUBLIC_KEY_FILE) {
+            files::write_missing(&self.root.join(PUBLIC_KEY_FILE), key)?;
+        }
         let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
         let mut complete = || {
             self.adopt_protections(&db)?;
             self.add_master_key(master_key)?;
-            self.add_certificates_and_tokens()?;
+            self.add_certificates()?;
+            self.add_tokens(&db)?;
             self.add_named_files()?;
             self.prepare_backups(&db, full_backup)
         };
@@ -143,7 +158,7 @@ impl ServerReplacement {
 
         if let Some(id) = db.database().keys().reload_missing_key()? {
             self.manual_steps.push(format!(
-                "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
+                "Nothing is signed yet, because the backup lacks the signing key {id:08x}. Put its files into {}. If it \
                  is lost, and an earlier key is not revoked, run `blockdb --db {} key rotate --lost` before the server starts.",
                 self.root.join(KEYS_FOLDER).display(),
                 self.root.display()
@@ -175,7 +190,7 @@ impl ServerReplacement {
         if place.is_empty() {
             return Ok(());
         }
-        let options = self.sources()?.store_options_of(&self.config, Path::new(place));
+        let options = self.config.backup.store_options_for(Path::new(place));
         // The server has another working directory.
         let full_backup = full_backup.map(|it| it.canonicalize().unwrap_or_else(|_| it.to_owned()));
         let mut replacement = Replacement {
@@ -209,11 +224,9 @@ impl ServerReplacement {
             return files::add_master_keys(Path::new(&encryption.master_key), master_key);
         }
         if !encryption.master_key_command.is_empty() {
+            let program = &encryption.master_key_command;
             self.manual_steps.push(format!(
-                "The server gets its master key from `{}`. Install this program. Or replace encryption.master_key_command by \
-                 encryption.master_key, with a copy of {}.",
-                encryption.master_key_command,
-                self.recovery_folder.path("master.key").display()
+                "The server gets its master key from `{program}`. Install this program."
             ));
         }
         Ok(())
@@ -221,70 +234,122 @@ impl ServerReplacement {
 
     /// Puts back the files that the settings name. Those from outside of the server's folder get a path within it.
     fn add_named_files(&mut self) -> Result<()> {
-        let ServerReplacement { root, recovery_folder: recovery, config, manual_steps, .. } = self;
+        let ServerReplacement { root, sources, config, manual_steps, .. } = self;
         for file in config.named_files() {
             if file.path.is_empty() || Path::new(file.path).exists() {
                 continue;
             }
-            let copy = recovery.named_file(file.setting);
-            if !copy.exists() {
-                manual_steps.push(format!(
-                    "The server needs the file of {}, which the recovery folder lacks. Create {} before you start it.",
-                    file.setting, file.path
-                ));
+            let name = named_file(file.setting);
+            let Some(content) = sources.files.get(&name) else {
+                manual_steps.push(missing_file_step(file.setting, file.path));
                 continue;
-            }
+            };
             if Path::new(file.path).parent() != Some(root) {
-                let path = root.join(NAMED_FILES_FOLDER).join(file.setting);
-                *file.path = files::path_to_setting(path)?;
+                *file.path = files::path_to_setting(root.join(name))?;
             }
-            files::copy(file.setting, &copy, Path::new(file.path))?;
+            files::write_missing(Path::new(file.path), content)?;
         }
         Ok(())
     }
 
-    fn add_certificates_and_tokens(&mut self) -> Result<()> {
-        let ServerReplacement { root, recovery_folder: recovery, config, manual_steps, .. } = self;
+    /// Issues the missing certificates. Without the key of the authority, the server gets those of its original.
+    fn add_certificates(&mut self) -> Result<()> {
+        let ServerReplacement { root, sources, config, manual_steps, .. } = self;
+        let RestoreSources { recovery, files: copies, .. } = sources;
         let is_missing = |path: &str| !path.is_empty() && !Path::new(path).exists();
         let tls = &config.tls;
         if is_missing(&tls.authority) {
-            let trusted = Some(recovery.named_file(TRUSTED_AUTHORITIES)).filter(|it| it.exists());
-            let trusted = trusted.unwrap_or_else(|| recovery.path("ca.crt"));
-            files::copy("--recovery", &trusted, Path::new(&tls.authority))?;
+            match copies.get(AUTHORITIES_FILE) {
+                Some(authorities) => files::write_missing(Path::new(&tls.authority), authorities)?,
+                None => manual_steps.push(missing_file_step("tls.authority", &tls.authority)),
+            }
         }
+        let can_issue = recovery.check_authority(config).is_ok();
+        let own_hosts = copies.get("server.crt").map(|it| subject_alt_names("server.crt", it));
+        let own_hosts = own_hosts.transpose()?.unwrap_or_default();
+        let mut hosts = if can_issue { copies.hosts.clone() } else { Vec::new() };
+        hosts.extend(own_hosts);
+        let mut seen = BTreeSet::new();
+        hosts.retain(|host| seen.insert(host.clone()));
+        let hosts = with_localhost_names(&hosts);
         if is_missing(&tls.certificate) && !config.has_foreign_certificate() {
-            let hosts = recovery.host_names()?;
-            recovery.write_certificate(
-                CertificateSubject::Server(&hosts),
-                &tls.certificate,
-                &tls.key,
-            )?;
             manual_steps.push(format!(
-                "The new certificate is for {}. If clients use another name, run `blockdb certs {} --renew --authority {} --host NAME`.",
+                "The certificate is for {}. If clients use another name, run `blockdb certs {} --renew --authority {} --host NAME`.",
                 hosts[0],
                 root.display(),
-                recovery.path("").display()
+                if can_issue { recovery.path() } else { Path::new("FOLDER-WITH-CA-KEY") }.display()
             ));
         }
-        if is_missing(&tls.node_certificate) {
-            recovery.write_certificate(
-                CertificateSubject::Node,
-                &tls.node_certificate,
-                &tls.node_key,
-            )?;
-        }
-        if !self.has_settings {
-            for name in ["tokens", "auditor"] {
-                files::copy_missing(&recovery.path(name), &root.join(name))?;
+        for (name, subject, certificate, key) in [
+            ("server", CertificateSubject::Server(&hosts), &tls.certificate, &tls.key),
+            ("node", CertificateSubject::Node, &tls.node_certificate, &tls.node_key),
+        ] {
+            if !is_missing(certificate) || (name == "server" && config.has_foreign_certificate()) {
+                continue;
             }
+            let copy = |extension: &str| copies.get(&format!("{name}.{extension}"));
+            match copy("crt").zip(copy("key")) {
+                _ if can_issue => recovery.write_certificate(subject, certificate, key)?,
+                Some((certificate_copy, key_copy)) => {
+                    files::write_bytes(Path::new(key), key_copy)?;
+                    files::write_bytes(Path::new(certificate), certificate_copy)?;
+                }
+                None => manual_steps.push(missing_file_step("its certificate", certificate)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts back the files of the tokens that `db` accepts, and names the others.
+    fn add_tokens(&mut self, db: &Db) -> Result<()> {
+        let ServerReplacement { root, sources, config, manual_steps, has_settings, .. } = self;
+        let registry = AccessRegistry::new(db.database());
+        let is_valid =
+            |token: &[u8]| match registry.authenticate(String::from_utf8_lossy(token).trim()) {
+                Err(error) if error.code() == Code::Unauthenticated => Ok(false),
+                result => result.map(|_| true),
+            };
+        let mut invalid_files = Vec::new();
+        for folder in ["tokens", "auditor"].into_iter().filter(|_| !*has_settings) {
+            for (name, content) in sources.files.in_folder(folder) {
+                let path = root.join(folder).join(name);
+                if name.extension().is_some_and(|it| it == "token") && !is_valid(content)? {
+                    invalid_files.push(path);
+                } else {
+                    files::write_missing(&path, content)?;
+                }
+            }
+        }
+        let authority = Path::new(&config.tls.authority);
+        if !*has_settings && root.join("auditor").exists() && authority.exists() {
+            files::copy("tls.authority", authority, &root.join("auditor/ca.crt"))?;
+        }
+        let admin_file = sources.recovery.path().join("admin.token");
+        if admin_file.exists() && !is_valid(files::read("admin.token", &admin_file)?.as_bytes())? {
+            invalid_files.push(admin_file);
+        }
+        if !invalid_files.is_empty() {
+            let names: Vec<_> = invalid_files.iter().map(|path| path.to_string_lossy()).collect();
+            manual_steps.push(format!(
+                "This database does not accept the tokens of {}. Before the server starts, `blockdb --db {} token create NAME --role ROLE` \
+                 makes new ones without a token.",
+                names.join(", "),
+                root.display()
+            ));
         }
         Ok(())
     }
 }
 
-/// The settings in the `recovery` folder, for a server in `root`.
-fn settings_from_recovery(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
-    let Some(config) = recovery.settings()? else { return default_secure_config(root) };
+fn missing_file_step(purpose: &str, path: &str) -> String {
+    format!(
+        "The server needs the file of {purpose}, which the backup lacks. Create {path} before you start it."
+    )
+}
+
+/// The settings in `copies`, for a server in `root`.
+fn settings_for_folder(copies: &ServerFiles, root: &Path) -> Result<Config> {
+    let Some(config) = copies.settings()? else { return default_secure_config(root) };
     let Some(original_root) = server_folder_from_config(&config) else { return Ok(config) };
     let mut table = toml::Table::try_from(&config).expect("every setting has a form in TOML");
     rebase_paths(&mut table, original_root, root);

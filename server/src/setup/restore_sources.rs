@@ -1,30 +1,77 @@
-//! Where a restore or a drill finds the master key, and the service and the credentials of the bucket. The order is always the same: the
-//! folder of the server, the environment, and the recovery folder.
+//! Finds what a restore or a drill needs besides the data: the way to the bucket, and the keys and settings of the server.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use blockdb::{Code, MasterKey, Result};
+use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 use blockdb_storage::ObjectStoreOptions;
 use blockdb_storage::backup_successor::locate_backup;
 
-use super::{DrillFindings, RecoveryFolder};
+use super::{DrillFindings, RecoveryFolder, files};
 use crate::config::Config;
+use crate::jobs::backups::recovery_needs::RecoveryNeeds;
+use crate::jobs::backups::server_files::{ServerFiles, named_file};
 
 /// The sources of one command.
 #[derive(Debug)]
 pub struct RestoreSources {
-    recovery_folder: RecoveryFolder,
-    /// The settings of the server if its folder still exists, and otherwise those in the recovery folder.
-    settings: Option<Config>,
-    has_server_folder: bool,
+    pub(super) recovery: RecoveryFolder,
+    /// Those of the backup. If it has none, those of the recovery folder.
+    pub(super) files: ServerFiles,
+    /// The keys to try, in their order.
+    master_keys: Vec<MasterKey>,
+    /// How to reach the bucket of the backup.
+    pub store_options: ObjectStoreOptions,
+    /// What may keep a replacement from working.
+    pub findings: DrillFindings,
 }
 
 impl RestoreSources {
-    /// `server_settings` are those of the server's folder, if the command names one that still has them.
-    pub fn new(recovery: &RecoveryFolder, server_settings: Option<Config>) -> Result<Self> {
-        let has_server_folder = server_settings.is_some();
-        let settings = if has_server_folder { server_settings } else { recovery.settings()? };
-        Ok(RestoreSources { recovery_folder: recovery.clone(), settings, has_server_folder })
+    /// Reads the keys and settings of the backup that a restore to `at` finds at `first_address`. `server_settings` are
+    /// those of the server's folder, if the command names one that still has them.
+    pub fn read(
+        recovery: RecoveryFolder,
+        server_settings: Option<&Config>,
+        first_address: &Path,
+        at: Option<Timestamp>,
+    ) -> Result<RestoreSources> {
+        let key = recovery.key()?;
+        let copies = recovery.copies()?;
+        let store_options =
+            store_options(&recovery, server_settings, copies.settings()?, first_address);
+        let address = locate_backup(first_address, at, &store_options)?.address;
+        let address = address.to_string_lossy();
+        let needs = RecoveryNeeds::read(&address, &store_options)?;
+        let sealed = needs.as_ref().zip(key.as_ref()).map(|(needs, key)| needs.open_files(key));
+        let sealed = sealed
+            .transpose()
+            .map_err(|error| explain_refusal(error, &store_options.describe(&address)))?
+            .flatten();
+        let findings =
+            DrillFindings::new(&recovery, key.is_some(), needs.as_ref(), sealed.as_ref())?;
+
+        let server_file = server_settings.map(|it| Path::new(&it.encryption.master_key));
+        let master_keys = [
+            server_file.filter(|file| file.is_file()).map(MasterKey::file),
+            sealed.as_ref().and_then(ServerFiles::master_key),
+            MasterKey::of_environment(),
+            copies.master_key(),
+        ];
+        let master_keys: Vec<MasterKey> = master_keys.into_iter().flatten().collect();
+        if master_keys.is_empty() {
+            let detail = format!(
+                "there is no master key in {}; check this address. If the server has its key from a secret manager, set \
+                 BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND",
+                store_options.describe(&address)
+            );
+            return Err(Error::new(Code::NotFound, detail));
+        }
+        Ok(RestoreSources {
+            recovery,
+            files: sealed.unwrap_or(copies),
+            master_keys,
+            store_options,
+            findings,
+        })
     }
 
     /// Calls `read` with one master key after the other, until the backup accepts one. Returns this key and the result.
@@ -32,11 +79,8 @@ impl RestoreSources {
         &self,
         read: impl Fn(MasterKey) -> Result<T>,
     ) -> (MasterKey, Result<T>) {
-        let server_file = self.settings.as_ref().map(|it| Path::new(&it.encryption.master_key));
-        let server_file = server_file.filter(|file| self.has_server_folder && file.is_file());
-        let keys = server_file.map(MasterKey::file).into_iter().chain(MasterKey::of_environment());
         let mut first_refusal = None;
-        for key in keys.chain([self.recovery_folder.master_key()]) {
+        for key in self.master_keys.iter().cloned() {
             match read(key.clone()) {
                 // A wrong key is refused before anything is written.
                 Err(error) if error.code() == Code::InvalidArgument => {
@@ -45,50 +89,66 @@ impl RestoreSources {
                 result => return (key, result),
             }
         }
-        first_refusal.expect("the recovery folder is always tried")
+        first_refusal.expect("`read` has found a key")
     }
 
-    /// Compares the recovery folder with the backup that a restore from `first_address` reads by default.
-    pub fn compare_with_newest_backup(&self, first_address: &Path) -> Result<DrillFindings> {
-        let options = self.store_options(first_address);
-        let address = locate_backup(first_address, None, &options)?.address;
-        self.recovery_folder.compare_with_backup(&address.to_string_lossy(), &options, None)
+    /// Stores the master keys of the backup next to the recovery key, so that commands can read a trial. Returns their file,
+    /// unless they are from a secret manager.
+    pub fn store_master_keys(&self) -> Result<Option<PathBuf>> {
+        let Some(keys) = self.files.master_key() else { return Ok(None) };
+        let path = self.recovery.master_key_file();
+        files::add_master_keys(&path, &keys).map_err(|error| {
+            error.note(
+                "a trial needs its master key there; name a copy that you can write as --recovery",
+            )
+        })?;
+        Ok(Some(path))
     }
+}
 
-    /// How to reach the bucket of the backup at `address`.
-    pub fn store_options(&self, address: &Path) -> ObjectStoreOptions {
-        let Some(mut settings) = self.settings.clone() else {
-            return ObjectStoreOptions::default();
-        };
-        if let Some(endpoint) = ObjectStoreOptions::from_environment().endpoint
-            && !self.has_server_folder
-            && endpoint != settings.backup.endpoint
-        {
-            // The region in the recovery folder belongs to the service that is named there.
-            settings.backup.endpoint = endpoint;
-            settings.backup.region.clear();
+fn explain_refusal(error: Error, location: &str) -> Error {
+    let advice = match error.code() {
+        Code::InvalidArgument => {
+            "name the key of this server. A backup from before `key recovery` needs the key that this command has kept in `earlier`"
         }
-        self.store_options_of(&settings, address)
-    }
-
-    /// Like [`RestoreSources::store_options`], for a bucket that `settings` describe.
-    pub(super) fn store_options_of(&self, settings: &Config, address: &Path) -> ObjectStoreOptions {
-        let mut backup = settings.backup.clone();
-        for (setting, path, variable) in [
-            ("backup.credentials", &mut backup.credentials, "AWS_ACCESS_KEY_ID"),
-            ("backup.authority", &mut backup.authority, "AWS_CA_BUNDLE"),
-        ] {
-            // A drill on the server's machine must not depend on files that are lost with it.
-            if path.is_empty() || (self.has_server_folder && Path::new(path).exists()) {
-                continue;
-            }
-            let copy = self.recovery_folder.named_file(setting);
-            if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
-                path.clear();
-            } else if copy.exists() {
-                *path = copy.to_string_lossy().into_owned();
-            }
+        _ => {
+            "someone may have changed this backup. With your own copy of the master key, you can restore its data without --recovery"
         }
-        backup.store_options_for(address)
+    };
+    error.with_context(format!("the keys and settings in {location} are refused")).note(advice)
+}
+
+/// How to reach the bucket at `address`. The folder of the server comes first, then the environment, and then the recovery
+/// folder with its `copied_settings`.
+fn store_options(
+    recovery: &RecoveryFolder,
+    server_settings: Option<&Config>,
+    copied_settings: Option<Config>,
+    address: &Path,
+) -> ObjectStoreOptions {
+    let has_server_folder = server_settings.is_some();
+    let Some(Config { mut backup, .. }) = server_settings.cloned().or(copied_settings) else {
+        return ObjectStoreOptions::default();
+    };
+    if let Some(endpoint) = ObjectStoreOptions::from_environment().endpoint
+        && !has_server_folder
+        && endpoint != backup.endpoint
+    {
+        // The region in the recovery folder belongs to the service that is named there.
+        backup.endpoint = endpoint;
+        backup.region.clear();
     }
+    for (setting, path, variable) in [
+        ("backup.credentials", &mut backup.credentials, "AWS_ACCESS_KEY_ID"),
+        ("backup.authority", &mut backup.authority, "AWS_CA_BUNDLE"),
+    ] {
+        // A drill on the server's machine must not depend on files that are lost with it.
+        if path.is_empty() || (has_server_folder && Path::new(path).exists()) {
+            continue;
+        }
+        let copy = recovery.path().join(named_file(setting));
+        let is_in_environment = std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+        *path = if is_in_environment { String::new() } else { copy.to_string_lossy().into_owned() };
+    }
+    backup.store_options_for(address)
 }

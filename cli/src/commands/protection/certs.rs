@@ -120,12 +120,6 @@ impl CertsCommand {
             }
         };
         print_note(cli.output, &format!("clients need this file (BLOCKDB_CA); {next_step}"));
-        // A replacement gets a new certificate, so only its names and its authority matter.
-        if server_folder.is_some() && had_certificates {
-            let note = "if the names or the CA have changed, renew the recovery folder: `blockdb --db FOLDER renew-recovery RECOVERY \
-                        --authority CA`";
-            print_note(cli.output, note);
-        }
         Ok(())
     }
 

@@ -110,6 +110,20 @@ Example:
 The key is the base64 of 32 random bytes. Append it with >>, because > would destroy a key that the
 file already has. See encrypt.")]
     Master,
+    /// Give a server a new recovery key, which opens the keys and settings in its backups
+    #[cfg(feature = "server")]
+    #[command(after_help = "\
+Example:
+  blockdb --db ./shop key recovery ./safe
+
+init has made such a key. Run this command only if it was lost or stolen, or once for a server of 0.3.
+The server may be running, and in a cluster any node will do. It keeps only the public half, and uses
+it from its next backup on.")]
+    Recovery {
+        /// The recovery folder, created if it is missing. It keeps its earlier key
+        #[arg(value_name = "RECOVERY")]
+        folder: PathBuf,
+    },
     /// Revoke a signing key that has been replaced
     #[command(after_help = "\
 Example:
@@ -139,16 +153,40 @@ struct KeyPairRow {
     cose: Option<String>,
 }
 
-/// Says that the spare copy of the keys is stale.
+/// Says how a restore gets the new key.
 fn print_renewal_note(cli: &Cli) {
     #[cfg(feature = "server")]
     if cli.server_folder.is_some() || cli.url().is_some() {
-        return print_note(
-            cli.output,
-            crate::commands::servers::renew_recovery::RENEW_RECOVERY_NOTE,
-        );
+        let note = "after the next backup, the drill shows whether a restore has the new key: `blockdb backup --verify PLACE --recovery RECOVERY`";
+        return print_note(cli.output, note);
     }
     print_note(cli.output, RENEW_COPY_NOTE);
+}
+
+#[cfg(feature = "server")]
+fn replace_recovery_key(cli: &Cli, recovery: &std::path::Path) -> CommandResult {
+    let server = cli.server_folder.as_ref().ok_or_else(|| {
+        Error::invalid("`key recovery` needs the folder of a server from `init` in --db")
+    })?;
+    cli.check_os_user()?;
+    cli.check_server_folder_has_database()?;
+    let db = cli.options()?.read_only(true).open(server.database_dir())?;
+    let earlier_key = blockdb_server::setup::replace_recovery_key(server.root(), &db, recovery)?;
+    let text = format!(
+        "{} has the new recovery key; keep it on another machine. While this server runs, make a backup, and then run the drill",
+        recovery.display()
+    );
+    print_note(cli.output, &text);
+    if let Some(path) = earlier_key {
+        print_note(
+            cli.output,
+            &format!(
+                "until then, and for earlier copies of the backup, name {} as --recovery",
+                path.display()
+            ),
+        );
+    }
+    Ok(())
 }
 
 impl KeyCommand {
@@ -171,6 +209,8 @@ impl KeyCommand {
                     .collect();
                 Ok(output.write_list(&rows, &HEADINGS, KeyPairRow::to_cells)?)
             }
+            #[cfg(feature = "server")]
+            KeyOp::Recovery { folder } => replace_recovery_key(cli, folder),
             KeyOp::Master => {
                 let key = MasterKey::generate();
                 Ok(output.write_raw(format!("{}\n", *key).as_bytes())?)

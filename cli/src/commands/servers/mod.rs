@@ -6,5 +6,4 @@ pub mod groups;
 mod invite;
 mod recover_group;
 mod recover_node;
-pub mod renew_recovery;
 pub mod ui;

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Db, Error, ScheduledBackups, VerifiedBackup};
 #[cfg(feature = "server")]
+use blockdb_server::config::Config;
+#[cfg(feature = "server")]
 use blockdb_server::setup::{RecoveryFolder, RestoreSources, record_recovery_needs};
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
@@ -23,17 +25,17 @@ Example:
   blockdb backup --verify s3://backups/shop --recovery ./recovery
 
 Only blocks that are missing in the folder are copied, also archived ones. Each copy is read back and
-hashed. If a backup is interrupted, the previous backup stays intact. The signing keys are not copied:
-store them separately from the backup.
+hashed. If a backup is interrupted, the previous backup stays intact. The backup of a server from init has
+its keys and settings, encrypted to the recovery key. Otherwise store the signing keys separately.
 
 A server that has the database open continues to run during the backup. With a URL in --db, DIR is
 an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
 in a bucket; --now makes the next one at once.
 
---verify needs no database. Its master key is that of the server's folder in --db, of the environment,
-or of --recovery. It marks damage in the backup, so that the next backup repairs it, and then exits
-with status 3. With --recovery, it also fails if this folder could not rebuild the server, or if the
-backup is stale.")]
+--verify needs no database. Its master key is that of the server's folder in --db, or of the
+environment. It marks damage in the backup, so that the next backup repairs it, and then exits with
+status 3. With --recovery, it is the drill: it takes the keys from the backup, and also fails if the
+backup is stale or could not rebuild the server.")]
 pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
@@ -44,7 +46,7 @@ pub struct BackupCommand {
     /// List the states of the backup in this folder or s3://bucket/prefix, and check all its data
     #[arg(long, value_name = "LOCATION", conflicts_with_all = ["dir", "now"])]
     verify: Option<PathBuf>,
-    /// Recovery folder of init. --verify checks that it has all that a replacement needs
+    /// Recovery folder of init, or its recovery.key. --verify then checks that a replacement would work
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER", requires = "verify", conflicts_with_all = ["dir", "now"])]
     recovery: Option<PathBuf>,
@@ -82,6 +84,11 @@ impl BackupCommand {
             Ok(report)
         })?;
         report.warning().iter().for_each(|text| print_note(cli.output, text));
+        // The backups of a server have them.
+        #[cfg(feature = "server")]
+        if cli.server_folder.is_some() {
+            return Ok(output.write_object(&report)?);
+        }
         if let Some(keys) = cli.stored_signing_keys_dir() {
             let keys = keys.display();
             print_note(
@@ -107,11 +114,15 @@ impl BackupCommand {
             );
         };
         let recovery = RecoveryFolder::open(recovery_path)?;
-        let sources = RestoreSources::new(&recovery, settings)?;
-        let store_options = sources.store_options(location);
+        // The keys of the server's folder are lost with it, so the drill must pass without them.
+        let settings = settings.map(|config| Config { encryption: Default::default(), ..config });
+        let sources = RestoreSources::read(recovery, settings.as_ref(), location, None)?;
+        let store_options = &sources.store_options;
         let (_, report) = sources.with_master_key(|key| {
-            let options = blockdb_command::open::options().master_key(key);
-            blockdb_storage::verify_backup(&options, location, &store_options)
+            // A restore reaches the archive in the same way.
+            let options =
+                blockdb_storage::with_archives(blockdb_command::open::options(), store_options);
+            blockdb_storage::verify_backup(&options.master_key(key), location, store_options)
         });
         let report = report?;
         print_verification_report(
@@ -120,19 +131,9 @@ impl BackupCommand {
             &store_options.describe(&report.place),
             output,
         )?;
-        let newest_state = report.states.last().map(|it| blockdb::Timestamp::parse(&it.time));
-        let findings = recovery.compare_with_backup(
-            &report.place,
-            &store_options,
-            newest_state.transpose()?,
-        )?;
-        super::restore::print_warnings(&findings.warnings, cli);
-        findings.check_drill(recovery_path)?;
-        let folder = recovery_path.display();
-        print_note(
-            cli.output,
-            &format!("this backup and the recovery folder {folder} can rebuild the server"),
-        );
+        sources.findings.check_drill()?;
+        let text = format!("this backup and {} can rebuild the server", recovery_path.display());
+        print_note(cli.output, &text);
         Ok(())
     }
 

@@ -47,7 +47,7 @@ pub struct RestoreCommand {
     /// this day. Times without an offset are in UTC
     #[arg(long, value_name = "TIME", conflicts_with = "blocks")]
     at: Option<String>,
-    /// The folder `recovery` of `init`. A trial fails at its end if this folder could not rebuild the server
+    /// The folder `recovery` of `init`, or its recovery.key, which opens the keys and settings in the backup
     #[cfg(feature = "server")]
     #[arg(long, value_name = "FOLDER")]
     recovery: Option<PathBuf>,
@@ -89,14 +89,6 @@ fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     }
 }
 
-/// Prints what the comparison of a backup with the recovery folder has found.
-#[cfg(feature = "server")]
-pub(super) fn print_warnings(warnings: &[String], cli: &Cli) {
-    for warning in warnings {
-        print_note(cli.output, &format!("warning: {warning}"));
-    }
-}
-
 impl RestoreCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> CommandResult {
         let target_dir = cli.folder()?;
@@ -105,9 +97,9 @@ impl RestoreCommand {
         if let Some(recovery_path) = &self.recovery {
             let recovery = RecoveryFolder::open(recovery_path)?;
             return if self.replace {
-                self.restore_as_replacement(&recovery, cli, output)
+                self.restore_as_replacement(recovery, cli, output)
             } else {
-                self.restore_as_trial(&recovery, recovery_path, cli, output)
+                self.restore_as_trial(recovery, cli, output)
             };
         }
 
@@ -138,6 +130,10 @@ impl RestoreCommand {
         Ok(())
     }
 
+    fn time(&self) -> Result<Option<Timestamp>> {
+        Ok(self.at.as_deref().map(parse_restore_time).transpose()?.flatten())
+    }
+
     /// Restores into the folder `target_dir`.
     fn restore(
         &self,
@@ -145,7 +141,7 @@ impl RestoreCommand {
         store_options: &StoreOptions,
         target_dir: &Path,
     ) -> Result<RestoreReport> {
-        let at = self.at.as_deref().map(parse_restore_time).transpose()?.flatten();
+        let at = self.time()?;
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = options.clone().apply_erasures(erasures.as_deref());

@@ -1,4 +1,4 @@
-//! Single cases of a stale recovery folder, of keys and credentials from other sources, and of successors in a bucket.
+//! Single cases of a stale backup, of keys and credentials from other sources, and of successors in a bucket.
 
 use super::site::{BACK_UP_NOW, Keys, Site};
 
@@ -17,13 +17,12 @@ fn undo_a_mistake(site: &Site) -> String {
 }
 
 #[test]
-fn a_drill_passes_with_a_harmless_difference_but_not_with_a_stale_or_unchecked_backup() {
-    const VERDICT: &str = "the recovery folder safe can rebuild the server";
+fn a_drill_does_not_pass_with_a_stale_backup_or_one_without_keys() {
+    const VERDICT: &str = "and safe can rebuild the server";
     let site = Site::with_folder();
-    site.protected.append_settings("shop", "[alerts]\noutage_seconds_max = 60\n");
     site.run_ok(BACK_UP_BY_HAND);
     let passed = site.run_ok(&site.drill_command());
-    assert!(passed.contains("warning:") && passed.contains(VERDICT), "{passed}");
+    assert!(!passed.contains("warning:") && passed.contains(VERDICT), "{passed}");
 
     let shell = &site.protected.shell;
     let needs: serde_json::Value = serde_json::from_slice(&shell.read("share/needs")).unwrap();
@@ -39,57 +38,13 @@ fn a_drill_passes_with_a_harmless_difference_but_not_with_a_stale_or_unchecked_b
     // An old backup is still better than none.
     assert!(site.run_ok(&site.restore_command("trial", "")).contains("the next backup was due"));
 
-    // A drill can begin after a backup, and before the server has described itself.
-    let mut previous = needs.clone();
-    previous["backup_us"] = (needs["backup_us"].as_i64().unwrap() - 1).into();
-    shell.write("share/needs", previous.to_string());
-    site.run_ok(&site.drill_command());
-
     let mut future = needs.clone();
     future["time_us"] = (two_days_ago_us + 96 * 3600 * 1_000_000).into();
     shell.write("share/needs", future.to_string());
     site.run_refused(&site.drill_command(), "in the future");
 
     site.run_ok("rm share/needs");
-    site.run_refused(&site.drill_command(), "were not checked");
-}
-
-#[test]
-fn both_drills_fail_until_the_recovery_folder_has_the_new_signing_key() {
-    let site = Site::with_folder();
-    site.insert("first");
-    let keys = site.protected.shell.run_json("--db shop key list", 0);
-    let old_key = keys[0]["id"].as_str().unwrap();
-    site.run_ok(&format!("blockdb --db shop key rotate && blockdb --db shop key revoke {old_key}"));
-    site.run_ok(BACK_UP_BY_HAND);
-    for drill in [site.drill_command(), site.restore_command("stale", "")] {
-        let error = site.run_refused(&drill, "the signing key log-2.key");
-        assert!(error.contains("renew-recovery safe"), "{error}");
-    }
-
-    site.renew("");
-    site.run_ok(&format!("{} && test -f safe/keys/log-1.key", site.drill_command()));
-    site.run_ok(&site.restore_command("trial", ""));
-    assert_eq!(site.run_ok("find trial share -name 'log-*.key' -o -name 'cose-*.key'"), "");
-    site.run_ok(&format!("rm -r shop && {}", site.restore_command("shop", "--replace")));
-    site.run_ok("blockdb --db shop prove orders first -o receipt");
-}
-
-#[test]
-fn a_replacement_gets_the_master_key_that_has_opened_the_backup() {
-    let site = Site::with_folder();
-    site.run_ok("blockdb key master > vault.key && cat vault.key >> shop/master.key");
-    site.run_ok(&format!("blockdb --db shop key rotate --master && {BACK_UP_BY_HAND}"));
-    site.run_ok("rm -r shop");
-
-    // Both drills read the backup with the key of the environment, and then miss it in the recovery folder.
-    let with_key = |line: String| format!("BLOCKDB_MASTER_KEY=vault.key {line}");
-    site.run_refused(&site.drill_command(), "master key");
-    for drill in [site.drill_command(), site.restore_command("trial", "")] {
-        site.run_refused(&with_key(drill), "because it lacks the master key");
-    }
-    site.run_ok(&with_key(site.restore_command("shop", "--replace")));
-    site.serve_and_back_up();
+    site.run_refused(&site.drill_command(), "has no keys and settings");
 }
 
 #[test]
@@ -100,25 +55,47 @@ fn a_replacement_names_a_missing_file_of_credentials_or_gets_its_copy() {
     let settings = format!("[backup]\ncredentials = {:?}\n", shell.path("shop/bucket.env"));
     site.protected.append_settings("shop", &settings);
     site.serve_and_back_up();
-    site.run_refused(&site.drill_command(), "backup.credentials");
-    site.run_ok("cp -r safe stale");
-    site.renew("");
-    site.run_ok(&site.drill_command());
+    site.run_ok(&format!("{} && mv shop/bucket.env away.env", site.drill_command()));
 
-    // The credentials in the environment read the backup, and take the destination.
-    let restore = site.restore_command("shop", "--replace");
-    let steps = site.run_ok(&format!("rm -r shop && {}", restore.replace("safe", "stale")));
-    for step in ["New backups go to s3://b/shop", "file of backup.credentials", "shop/bucket.env"] {
+    site.run_ok(BACK_UP_BY_HAND);
+    for drill in ["blockdb backup --verify share", "blockdb --db trial restore share"] {
+        site.run_refused(&format!("{drill} --recovery safe"), "the file of backup.credentials");
+    }
+    let steps =
+        site.run_ok("rm -r shop && blockdb --db shop restore share --recovery safe --replace");
+    for step in ["s3://b/shop", "file of backup.credentials", "shop/bucket.env"] {
         assert!(steps.contains(step), "{step}: {steps}");
     }
-    assert!(!steps.contains("backup.place"), "{steps}");
 
-    site.run_ok(&format!("rm -r shop && {restore}"));
+    site.run_ok(&format!("rm -r shop && {}", site.restore_command("shop", "--replace")));
+    site.run_ok("cmp away.env shop/bucket.env");
     site.serve_and_back_up();
 }
 
 #[test]
-fn commands_that_only_connect_do_not_need_the_program_for_the_master_key() {
+fn the_drill_reads_the_archive_to_which_a_backup_in_a_bucket_refers() {
+    let site = Site::with_bucket("shop/");
+    let line = |n: u32| format!("{{\"id\":\"e{n}\",\"pad\":\"{}\"}}\n", "x".repeat(200_000));
+    site.protected.shell.write("events.jsonl", (0..60).map(line).collect::<String>());
+    for command in [
+        "create events --key-field id --block-records 2",
+        "import events events.jsonl",
+        "archive --to old --after 0s --backups references",
+    ] {
+        site.run_ok(&format!("blockdb --db shop {command}"));
+    }
+    site.serve_and_back_up();
+    // An object that an erasure has replaced is no damage.
+    site.run_ok("blockdb --db shop erase events e3 --reason asked --yes");
+    site.run_ok(&site.drill_command());
+
+    site.run_ok("find old -type f -size +1k -delete");
+    let output = site.run(&site.drill_command());
+    assert!(output.status == 3 && output.stdout.contains("/old/"), "{output:?}");
+}
+
+#[test]
+fn the_key_of_a_secret_manager_is_never_copied_and_clients_do_not_need_it() {
     let site = Site::with_folder();
     let shell = &site.protected.shell;
     shell.write("get-key", format!("#!/bin/sh\ncat {:?}\n", shell.path("vault.key")));
@@ -129,29 +106,32 @@ fn commands_that_only_connect_do_not_need_the_program_for_the_master_key() {
     let settings = format!("[encryption]\nmaster_key_command = {:?}\n", shell.path("get-key"));
     site.protected.append_settings("shop", &settings);
     let _server = site.serve("shop");
+    site.run_ok("blockdb key master >> vault.key && blockdb --db shop key rotate --master");
     site.run_ok(&format!("blockdb --db shop health && {BACK_UP_NOW}"));
+
+    site.run_refused(&site.drill_command(), "master key");
+    let key_alone = site.drill_command().replace("safe", "safe/recovery.key");
+    site.run_refused(&key_alone, "BLOCKDB_MASTER_KEY_COMMAND");
+    for line in
+        [key_alone, site.restore_command("trial", ""), site.restore_command("new", "--replace")]
+    {
+        site.run_ok(&format!("BLOCKDB_MASTER_KEY_COMMAND=./get-key {line}"));
+    }
+    assert_eq!(site.run("grep -rlF -e $(tail -n 1 vault.key) safe share trial new").status, 1);
 }
 
 #[test]
-fn a_new_authority_reaches_replacements_and_invitations_through_a_renewal() {
+fn a_replacement_gets_a_new_authority_but_not_its_key() {
     let site = Site::with_folder();
-    site.run_ok("cp safe/ca.key old-ca.key");
-    let notes = site.change_authority("new-ca");
-    assert!(notes.contains("renew-recovery RECOVERY --authority"), "{notes}");
-    site.run_ok(BACK_UP_BY_HAND);
-    let invite = "blockdb --db shop cluster invite localhost:1 --recovery safe";
-    site.run_refused(&site.drill_command(), "the current certificate authority");
-    site.run_refused(invite, "renew-recovery");
-    site.run_refused("blockdb --db shop renew-recovery safe", "--authority");
-    let steps = site.run_ok(&site.restore_command("stale", "--replace"));
-    assert!(steps.contains("lacks the current certificate authority"), "{steps}");
-
-    site.renew("--authority new-ca");
-    site.run_ok(&format!("{} && cmp old-ca.key safe/earlier/*-ca.key", site.drill_command()));
+    site.change_authority("new-ca");
+    site.run_ok(&format!("{BACK_UP_BY_HAND} && {}", site.drill_command()));
     site.run_ok(&format!("rm -r shop && {}", site.restore_command("shop", "--replace")));
-    site.run_ok("cmp new-ca/ca.crt shop/certs/ca.crt");
+    site.run_ok("cmp new-ca/ca.crt shop/certs/ca.crt && cmp new-ca/ca.crt shop/auditor/ca.crt");
     site.serve_and_back_up();
-    site.run_ok(invite);
+
+    let invite = "blockdb --db shop cluster invite localhost:1 --recovery safe";
+    site.run_refused(invite, "copy the new ca.crt and ca.key");
+    site.run_ok(&format!("cp new-ca/ca.* safe && {invite}"));
 }
 
 #[test]
@@ -162,8 +142,6 @@ fn a_replacement_gets_the_certificate_of_the_time_stamp_authority() {
     site.protected
         .append_settings("shop", &format!("[timestamp]\ncertificate = {certificate:?}\n"));
     site.run_ok(BACK_UP_BY_HAND);
-    site.run_refused(&site.drill_command(), "timestamp.certificate");
-    site.renew("");
 
     site.run_ok(&format!(
         "rm -r shop && mv tsa lost && {}",
@@ -247,7 +225,6 @@ fn a_renewal_of_certificates_keeps_those_of_the_operator() {
         "cmp before/server.key ssl/certs/server.key && ! cmp before/node.crt shop/certs/node.crt",
     );
 
-    site.renew("");
     site.run_ok(BACK_UP_BY_HAND);
     site.run_ok(&format!("rm -r shop ssl && {}", site.restore_command("new", "--replace")));
     site.run_ok("test ! -e shop && cmp before/server.crt new/*/tls.certificate");

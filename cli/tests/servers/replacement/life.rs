@@ -14,7 +14,7 @@ pub enum Step {
     RotateMasterKey,
     ChangeAuthority,
     EditSetting,
-    Renew,
+    ReplaceRecoveryKey,
     /// The drill, and a replacement whose traces in the destination are undone.
     Drill,
     /// `restore --replace` in the folder of the server, which has lost only its database.
@@ -43,15 +43,6 @@ struct Setup {
     setting: u32,
 }
 
-/// Whether the recovery folder has all that a server needs.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Freshness {
-    Fresh,
-    Stale,
-    /// A restore has undone some of the changes.
-    Unknown,
-}
-
 pub struct Life {
     /// The process that listens on the port of the site. It must end before the folder of the site is removed.
     server: Option<ServerProcess>,
@@ -63,11 +54,8 @@ pub struct Life {
     /// The keys in the last backup that has reported success.
     backed_up_keys: Keys,
     setup: Setup,
-    /// The setup at the last backup or renewal. A drill cannot know of later changes.
+    /// The setup at the last backup.
     recorded_setup: Setup,
-    freshness: Freshness,
-    /// The freshness for the server that has made the last backup.
-    recorded_freshness: Freshness,
 }
 
 impl Life {
@@ -85,8 +73,6 @@ impl Life {
             backed_up_keys: Keys::new(),
             setup: Setup::default(),
             recorded_setup: Setup::default(),
-            freshness: Freshness::Fresh,
-            recorded_freshness: Freshness::Fresh,
         };
         life.write();
         life.back_up("shop");
@@ -103,7 +89,7 @@ impl Life {
             Step::ChangeAuthority => return self.change_authority(),
             Step::EditSetting => return self.edit_setting(),
             Step::BackUp => self.back_up("shop"),
-            Step::Renew => self.renew(),
+            Step::ReplaceRecoveryKey => self.replace_recovery_key(),
             Step::Drill => self.rehearse(),
             Step::Replace(state) => self.replace_database(state),
             Step::Abandon { state, has_run } => self.abandon_replacement(state, has_run),
@@ -153,24 +139,13 @@ impl Life {
         self.site.run_ok(&format!("blockdb --db {folder} backup --now"));
         self.backed_up_keys = self.keys.clone();
         self.recorded_setup = self.setup;
-        self.recorded_freshness = self.freshness;
     }
 
-    fn renew(&mut self) {
-        let authority = format!("ca-{}", self.setup.authority);
-        match self.site.run(&format!("cmp safe/ca.crt {authority}/ca.crt")).status {
-            0 => self.site.renew(""),
-            _ => self.site.renew(&format!("--authority {authority}")),
-        }
-        self.recorded_setup = self.setup;
-        self.freshness = Freshness::Fresh;
-        self.recorded_freshness = Freshness::Fresh;
-    }
-
-    /// Checks that the command with this `output` has asked for a renewal.
-    fn record_change(&mut self, output: &str) {
-        assert!(output.contains("renew-recovery"), "{output}");
-        self.freshness = Freshness::Stale;
+    fn replace_recovery_key(&mut self) {
+        self.site.run_ok("cp safe/recovery.key stolen.key && blockdb --db shop key recovery safe");
+        self.back_up("shop");
+        let with_stolen_key = self.site.drill_command().replace("safe", "stolen.key");
+        self.site.run_refused(&with_stolen_key, "another recovery key");
     }
 
     fn rotate_signing_key(&mut self) {
@@ -180,19 +155,19 @@ impl Life {
             return;
         }
         self.stop();
-        self.record_change(&self.site.run_ok(rotate));
+        self.site.run_ok(rotate);
         self.start("shop");
     }
 
     fn rotate_master_key(&mut self) {
         let line = "blockdb key master >> shop/master.key && blockdb --db shop key rotate --master";
-        self.record_change(&self.site.run_ok(line));
+        self.site.run_ok(line);
     }
 
     fn change_authority(&mut self) {
         self.stop();
         self.setup.authority = self.next_number();
-        self.record_change(&self.site.change_authority(&format!("ca-{}", self.setup.authority)));
+        self.site.change_authority(&format!("ca-{}", self.setup.authority));
         self.start("shop");
     }
 
@@ -200,35 +175,16 @@ impl Life {
         self.setup.setting = self.next_number();
         let settings = format!("[auth]\naudited_reads = [\"payroll-{}\"]\n", self.setup.setting);
         self.site.protected.append_settings("shop", &settings);
-        self.freshness = Freshness::Stale;
     }
 
-    /// Runs a drill, which must fail if and only if the recovery folder is stale. Returns whether it has passed.
-    fn run_drill(&self, line: &str) -> bool {
-        let output = self.site.run(line);
-        let has_passed = output.status == 0;
-        let impossible = if has_passed { Freshness::Stale } else { Freshness::Fresh };
-        assert_ne!(self.recorded_freshness, impossible, "{line}: {output:?}");
-        let is_explained = ["renew-recovery", "master key"].map(|it| output.stderr.contains(it));
-        assert!(has_passed || is_explained.contains(&true), "{line}: {output:?}");
-        assert!(!output.stderr.contains("not checked"), "{line}: {output:?}");
-        has_passed
-    }
-
-    /// Runs the drill. If it fails, one renewal must cure this.
-    fn pass_drill(&mut self) {
-        if !self.run_drill(&self.site.drill_command()) {
-            self.renew();
-            self.site.run_ok(&self.site.drill_command());
-        }
-    }
-
-    /// A trial from the first address has the last backup, also if the recovery folder is stale.
+    /// A trial from the first address has the last backup. It needs only the recovery key.
     fn check_trial(&self) {
-        let with_key = "BLOCKDB_MASTER_KEY=shop/master.key";
-        let restore = self.site.restore_command("trial", "");
-        self.run_drill(&format!("rm -rf trial && {with_key} {restore}"));
-        let keys = self.site.exported_keys(&format!("{with_key} blockdb --db trial"));
+        let restore = self.site.restore_command("trial", "").replace("safe", "safe/recovery.key");
+        let notes = self.site.run_ok(&format!("rm -rf trial && {restore}"));
+        assert!(!notes.contains("warning"), "{notes}");
+        let keys = self
+            .site
+            .exported_keys("BLOCKDB_MASTER_KEY=safe/recovery.master.key blockdb --db trial");
         assert_eq!(keys, self.backed_up_keys, "a trial has other records than the last backup");
     }
 
@@ -240,7 +196,7 @@ impl Life {
             self.write();
             self.back_up("shop");
         }
-        self.pass_drill();
+        self.site.run_ok(&self.site.drill_command());
         restore
     }
 
@@ -269,17 +225,16 @@ impl Life {
     /// Like [`Life::start_replacement`], with nothing but the recovery folder and the backup.
     fn start_on_new_machine(&mut self, folder: &str, options: &str, keys: Keys) {
         self.setup = self.recorded_setup;
-        self.freshness = Freshness::Fresh;
         self.start_replacement(folder, options, keys);
     }
 
     /// Runs a replacement on another machine while the original is stopped, and then discards it.
     fn run_second_machine(&mut self, options: &str, keys: Keys) {
-        let original = (self.keys.clone(), self.setup, self.freshness, self.is_node);
+        let original = (self.keys.clone(), self.setup, self.is_node);
         self.start_on_new_machine("other", options, keys);
         self.stop();
         self.site.run_ok("rm -r other");
-        (self.keys, self.setup, self.freshness, self.is_node) = original;
+        (self.keys, self.setup, self.is_node) = original;
     }
 
     fn rehearse(&mut self) {
@@ -300,9 +255,6 @@ impl Life {
         let (options, keys) = self.prepare_restore(state);
         self.server.take().unwrap().kill();
         self.site.run_ok("rm -r shop/data");
-        if self.freshness == Freshness::Stale {
-            self.freshness = Freshness::Unknown;
-        }
         self.start_replacement("shop", &options, keys);
     }
 
@@ -339,7 +291,7 @@ impl Life {
         self.stop();
         if !self.is_node {
             // An invitation needs the current CA. The invited node never joins.
-            self.renew();
+            self.site.run_ok(&format!("cp ca-{}/ca.* safe", self.setup.authority));
             let port = ports::reserve_with_offsets(&[0, 1]);
             let invite = format!("cluster invite 127.0.0.1:{port} --recovery safe");
             self.site.run_ok(&format!("blockdb --db shop {invite} && rm shop/*.invitation"));

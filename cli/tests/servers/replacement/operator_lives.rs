@@ -1,5 +1,5 @@
-//! Tests the law of recovery: if the drill passes, the recovery folder and the first address of the backups give a
-//! working server with the newest backup. A backup that reports success is the one that `restore` finds.
+//! Tests the law of recovery: the recovery key and the first address of the backups give a working server with the
+//! newest backup, and no change needs a further step. A backup that reports success is the one that `restore` finds.
 //!
 //! Each seed plays one life with a folder and one with a bucket. This file draws the steps, and `life.rs` takes them.
 //! `cargo xtask soak replacement` plays longer lives with more seeds.
@@ -10,10 +10,10 @@ use blockdb_tests::simulation::campaign::{CaseId, TestCampaign};
 use super::life::{Life, RestoredState, Step};
 use super::site::Site;
 
-/// The steps that make the recovery folder stale.
+/// The steps that change what a replacement needs.
 const CHANGES: [Step; 4] =
     [Step::RotateSigningKey, Step::RotateMasterKey, Step::ChangeAuthority, Step::EditSetting];
-const ROUTINES: [Step; 4] = [Step::Write, Step::Erase, Step::Renew, Step::BackUp];
+const ROUTINES: [Step; 4] = [Step::Write, Step::Erase, Step::ReplaceRecoveryKey, Step::BackUp];
 /// The steps that take longest, because they start another server.
 const INCIDENTS: [Step; 8] = [
     Step::Drill,

@@ -6,7 +6,7 @@ use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use super::bucket::Bucket;
-use crate::shell::protected_server::ProtectedServer;
+use crate::shell::protected_server::{KEEP_KEYS_AND_TOKENS, ProtectedServer};
 use crate::shell::{CommandOutput, Shell, parse_json_lines};
 
 pub const BACK_UP_NOW: &str = "blockdb --db shop backup --now";
@@ -44,14 +44,12 @@ impl Site {
             ]
         });
         shell.run_ok(&format!(
-            "{}blockdb init shop --backup {address} && mv shop/recovery safe",
+            "{}blockdb init shop --backup {address} && {KEEP_KEYS_AND_TOKENS}",
             exports(&variables)
         ));
         let protected = ProtectedServer::from_existing(shell);
         let site = Site { protected, address: address.to_owned(), bucket, variables };
         site.run_ok("blockdb --db shop create orders");
-        // From now on, each replacement listens on the reserved port.
-        site.renew("");
         site
     }
 
@@ -97,11 +95,6 @@ impl Site {
         assert!(server.terminate().success());
     }
 
-    /// Runs `renew-recovery` with these further `options`.
-    pub fn renew(&self, options: &str) {
-        self.run_ok(&format!("blockdb --db shop renew-recovery safe {options}"));
-    }
-
     /// The command line of the drill.
     pub fn drill_command(&self) -> String {
         format!("blockdb backup --verify {} --recovery safe", self.address)
@@ -112,12 +105,12 @@ impl Site {
         format!("blockdb --db {folder} restore {} --recovery safe {options}", self.address)
     }
 
-    /// Moves the stopped server to a new CA in `folder`, with the three steps of the manual. Returns the notes.
-    pub fn change_authority(&self, folder: &str) -> String {
+    /// Moves the stopped server to a new CA in `folder`, with the three steps of the manual.
+    pub fn change_authority(&self, folder: &str) {
         self.run_ok(&format!(
             "blockdb certs {folder} && cat {folder}/ca.crt >> shop/certs/ca.crt && \
              blockdb certs shop --renew --authority {folder} && cp {folder}/ca.crt shop/certs/ca.crt"
-        ))
+        ));
     }
 
     /// The keys that `blockdb` exports. `command` is the beginning of its command line.
@@ -126,7 +119,7 @@ impl Site {
         parse_json_lines(&lines).iter().map(|it| it["key"].as_str().unwrap().to_owned()).collect()
     }
 
-    /// The keys that a trial restore from the first address has. The recovery folder must be fresh.
+    /// The keys that a trial restore from the first address has.
     pub fn restored_keys(&self) -> Keys {
         self.run_ok(&format!("rm -rf trial && {}", self.restore_command("trial", "")));
         self.exported_keys("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial")

@@ -52,6 +52,11 @@ impl Scrubber {
         Ok(outcome)
     }
 
+    fn follow_reference(&self, reference: &SegmentReference) -> Result<()> {
+        // A server verifies its archive by itself.
+        if self.is_in_background { Ok(()) } else { reference.verify_objects(&self.archive) }
+    }
+
     /// Returns `corrupt` only if the catalog or its key is damaged.
     fn read_objects(
         &self,
@@ -87,7 +92,7 @@ impl Scrubber {
             let read_result = match entry {
                 CatalogObject::State(object) => unpacker.read::<StateObject>(object).map(drop),
                 CatalogObject::Piece(_, piece) if piece.is_archive_reference() => {
-                    unpacker.read::<SegmentReference>(&piece.object).map(drop)
+                    unpacker.read(&piece.object).and_then(|it| self.follow_reference(&it))
                 }
                 CatalogObject::Piece(id, piece) => {
                     let content = bucket.get(&[name])?.pop().flatten();

@@ -197,8 +197,8 @@ impl Scrubber {
         for _ in 0..LOCK_POLLS_MAX {
             match self.is_locked(dir)? {
                 false => return Ok(()),
-                true if self.waits_for_backup => std::thread::sleep(LOCK_POLL_INTERVAL),
-                true => break,
+                true if self.is_in_background => break,
+                true => std::thread::sleep(LOCK_POLL_INTERVAL),
             }
         }
         Err(in_use_error(dir))

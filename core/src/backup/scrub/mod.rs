@@ -128,10 +128,10 @@ impl ScrubOutcome {
 pub struct Scrubber {
     pub(super) host: Host,
     /// For backups with references.
-    archive: Arc<Archive>,
+    pub(super) archive: Arc<Archive>,
     workers: Workers,
-    /// Whether it waits for the end of a running backup to confirm a fault. Otherwise it fails with `locked`.
-    waits_for_backup: bool,
+    /// Whether a server runs it. It then fails with `locked`, instead of waiting for a running backup to confirm a fault.
+    pub(super) is_in_background: bool,
 }
 
 impl Scrubber {
@@ -140,7 +140,7 @@ impl Scrubber {
         // The references of a backup name their archive, so no settings are needed.
         let archive = options.clone().archive(Default::default()).open_archive(location)?;
         let workers = Workers::for_host(&options.host);
-        Ok(Scrubber { host: options.host.clone(), archive, workers, waits_for_backup: true })
+        Ok(Scrubber { host: options.host.clone(), archive, workers, is_in_background: false })
     }
 }
 
@@ -153,7 +153,7 @@ impl BackupManager<'_> {
             host: env.host.clone(),
             archive,
             workers: Workers::single(),
-            waits_for_backup: false,
+            is_in_background: true,
         }
     }
 }

@@ -10,6 +10,7 @@
 //! every checkpoint. A revocation is the next revision of the revoked pair's record, signed by the
 //! newest key. It lists, for each log, the last size for which the revoked key is still trusted.
 
+pub(crate) mod content_signature;
 mod files;
 pub(crate) mod manager;
 mod pair;

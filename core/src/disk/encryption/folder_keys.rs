@@ -269,7 +269,7 @@ fn wrong_master_error(parsed: &ParsedKeyFile<'_>, path: &Path, given_id: &str) -
     Error::invalid(match parsed.retired_master_keys.iter().find(|(id, _)| id == given_id) {
         Some((_, replaced_at)) => format!(
             "the master key {given_id} of {dir} was replaced at {replaced_at}; open the database with its current \
-             master key, {current}. If the old key is from a recovery folder, renew that folder with `blockdb renew-recovery`"
+             master key, {current}"
         ),
         None => format!(
             "wrong master key: {dir} is encrypted with {current}, and the given key is {given_id}"

@@ -54,6 +54,11 @@ impl SegmentReference {
         ArchivePrefix::for_stub(archive, &self.stub)?.check_objects(&self.stub, depth)
     }
 
+    /// Reads and hashes its objects. Returns `corrupt` if a restore would lack one.
+    pub fn verify_objects(&self, archive: &Archive) -> Result<()> {
+        ArchivePrefix::for_stub(archive, &self.stub)?.check_unreplaced_objects(&self.stub)
+    }
+
     /// Whether it names objects of this database, in their current object store.
     pub fn is_current(&self, archive: &Archive) -> Result<bool> {
         let outline = &self.stub.outline;

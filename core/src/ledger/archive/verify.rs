@@ -49,6 +49,14 @@ impl ArchivePrefix {
         })
     }
 
+    /// Like [`ArchivePrefix::check_objects`] with all bytes, but skips the objects that an erasure has replaced.
+    pub(super) fn check_unreplaced_objects(&self, stub: &Stub) -> Result<()> {
+        let listing = self.list()?;
+        let is_replaced =
+            |it: &&StubObject| newest_generation(&listing, &it.seqs()) > Some(it.generation);
+        stub.objects.iter().filter(|it| !is_replaced(it)).try_for_each(|it| self.check_content(it))
+    }
+
     /// Counts the objects of `stub` under this prefix. Returns how many match, judged by their lengths and by one
     /// chunk, and how many have a later generation.
     pub(super) fn count_matching_and_superseded(&self, stub: &Stub) -> Result<(usize, usize)> {

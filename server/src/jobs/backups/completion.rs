@@ -13,7 +13,7 @@ use super::recovery_needs::RecoveryNeeds;
 use super::state_file::DestinationState;
 use crate::config::BackupSettings;
 
-/// Makes sure that a restore finds the backup of `time_us`, and records what its drill has to check. This blocks.
+/// Makes sure that a restore finds the backup of `time_us`, and adds the keys and settings to it. This blocks.
 pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
     ownership::confirm(&plan.first_destination, &plan.destination, database)?;
     let options = plan.destination.store_options();
@@ -24,11 +24,13 @@ pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64
             tracing::warn!(%error, "a restore from the earlier backup.place will not name the new one");
         }
     }
-    if let Some(needs) = RecoveryNeeds::of_server_if_readable(database, time_us) {
-        let next_backup_us = Some(plan.schedule.next_us(needs.time_us));
-        RecoveryNeeds { next_backup_us, ..needs }.write(&plan.destination.to_string(), &options)?;
-    }
-    Ok(())
+    RecoveryNeeds::record(
+        database,
+        &plan.destination.to_string(),
+        &options,
+        time_us,
+        Some(&plan.schedule),
+    )
 }
 
 /// After a change of `backup.place` or of its service, notes the new address in the earlier destination. A link would be

@@ -16,9 +16,11 @@ mod completion;
 pub(crate) mod destination;
 pub(crate) mod ownership;
 mod plan;
+pub(crate) mod recovery_key;
 pub(crate) mod recovery_needs;
 mod schedule;
 mod scrubbing;
+pub(crate) mod server_files;
 pub(crate) mod state_file;
 mod status;
 
@@ -183,7 +185,7 @@ impl BackupScheduler {
         self.plan.load_full().ok_or_else(not_configured_error)
     }
 
-    /// Must be called after a backup into the folder `dir` outside of the schedule, so that drills can check it too.
+    /// Must be called after a backup into the folder `dir` outside of the schedule, so that it has the keys and settings too.
     pub fn describe_server_in(&self, database: &Database, dir: &Path) -> Result<()> {
         RecoveryNeeds::record_in_folder(database, dir)
     }
@@ -243,6 +245,12 @@ impl BackupScheduler {
         let work = async {
             scrub_state.inspect_destination(plan, database).await?;
             self.warn_if_local(database).await;
+            let (destination, task_database) = (plan.destination.clone(), database.clone());
+            run_blocking(move || {
+                let options = destination.store_options();
+                RecoveryNeeds::add_new_keys(&task_database, &destination.to_string(), &options)
+            })
+            .await?;
             let (report, time_us) = plan.run(database, copy_cache).await?;
             let (plan, database) = (plan.clone(), database.clone());
             run_blocking(move || complete_backup(&plan, &database, time_us)).await?;

@@ -1,28 +1,29 @@
-//! What a replacement of the server needs besides the backup. The server writes this into the file `needs` after each
-//! backup, and the drill compares the recovery folder with it. The file has no secrets, so it is not encrypted.
+//! The file `needs` in a destination: what a replacement of the server needs besides the data. The server writes it after
+//! each backup.
+//!
+//! A backup puts all its states under the current master key, and can be interrupted. So a scheduled one first adds
+//! the files with new keys, and removes the earlier files only at its end.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use blockdb::unstable::Database;
-use blockdb::unstable::system::{RealVfs, list_if_exists};
-use blockdb::unstable::text::hex;
-use blockdb::{Error, Result};
+use blockdb::unstable::backups::ContentSignature;
+use blockdb::{Code, Error, Result};
 use blockdb_storage::runtime::block_on;
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor};
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::config::paths::{SETTINGS_FILE, server_folder_from_config, server_folder_of};
-use crate::config::protection::Protection;
-use crate::config::{Config, ConfigSources, read_file};
-use crate::jobs::protections::with_recorded_settings;
+use super::recovery_key::{PublicRecoveryKey, RecoveryKey};
+use super::schedule::BackupCadence;
+use super::server_files::{Content, ServerFiles};
+use crate::config::Config;
+use crate::config::paths::server_folder_of;
 
 /// The name of the file in the destination.
 pub const NEEDS_FILE: &str = "needs";
 
 /// The content of the file. Times are microseconds since 1970.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecoveryNeeds {
     /// When the server has looked at its folder, by the clock of its machine.
@@ -33,95 +34,147 @@ pub struct RecoveryNeeds {
     pub next_backup_us: Option<i64>,
     /// The next value of `backup.place`, if the server has made later backups there.
     pub moved_to: Option<String>,
-    /// The generation of the database.
-    pub generation: u64,
-    /// Whether the server is a node of a cluster. The nodes differ in their names and in some settings.
-    pub is_node: bool,
-    /// The id of the master key.
-    pub master_key: Option<String>,
-    /// The fingerprint of each file of the newest signing keys, by its name.
-    pub signing_keys: BTreeMap<String, String>,
-    /// The certificates of the trusted authorities, in PEM.
-    pub authorities: String,
-    /// The certificate of the server, in PEM.
-    pub certificate: String,
-    /// See [`setting_fingerprints`].
-    pub settings: BTreeMap<String, String>,
-    /// The fingerprints of the files in the folder `tokens`.
-    pub tokens: BTreeMap<String, String>,
-    /// The files that settings name. Each has its [`file_fingerprint`], unless this node lacks it.
-    pub files: BTreeMap<String, Option<String>>,
+    /// Oldest first. Empty if the server has no recovery key.
+    pub sealed: Vec<SealedFiles>,
+}
+
+/// [`ServerFiles`], encrypted to the recovery key and signed by the database.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SealedFiles {
+    /// The server cannot read the files again, so this tells it which keys they have.
+    keys: KeyIds,
+    age: Content,
+    signature: ContentSignature,
+}
+
+/// The keys that a database uses.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct KeyIds {
+    master: Option<String>,
+    signing: Option<u32>,
+}
+
+impl KeyIds {
+    fn of(database: &Database) -> Result<KeyIds> {
+        let signing = database.keys().recorded_key_pairs()?.last().map(|pair| pair.log.id());
+        Ok(KeyIds { master: database.master_key_id()?, signing })
+    }
 }
 
 impl RecoveryNeeds {
-    /// Describes the server of `database` in its backup in the folder `dir`, if it has a server.
-    pub fn record_in_folder(database: &Database, dir: &Path) -> Result<()> {
-        let Some(mut needs) = RecoveryNeeds::of_server_if_readable(database, 0) else {
+    /// Must be called before a backup of `database` to `address`, which it owns. This blocks.
+    pub fn add_new_keys(
+        database: &Database,
+        address: &str,
+        options: &ObjectStoreOptions,
+    ) -> Result<()> {
+        let Some(root) = server_folder(database) else { return Ok(()) };
+        let mut needs = RecoveryNeeds::read_intact(address, options)?;
+        let keys = KeyIds::of(database)?;
+        if needs.sealed.is_empty() || needs.sealed.iter().any(|it| it.keys == keys) {
             return Ok(());
-        };
-        needs.backup_us = database.backups().backup_times(dir)?.last().map_or(0, |it| it.micros());
-        needs.write(&dir.to_string_lossy(), &ObjectStoreOptions::default())
+        }
+        let sealed =
+            needs.seal(database, &root, database.host().clock.wall_us()).map_err(|error| {
+                error.with_context("no backup is made, because no recovery key could open it")
+            })?;
+        let Some(sealed) = sealed else { return Ok(()) };
+        needs.sealed.push(sealed);
+        needs.write(address, options)
     }
 
-    /// Like [`RecoveryNeeds::of_server`], but only logs an error. An invalid file of settings has its own alert, and the
-    /// drill says that it could not check everything.
-    pub fn of_server_if_readable(database: &Database, backup_us: i64) -> Option<RecoveryNeeds> {
-        RecoveryNeeds::of_server(database, backup_us).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the backup does not describe what a replacement needs");
-            None
+    /// Must be called after a backup of `database` to `address`, whose newest state has the time `backup_us`. This blocks.
+    pub(super) fn record(
+        database: &Database,
+        address: &str,
+        options: &ObjectStoreOptions,
+        backup_us: i64,
+        schedule: Option<&BackupCadence>,
+    ) -> Result<()> {
+        let Some(root) = server_folder(database) else { return Ok(()) };
+        let earlier = RecoveryNeeds::read_intact(address, options)?;
+        let time_us = database.host().clock.wall_us();
+        let (sealed, result) = match earlier.seal(database, &root, time_us) {
+            Ok(Some(sealed)) => (vec![sealed], Ok(())),
+            result => (earlier.sealed, result.map(drop)),
+        };
+        let next_backup_us = schedule.map(|schedule| schedule.next_us(time_us));
+        RecoveryNeeds { time_us, backup_us, next_backup_us, moved_to: None, sealed }
+            .write(address, options)?;
+        result.map_err(|error| {
+            error.with_context("the backup is stored, but lacks the keys and settings")
         })
     }
 
-    /// Describes the server of `database`. Returns `None` if its folder is not from `init` or from an invitation.
-    fn of_server(database: &Database, backup_us: i64) -> Result<Option<RecoveryNeeds>> {
-        let Some(root) = server_folder_of(database.dir(), &Config::default()) else {
-            return Ok(None);
-        };
-        let time_us = database.host().clock.wall_us();
-        // A replacement gets the file, and not the environment or the flags of this process.
-        let sources = ConfigSources { file: Some(root.join(SETTINGS_FILE)), ..Default::default() };
-        let config = sources.load_without_validation()?;
-        let Some(root) = server_folder_from_config(&config).map(Path::to_owned) else {
-            return Ok(None);
-        };
-        let mut config = with_recorded_settings(&config, database, &root)?;
-        let text = |setting: &str, path: &str| match path {
-            "" => Ok(String::new()),
-            _ => read_file(setting, path).map(|bytes| public_pem(&bytes)),
-        };
-        let mut needs = RecoveryNeeds {
-            time_us,
-            backup_us,
-            next_backup_us: None,
-            moved_to: None,
-            generation: database.restore_generation(),
-            is_node: database.restart_point_member_state().is_some(),
-            master_key: database.master_key_id()?,
-            signing_keys: newest_signing_keys(&database.dir().join("global_metadata/keys"))?,
-            authorities: text("tls.authority", &config.tls.authority)?,
-            certificate: text("tls.certificate", &config.tls.certificate)?,
-            settings: setting_fingerprints(&config),
-            tokens: fingerprints_in(&root.join("tokens"), |_| true)?,
-            files: BTreeMap::new(),
-        };
-        for file in config.named_files().into_iter().filter(|file| !file.path.is_empty()) {
-            // A node can lack a file that another node's settings name. That has its own alert.
-            let content = read_file(file.setting, file.path).ok();
-            let fingerprint = content.map(|it| file_fingerprint(file.setting, &it));
-            needs.files.insert(file.setting.to_owned(), fingerprint);
+    /// [`RecoveryNeeds::record`] after a backup by hand into the folder `dir`.
+    pub fn record_in_folder(database: &Database, dir: &Path) -> Result<()> {
+        if server_folder(database).is_none() {
+            return Ok(());
         }
-        Ok(Some(needs))
+        let backup_us = database.backups().backup_times(dir)?.last().map_or(0, |it| it.micros());
+        let options = ObjectStoreOptions::default();
+        RecoveryNeeds::record(database, &dir.to_string_lossy(), &options, backup_us, None)
+    }
+
+    /// Seals the files of the server in `root`. Returns `None` without a recovery key. A failure also gives `None` while the
+    /// earlier files open the backup, because an invalid file of settings has its own alert, and fails the drill.
+    fn seal(&self, database: &Database, root: &Path, time_us: i64) -> Result<Option<SealedFiles>> {
+        let keys = KeyIds::of(database)?;
+        let seal = || {
+            let Some(key) = PublicRecoveryKey::in_force(database, root)? else { return Ok(None) };
+            let files = ServerFiles::of_server(database, root, &key, time_us)?;
+            let age =
+                key.encrypt(&serde_json::to_vec(&files).expect("texts have a form in JSON"))?;
+            let signature = database.keys().sign_content(&age)?;
+            Ok(Some(SealedFiles { keys: keys.clone(), age: Content(age), signature }))
+        };
+        seal().or_else(|error: Error| {
+            if self.sealed.iter().all(|it| it.keys.master != keys.master) {
+                return Err(error);
+            }
+            tracing::warn!(%error, "the backup keeps earlier keys and settings");
+            Ok(None)
+        })
+    }
+
+    /// The newest files that `key` opens, with the master keys of the earlier ones. `None` if there are no files.
+    pub fn open_files(&self, key: &RecoveryKey) -> Result<Option<ServerFiles>> {
+        let mut newest: Option<ServerFiles> = None;
+        let mut refusal = None;
+        for sealed in &self.sealed {
+            match sealed.open(key) {
+                Ok(mut files) => {
+                    newest.iter().for_each(|earlier| files.keep_master_keys_of(earlier));
+                    newest = Some(files);
+                }
+                Err(error) => refusal = Some(error),
+            }
+        }
+        refusal.filter(|_| newest.is_none()).map_or(Ok(newest), Err)
     }
 
     /// Reads the file in the destination at `address`.
     pub fn read(address: &str, options: &ObjectStoreOptions) -> Result<Option<RecoveryNeeds>> {
         let parse = |bytes: bytes::Bytes| {
             serde_json::from_slice(&bytes).map_err(|error| {
-                let detail = format!("{error}; the next scheduled backup replaces this file");
+                let detail = format!(
+                    "{error}; the next backup replaces this file. Without it, a restore has only the keys in the recovery folder"
+                );
                 Error::corrupt(&Path::new(address).join(NEEDS_FILE), 0, detail)
             })
         };
         backup_successor::read_file(address, NEEDS_FILE, options)?.map(parse).transpose()
+    }
+
+    /// Like [`RecoveryNeeds::read`], for a caller that replaces a missing or damaged file.
+    fn read_intact(address: &str, options: &ObjectStoreOptions) -> Result<RecoveryNeeds> {
+        match RecoveryNeeds::read(address, options) {
+            Err(error) if error.code() == Code::Corrupt => {
+                tracing::warn!(%error, "a file of the backup is damaged");
+                Ok(RecoveryNeeds::default())
+            }
+            result => result.map(Option::unwrap_or_default),
+        }
     }
 
     /// Replaces the file in the destination at `address`. This blocks.
@@ -132,92 +185,15 @@ impl RecoveryNeeds {
     }
 }
 
-/// The SHA-256 hash of `bytes`, in hexadecimal digits.
-pub fn fingerprint(bytes: &[u8]) -> String {
-    hex(digest(&SHA256, bytes).as_ref())
-}
-
-/// The fingerprint of the file of `setting`. Of credentials it covers only the id of the access key, because somebody could
-/// guess a weak secret from it.
-pub fn file_fingerprint(setting: &str, content: &[u8]) -> String {
-    if !setting.ends_with(".credentials") {
-        return fingerprint(content);
-    }
-    let text = blockdb::unstable::text::decode_text(content).unwrap_or_default();
-    let is_id = |line: &&str| line.to_ascii_uppercase().contains("ACCESS_KEY_ID");
-    fingerprint(text.lines().filter(is_id).map(str::trim).collect::<String>().as_bytes())
-}
-
-/// The fingerprint of each setting that differs from its default, by its name. It leaves out the protections, because
-/// the database records them. Of a path it says only that it is set, because each machine has other paths.
-pub fn setting_fingerprints(config: &Config) -> BTreeMap<String, String> {
-    let sections = Protection::ALL.into_iter().filter_map(Protection::section);
-    let mut config =
-        sections.fold(config.clone(), |config, section| section.reset_to_defaults(&config));
-    // A replacement works without its traces.
-    config.log.traces.clear();
-    let Config { tls, encryption, .. } = &mut config;
-    // A replacement always gets new certificates.
-    for path in [&mut tls.certificate, &mut tls.key, &mut tls.node_certificate, &mut tls.node_key] {
-        path.clear();
-    }
-    tls.authority.clear();
-    encryption.master_key.clear();
-    for file in config.named_files().into_iter().filter(|file| !file.path.is_empty()) {
-        file.setting.clone_into(file.path);
-    }
-    let changed = Config::default().changed_settings(&config).into_iter();
-    changed
-        .map(|setting| {
-            let value = config.setting_value(setting).to_string();
-            (format!("{}.{}", setting.section, setting.name), fingerprint(value.as_bytes()))
+impl SealedFiles {
+    fn open(&self, key: &RecoveryKey) -> Result<ServerFiles> {
+        // The error of the parser can quote a secret.
+        serde_json::from_slice(&key.open(&self.age.0, &self.signature)?).map_err(|_| {
+            Error::new(Code::Unsupported, "a later version of BlockDB has written them")
         })
-        .collect()
-}
-
-/// The certificates in a PEM file. The file may also have a private key, which must not reach the backup.
-fn public_pem(bytes: &[u8]) -> String {
-    const END: &str = "-----END CERTIFICATE-----";
-    let text = blockdb::unstable::text::decode_text(bytes).unwrap_or_default();
-    let certificates = text.split_inclusive(END).filter(|part| part.ends_with(END));
-    let certificates =
-        certificates.filter_map(|part| Some(&part[part.rfind("-----BEGIN CERTIFICATE-----")?..]));
-    certificates.map(|pem| format!("{pem}\n")).collect()
-}
-
-/// The fingerprints of the key files with the highest number in `folder`.
-fn newest_signing_keys(folder: &Path) -> Result<BTreeMap<String, String>> {
-    let number_of = |name: &str| name.strip_suffix(".key")?.rsplit_once('-')?.1.parse::<u32>().ok();
-    let entries = list_if_exists(&RealVfs, folder)?;
-    let newest = entries.iter().filter_map(|entry| number_of(&entry.name)).max();
-    fingerprints_in(folder, |name| newest.is_some() && number_of(name) == newest)
-}
-
-/// The fingerprints of the files in `folder` whose names `is_wanted` accepts.
-fn fingerprints_in(
-    folder: &Path,
-    is_wanted: impl Fn(&str) -> bool,
-) -> Result<BTreeMap<String, String>> {
-    let entries = list_if_exists(&RealVfs, folder)?.into_iter();
-    let wanted = entries.filter(|entry| !entry.is_dir && is_wanted(&entry.name));
-    wanted
-        .map(|entry| {
-            let content =
-                read_file("a key or a token", &folder.join(&entry.name).to_string_lossy())?;
-            Ok((entry.name, fingerprint(&content)))
-        })
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_private_key_next_to_certificates_is_left_out() {
-        let block = |label: &str| format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
-        let [certificate, key] = ["CERTIFICATE", "PRIVATE KEY"].map(block);
-        let file = format!("{key}{certificate}{key}{certificate}{key}");
-        assert_eq!(public_pem(file.as_bytes()), certificate.repeat(2));
     }
+}
+
+fn server_folder(database: &Database) -> Option<PathBuf> {
+    server_folder_of(database.dir(), &Config::default())
 }

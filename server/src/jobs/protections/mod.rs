@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::config::paths::server_folder_of;
 use crate::config::protection::Protection;
 use crate::context::ServerContext;
+use crate::jobs::backups::recovery_key::PublicRecoveryKey;
 use crate::jobs::outages::Outages;
 use crate::tasks::{Task, spawn_blocking};
 use crate::timer_alignment;
@@ -187,11 +188,13 @@ pub fn record_initial_protections(
     folder: &std::path::Path,
     config: &Config,
 ) -> Result<()> {
+    let recovery_key = PublicRecoveryKey::in_folder(folder)?;
     let folder = Some(folder.to_string_lossy().into_owned());
     // A restore changes the lineage.
     let site = DeploymentSite { folder, lineage: database.copy_generation(), is_cluster: false };
     let mut required = RequiredProtections::default();
-    required.apply_declaration(0, &ProtectionDeclaration::new(site, config, true));
+    let declaration = ProtectionDeclaration::new(site, config, true);
+    required.apply_declaration(0, &ProtectionDeclaration { recovery_key, ..declaration });
     store_required_protections(database, None, &Document::from_serialize(&required)?, &[])
 }
 
@@ -240,7 +243,7 @@ fn check_protections(server: &ServerContext) -> Result<CheckedProtections> {
     let database = server.database();
     let sources = server.protections.settings.lock().clone();
     let master_key_id = database.master_key_id()?;
-    let declared = build_declaration(server, &sources.local, master_key_id.is_some());
+    let declared = build_declaration(server, &sources.local, master_key_id.is_some())?;
     let node = server.cluster.as_ref().map_or(0, |cluster| cluster.identity().node_id);
     let mut peer_reports =
         server.cluster.as_ref().map(|cluster| cluster.protection_reports()).unwrap_or_default();
@@ -316,19 +319,22 @@ fn build_declaration(
     server: &ServerContext,
     local: &Config,
     is_encrypted: bool,
-) -> ProtectionDeclaration {
+) -> Result<ProtectionDeclaration> {
     let database = server.database();
-    let folder =
-        server_folder_of(database.dir(), local).map(|path| path.to_string_lossy().into_owned());
+    let folder = server_folder_of(database.dir(), local);
+    let recovery_key = folder.as_deref().map(PublicRecoveryKey::in_folder).transpose()?.flatten();
     let site = DeploymentSite {
-        folder,
+        folder: folder.map(|path| path.to_string_lossy().into_owned()),
         lineage: database.copy_generation(),
         is_cluster: server.cluster.is_some(),
     };
     // This setting changes only at a start.
     let mut config = local.clone();
     config.auth.required = server.app.authenticator.is_required();
-    ProtectionDeclaration::new(site, &config, is_encrypted)
+    Ok(ProtectionDeclaration {
+        recovery_key,
+        ..ProtectionDeclaration::new(site, &config, is_encrypted)
+    })
 }
 
 /// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the

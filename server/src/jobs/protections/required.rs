@@ -12,6 +12,7 @@ use toml::Value;
 
 use crate::config::Config;
 use crate::config::protection::{Protection, ProtectionValues};
+use crate::jobs::backups::recovery_key::PublicRecoveryKey;
 
 /// The copy of the database that a server runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +38,9 @@ pub struct ProtectionDeclaration {
     pub adjusted: BTreeMap<String, ProtectionValues>,
     /// The protections that the operator has waived with `server.give_up`.
     pub given_up: BTreeSet<String>,
+    /// The recovery key in the folder of the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<PublicRecoveryKey>,
 }
 
 /// One required protection.
@@ -53,6 +57,9 @@ pub struct Requirement {
 #[serde(default)]
 pub struct RequiredProtections {
     pub protections: BTreeMap<String, Requirement>,
+    /// The newest recovery key that a node has declared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<PublicRecoveryKey>,
     /// The last declaration of each node, by its number. A single server has 0.
     nodes: BTreeMap<String, ProtectionDeclaration>,
 }
@@ -143,7 +150,9 @@ impl RequiredProtections {
         if self.nodes.is_empty() && wanted.is_empty() {
             return Vec::new();
         }
-        let previous_declaration = self.nodes.insert(node.to_string(), declaration.clone());
+        // The key is long, so the record has it only once.
+        let stored = ProtectionDeclaration { recovery_key: None, ..declaration.clone() };
+        let previous_declaration = self.nodes.insert(node.to_string(), stored);
         let previous_declaration =
             previous_declaration.filter(|previous_declaration| previous_declaration.site == *site);
         let changed_by = match node {
@@ -151,6 +160,16 @@ impl RequiredProtections {
             _ => format!("the settings of node {node}"),
         };
         let mut changes = Vec::new();
+        if let Some(key) = &declaration.recovery_key
+            && declaration.recovery_key > self.recovery_key
+        {
+            self.recovery_key = Some(key.clone());
+            changes.push(ProtectionChange {
+                operation: "change_protection",
+                protection: Protection::Backups.as_str().to_owned(),
+                detail: format!("by {changed_by}, the recovery key is {}", key.id()),
+            });
+        }
 
         for name in given_up {
             let is_new = previous_declaration

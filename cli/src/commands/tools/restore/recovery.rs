@@ -1,13 +1,13 @@
-//! `restore --recovery`: restores with the keys in the recovery folder of `init`. The result is a trial copy that
+//! `restore --recovery`: restores with the keys that the recovery key opens in the backup. The result is a trial copy that
 //! signs nothing, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
-
-use std::path::Path;
 
 use blockdb::{Code, Error};
 use blockdb_command::server_folder::check_folder_owner;
-use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, RestoreSources, ServerReplacement};
+use blockdb_server::setup::{
+    DATA_FOLDER, DrillFindings, RecoveryFolder, RestoreSources, ServerReplacement,
+};
 
-use super::{RestoreCommand, print_warnings};
+use super::RestoreCommand;
 use crate::args::{Cli, shell_quote};
 use crate::exit::CommandResult;
 use crate::output::{Output, escape_control_chars, print_note};
@@ -15,8 +15,7 @@ use crate::output::{Output, escape_control_chars, print_note};
 impl RestoreCommand {
     pub(super) fn restore_as_trial(
         &self,
-        recovery: &RecoveryFolder,
-        recovery_path: &Path,
+        recovery: RecoveryFolder,
         cli: &Cli,
         output: &mut Output,
     ) -> CommandResult {
@@ -25,32 +24,37 @@ impl RestoreCommand {
             return Err(Error::invalid(detail).into());
         }
         let dir = cli.folder()?;
-        let sources = RestoreSources::new(recovery, None)?;
-        let store_options = sources.store_options(&self.dir);
+        let sources = RestoreSources::read(recovery, None, &self.dir, self.time()?)?;
+        let RestoreSources { store_options, findings, .. } = &sources;
+        let master_key_file = sources.store_master_keys()?;
         let (_, report) = sources.with_master_key(|key| {
             // A trial gets no signing keys, also if the environment names some.
-            self.restore(&blockdb_command::open::options().master_key(key), &store_options, dir)
+            self.restore(&blockdb_command::open::options().master_key(key), store_options, dir)
         });
-        let report = report?;
-        self.print_report(&report, &store_options, cli, output)?;
-        let master_key_path = recovery.path("master.key");
-        let text = format!(
-            "this is a trial, which signs, publishes and backs up nothing; to read it, set BLOCKDB_MASTER_KEY={}",
-            shell_quote(&master_key_path.to_string_lossy())
+        self.print_report(&report?, store_options, cli, output)?;
+        let advice = master_key_file.map_or_else(
+            || "it has the master key of the backup".to_owned(),
+            |path| {
+                format!(
+                    "to read it, set BLOCKDB_MASTER_KEY={}",
+                    shell_quote(&path.to_string_lossy())
+                )
+            },
         );
-        print_note(cli.output, &text);
-        let source = report.source.as_ref().unwrap_or(&self.dir).to_string_lossy();
-        let findings = recovery.compare_with_backup(&source, &store_options, None)?;
-        print_warnings(&[&findings.doubts[..], &findings.warnings].concat(), cli);
+        print_note(
+            cli.output,
+            &format!("this is a trial, which signs, publishes and backs up nothing; {advice}"),
+        );
+        print_doubts(findings, cli);
         let newest_result = if self.at.is_none() { findings.check_is_newest() } else { Ok(()) };
         Ok(newest_result
-            .and(findings.check(recovery_path))
+            .and(findings.check_has_all_files())
             .map_err(|error| error.note("the trial is complete"))?)
     }
 
     pub(super) fn restore_as_replacement(
         &self,
-        recovery: &RecoveryFolder,
+        recovery: RecoveryFolder,
         cli: &Cli,
         output: &mut Output,
     ) -> CommandResult {
@@ -61,13 +65,10 @@ impl RestoreCommand {
         if root.exists() {
             check_folder_owner(root)?;
         }
-        let mut replacement = ServerReplacement::begin(root, recovery.clone())?;
-        let sources = replacement.sources()?;
-        let store_options = sources.store_options(&self.dir);
-        // The restore itself reports a backup that cannot be read.
-        if self.at.is_none()
-            && let Ok(findings) = sources.compare_with_newest_backup(&self.dir)
-        {
+        let mut replacement = ServerReplacement::begin(root, recovery, &self.dir, self.time()?)?;
+        let sources = replacement.sources();
+        let (store_options, findings) = (sources.store_options.clone(), sources.findings.clone());
+        if self.at.is_none() {
             findings.check_is_newest()?;
         }
         let options = cli.server_options(replacement.settings())?;
@@ -102,17 +103,7 @@ impl RestoreCommand {
                 root.join(DATA_FOLDER).display()
             ))
         })?;
-        if let Some(source) = result.as_ref().ok().and_then(|report| report.source.as_ref()) {
-            match recovery.compare_with_backup(&source.to_string_lossy(), &store_options, None) {
-                Ok(findings) if findings.missing.is_empty() => print_warnings(&[findings.doubts, findings.warnings].concat(), cli),
-                Ok(findings) => next_steps.push(format!(
-                    "The recovery folder lacks {}. If the server's folder was lost too, put this right now. Then run `blockdb \
-                     renew-recovery`.",
-                    findings.missing.join(", ")
-                )),
-                Err(error) => next_steps.push(format!("The recovery folder was not checked: {error}")),
-            }
-        }
+        print_doubts(&findings, cli);
         let start_command = format!("`blockdb serve {}`", shell_quote(&root.to_string_lossy()));
         next_steps.push(match result {
             Ok(_) => format!("Start the server with {start_command}."),
@@ -135,5 +126,11 @@ impl RestoreCommand {
         }
         output.flush()?;
         Ok(result.map(drop)?)
+    }
+}
+
+fn print_doubts(findings: &DrillFindings, cli: &Cli) {
+    for doubt in &findings.doubts {
+        print_note(cli.output, &format!("warning: {doubt}"));
     }
 }

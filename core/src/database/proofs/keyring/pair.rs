@@ -132,6 +132,14 @@ impl KeyPair {
     }
 }
 
+/// The new key for checkpoints in a [`KeyPair::rotation_text`]. `None` for any other text.
+pub(super) fn key_of_rotation(text: &str) -> Option<VerifierKey> {
+    match text.lines().collect::<Vec<_>>()[..] {
+        [ROTATION_HEADER, _name, _number, _until, log, ..] => VerifierKey::parse(log).ok(),
+        _ => None,
+    }
+}
+
 /// The key of the system record of pair `number`.
 pub(crate) fn key_pair_record_key(number: u32) -> String {
     format!("{KEY_PAIR_RECORD_PREFIX}{number}")
