@@ -1,13 +1,14 @@
 //! Signs content that is stored outside the database, for a reader that knows only an earlier signing key.
 
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::KeyManager;
 use super::pair::key_of_rotation;
-use crate::backup::direct::objects::sha256_hex;
 use crate::error::{Code, Error, Result};
 use crate::proof::keys::sign_statement;
 use crate::proof::{Note, VerifierKey};
+use crate::text::hex;
 
 const CONTENT_HEADER: &str = "blockdb/content@1";
 
@@ -53,7 +54,7 @@ impl ContentSignature {
 }
 
 fn statement(content: &[u8]) -> String {
-    format!("{CONTENT_HEADER}\n{}\n", sha256_hex(content))
+    format!("{CONTENT_HEADER}\n{}\n", hex(digest(&SHA256, content).as_ref()))
 }
 
 #[cfg(test)]
