@@ -64,11 +64,10 @@ pub mod runtime;
 pub mod simulation;
 pub mod vectors;
 
-/// Returns true in a debug build, which is too slow for the counts of CI. The profile `suites` also enables assertions,
-/// so `cfg!(debug_assertions)` cannot distinguish the two; the name of the build folder does.
+/// Returns true in a debug build, which is too slow for the full counts. The profile `suites` also enables assertions,
+/// so `cfg!(debug_assertions)` cannot distinguish the two.
 pub fn is_debug_build() -> bool {
-    let executable = std::env::current_exe().unwrap_or_default();
-    executable.ancestors().nth(2).is_some_and(|profile| profile.ends_with("debug"))
+    env!("BLOCKDB_PROFILE") == "debug"
 }
 
 /// The name of the running test program, as `cargo test --test` expects it. Cargo appends a hash to the name of the file.

@@ -64,8 +64,6 @@ use life::{EventCounts, StepPlan};
 
 /// The steps of a life.
 const STEPS_PER_LIFE: u64 = 30;
-/// A life takes many seconds without optimisation.
-const LIVES_PER_DEBUG_LIFE: u64 = 70;
 /// How many of the steps and [`EXPECTED_EVENTS`] may never happen in at least this many lives. Otherwise a run proves little.
 const MAX_MISSING_EVENTS: [(usize, usize); 2] = [(50, 3), (500, 0)];
 const EXPECTED_EVENTS: [&str; 17] = [
@@ -88,10 +86,9 @@ const EXPECTED_EVENTS: [&str; 17] = [
     "a lost object stops a backup",
 ];
 
-/// Plays `count` lives. Debug builds play one in [`LIVES_PER_DEBUG_LIFE`].
+/// Plays `count` lives. Debug builds play a twentieth of them.
 fn run_lives(test: &'static str, deployment: Deployment, count: u64) {
-    let campaign = TestCampaign::begin("lives", test, count).in_package("blockdb-cli");
-    campaign.with_debug_case_count(count.div_ceil(LIVES_PER_DEBUG_LIFE)).run_rounds(
+    TestCampaign::begin("lives", test, count).in_package("blockdb-cli").run_rounds(
         |campaign, seed| {
             let life_numbers = campaign
                 .selected_step

@@ -91,8 +91,7 @@ impl GlobalOptions {
     #[cfg(feature = "server")]
     pub fn server_options(&self, config: &blockdb_server::Config) -> Result<Options> {
         let server = &config.server;
-        let options =
-            server_folder::with_master_key(config.archive.add_credentials(options()), config)?;
+        let options = server_folder::with_master_key(config.archive.database_options(), config)?;
         let options = self.with_command_options(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
         Ok(match config.archive.to_engine_settings() {
@@ -105,10 +104,7 @@ impl GlobalOptions {
     pub fn options(&self) -> Result<Options> {
         #[cfg(feature = "server")]
         if let Some(config) = self.server_settings_for_master_key()? {
-            return server_folder::with_master_key(
-                config.archive.add_credentials(options()),
-                &config,
-            );
+            return server_folder::with_master_key(config.archive.database_options(), &config);
         }
         Ok(options())
     }

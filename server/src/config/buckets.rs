@@ -46,11 +46,11 @@ impl BackupSettings {
 }
 
 impl ArchiveTable {
-    /// Lets `options` open archives with the credentials and the certificate authority of this table.
-    pub fn add_credentials(&self, options: blockdb::Options) -> blockdb::Options {
+    /// The default options of a database, which open archives with the credentials and the certificate authority of this table.
+    pub fn database_options(&self) -> blockdb::Options {
         // The engine passes the endpoint and region of each object store, because it also opens former stores.
         let store_options =
             ObjectStoreOptions { endpoint: None, region: None, ..self.place_options() };
-        blockdb_storage::with_archives(options, &store_options)
+        blockdb_storage::with_archives(blockdb::Options::new(), &store_options)
     }
 }

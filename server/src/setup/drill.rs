@@ -21,6 +21,8 @@ pub struct DrillFindings {
     missing_files: Vec<&'static str>,
     /// The address to which the server has moved its backups since this one.
     moved_to: Option<String>,
+    /// The time of the state to which the server has added its keys and settings.
+    backup_us: Option<i64>,
     /// Why it is not known that a replacement works and has the recent writes. A restore continues, but a drill fails.
     pub doubts: Vec<String>,
 }
@@ -55,6 +57,7 @@ impl DrillFindings {
         Ok(DrillFindings {
             missing_files: files.map(ServerFiles::missing_files).transpose()?.unwrap_or_default(),
             moved_to: needs.and_then(|needs| needs.moved_to.clone()),
+            backup_us: needs.map(|needs| needs.backup_us),
             doubts,
         })
     }
@@ -90,10 +93,20 @@ impl DrillFindings {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// The verdict of the drill. Fails with `precondition_failed` unless the backup is fresh, and can rebuild the server.
-    pub fn check_drill(&self) -> Result<()> {
+    /// The verdict of the drill, which has read the backup up to `newest_state`. Fails with `precondition_failed` unless the
+    /// backup is fresh, and can rebuild the server.
+    pub fn check_drill(mut self, newest_state: Option<Timestamp>) -> Result<()> {
         self.check_is_newest()?;
         self.check_has_all_files()?;
+        if self
+            .backup_us
+            .zip(newest_state)
+            .is_some_and(|(backup_us, state)| backup_us < state.micros())
+        {
+            let doubt = "the keys and settings are from an earlier backup than the newest one. If a backup is just ending, repeat \
+                         the drill. Otherwise run `blockdb backup --now` on the server";
+            self.doubts.push(doubt.to_owned());
+        }
         if self.doubts.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::unstable::system::Host;
+use blockdb::unstable::system::{Host, RealVfs, list_if_exists};
 use blockdb::{Code, Db, Error, Result, Timestamp};
 
 use super::server_folder::has_database;
@@ -14,8 +14,10 @@ use crate::jobs::backups::server_files::{MASTER_KEY_FILE, ServerFiles};
 use crate::transport::tls::authority::{
     CERTIFICATE_VALIDITY_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
 };
+use crate::transport::tls::has_issuer_in;
 
 const RECOVERY_KEY_FILE: &str = "recovery.key";
+const EARLIER_KEYS_FOLDER: &str = "earlier";
 
 /// A recovery folder, wherever its operator has moved it, or only the file of a recovery key.
 #[derive(Clone, Debug)]
@@ -46,7 +48,8 @@ pub fn replace_recovery_key(root: &Path, db: &Db, recovery: &Path) -> Result<Opt
                 format!("{} belongs to another database; nothing was changed", key_path.display());
             return Err(Error::invalid(detail));
         }
-        let path = kept_path.insert(recovery.join(format!("earlier/{}.key", old_key.id())));
+        let path =
+            kept_path.insert(recovery.join(format!("{EARLIER_KEYS_FOLDER}/{}.key", old_key.id())));
         files::copy("the recovery key", &key_path, path)?;
     }
     // The server must not use a key whose secret half could still be lost.
@@ -101,6 +104,20 @@ impl RecoveryFolder {
         } else {
             self.path.join(MASTER_KEY_FILE)
         }
+    }
+
+    /// The keys that `key recovery` has replaced, with their files.
+    pub(super) fn earlier_keys(&self) -> Result<Vec<(PathBuf, RecoveryKey)>> {
+        let folder = self.path.join(EARLIER_KEYS_FOLDER);
+        let entries = if self.is_file { Vec::new() } else { list_if_exists(&RealVfs, &folder)? };
+        let paths = entries.into_iter().map(|entry| folder.join(entry.name));
+        // Version 0.3 has kept other keys there.
+        Ok(paths.filter_map(|path| RecoveryKey::read(&path).ok().map(|key| (path, key))).collect())
+    }
+
+    /// Whether the certificate in `pem` is from its authority.
+    pub(super) fn has_issued(&self, pem: &[u8]) -> Result<bool> {
+        has_issuer_in(pem, files::read("--recovery", self.path.join("ca.crt"))?.as_bytes())
     }
 
     /// Refuses this folder unless it has an authority that the server with the settings `config` trusts.

@@ -85,10 +85,12 @@ impl ServerReplacement {
         &self.sources
     }
 
-    /// Creates the folder for the new database, and returns it.
-    pub fn create_database_folder(&self) -> Result<PathBuf> {
+    /// Creates the folder for the new database, and returns it. Also puts back the files that the settings name, because the
+    /// restore needs those of the archive.
+    pub fn create_database_folder(&mut self) -> Result<PathBuf> {
         let dir = self.root.join(DATA_FOLDER);
         files::create_folder(&self.root).and_then(|()| files::create_folder(&dir))?;
+        self.add_named_files()?;
         Ok(dir)
     }
 
@@ -241,7 +243,10 @@ impl ServerReplacement {
             }
             let name = named_file(file.setting);
             let Some(content) = sources.files.get(&name) else {
-                manual_steps.push(missing_file_step(file.setting, file.path));
+                let step = missing_file_step(file.setting, file.path);
+                if !manual_steps.contains(&step) {
+                    manual_steps.push(step);
+                }
                 continue;
             };
             if Path::new(file.path).parent() != Some(root) {
@@ -252,7 +257,8 @@ impl ServerReplacement {
         Ok(())
     }
 
-    /// Issues the missing certificates. Without the key of the authority, the server gets those of its original.
+    /// Puts back the missing certificates. The backup of a cluster has that of any node, and the recovery folder has none with
+    /// a key. Then the authority issues new ones.
     fn add_certificates(&mut self) -> Result<()> {
         let ServerReplacement { root, sources, config, manual_steps, .. } = self;
         let RestoreSources { recovery, files: copies, .. } = sources;
@@ -265,37 +271,50 @@ impl ServerReplacement {
             }
         }
         let can_issue = recovery.check_authority(config).is_ok();
-        let own_hosts = copies.get("server.crt").map(|it| subject_alt_names("server.crt", it));
-        let own_hosts = own_hosts.transpose()?.unwrap_or_default();
-        let mut hosts = if can_issue { copies.hosts.clone() } else { Vec::new() };
-        hosts.extend(own_hosts);
+        let original = copies.get("server.crt");
+        // Clients would refuse another issuer.
+        let can_add_hosts = can_issue
+            && !copies.hosts.is_empty()
+            && original.map_or(Ok(true), |it| recovery.has_issued(it))?;
+        let mut hosts = if can_add_hosts { copies.hosts.clone() } else { Vec::new() };
+        hosts.extend(
+            original.map(|it| subject_alt_names("server.crt", it)).transpose()?.unwrap_or_default(),
+        );
         let mut seen = BTreeSet::new();
         hosts.retain(|host| seen.insert(host.clone()));
         let hosts = with_localhost_names(&hosts);
+
+        let mut restore = |name: &str, subject, certificate: &str, key: &str, prefers_new: bool| {
+            let copy = |extension: &str| copies.get(&format!("{name}.{extension}"));
+            match copy("crt").zip(copy("key")).filter(|_| !prefers_new) {
+                Some((certificate_copy, key_copy)) => {
+                    files::write_bytes(Path::new(key), key_copy)?;
+                    files::write_bytes(Path::new(certificate), certificate_copy)
+                }
+                None if can_issue => recovery.write_certificate(subject, certificate, key),
+                None => {
+                    manual_steps.push(missing_file_step("its certificate", certificate));
+                    Ok(())
+                }
+            }
+        };
+        if is_missing(&tls.node_certificate) {
+            restore("node", CertificateSubject::Node, &tls.node_certificate, &tls.node_key, false)?;
+        }
         if is_missing(&tls.certificate) && !config.has_foreign_certificate() {
+            restore(
+                "server",
+                CertificateSubject::Server(&hosts),
+                &tls.certificate,
+                &tls.key,
+                can_add_hosts,
+            )?;
             manual_steps.push(format!(
                 "The certificate is for {}. If clients use another name, run `blockdb certs {} --renew --authority {} --host NAME`.",
                 hosts[0],
                 root.display(),
                 if can_issue { recovery.path() } else { Path::new("FOLDER-WITH-CA-KEY") }.display()
             ));
-        }
-        for (name, subject, certificate, key) in [
-            ("server", CertificateSubject::Server(&hosts), &tls.certificate, &tls.key),
-            ("node", CertificateSubject::Node, &tls.node_certificate, &tls.node_key),
-        ] {
-            if !is_missing(certificate) || (name == "server" && config.has_foreign_certificate()) {
-                continue;
-            }
-            let copy = |extension: &str| copies.get(&format!("{name}.{extension}"));
-            match copy("crt").zip(copy("key")) {
-                _ if can_issue => recovery.write_certificate(subject, certificate, key)?,
-                Some((certificate_copy, key_copy)) => {
-                    files::write_bytes(Path::new(key), key_copy)?;
-                    files::write_bytes(Path::new(certificate), certificate_copy)?;
-                }
-                None => manual_steps.push(missing_file_step("its certificate", certificate)),
-            }
         }
         Ok(())
     }

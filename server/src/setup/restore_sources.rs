@@ -11,6 +11,8 @@ use crate::config::Config;
 use crate::jobs::backups::recovery_needs::RecoveryNeeds;
 use crate::jobs::backups::server_files::{ServerFiles, named_file};
 
+const OTHER_MASTER_KEY_ADVICE: &str = "if the server has its key from a secret manager, set BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND";
+
 /// The sources of one command.
 #[derive(Debug)]
 pub struct RestoreSources {
@@ -41,11 +43,13 @@ impl RestoreSources {
         let address = locate_backup(first_address, at, &store_options)?.address;
         let address = address.to_string_lossy();
         let needs = RecoveryNeeds::read(&address, &store_options)?;
-        let sealed = needs.as_ref().zip(key.as_ref()).map(|(needs, key)| needs.open_files(key));
-        let sealed = sealed
-            .transpose()
-            .map_err(|error| explain_refusal(error, &store_options.describe(&address)))?
-            .flatten();
+        let location = store_options.describe(&address);
+        let sealed = match needs.as_ref().zip(key.as_ref()) {
+            Some((needs, key)) => needs
+                .open_files(key)
+                .or_else(|error| Err(explain_refusal(error, &location, needs, &recovery)?))?,
+            None => None,
+        };
         let findings =
             DrillFindings::new(&recovery, key.is_some(), needs.as_ref(), sealed.as_ref())?;
 
@@ -59,9 +63,7 @@ impl RestoreSources {
         let master_keys: Vec<MasterKey> = master_keys.into_iter().flatten().collect();
         if master_keys.is_empty() {
             let detail = format!(
-                "there is no master key in {}; check this address. If the server has its key from a secret manager, set \
-                 BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND",
-                store_options.describe(&address)
+                "there is no master key in {location}; check this address. Or else, {OTHER_MASTER_KEY_ADVICE}"
             );
             return Err(Error::new(Code::NotFound, detail));
         }
@@ -84,6 +86,9 @@ impl RestoreSources {
             match read(key.clone()) {
                 // A wrong key is refused before anything is written.
                 Err(error) if error.code() == Code::InvalidArgument => {
+                    let is_about_key = error.detail().contains("master key");
+                    let error =
+                        if is_about_key { error.note(OTHER_MASTER_KEY_ADVICE) } else { error };
                     first_refusal.get_or_insert((key, Err(error)));
                 }
                 result => return (key, result),
@@ -106,16 +111,23 @@ impl RestoreSources {
     }
 }
 
-fn explain_refusal(error: Error, location: &str) -> Error {
-    let advice = match error.code() {
-        Code::InvalidArgument => {
-            "name the key of this server. A backup from before `key recovery` needs the key that this command has kept in `earlier`"
+/// Adds advice to the `error` with which the key of `recovery` has refused the file `needs` in `location`.
+fn explain_refusal(
+    error: Error,
+    location: &str,
+    needs: &RecoveryNeeds,
+    recovery: &RecoveryFolder,
+) -> Result<Error> {
+    let earlier_key =
+        recovery.earlier_keys()?.into_iter().find(|(_, key)| needs.open_files(key).is_ok());
+    let advice = match (error.code(), earlier_key) {
+        (_, Some((path, _))) => format!("if this backup is from before `key recovery`, name {} as --recovery", path.display()),
+        (Code::IntegrityViolation, None) => {
+            "someone may have changed this backup. With your own copy of the master key, you can restore its data without --recovery".to_owned()
         }
-        _ => {
-            "someone may have changed this backup. With your own copy of the master key, you can restore its data without --recovery"
-        }
+        (_, None) => "name the newest recovery key of this server".to_owned(),
     };
-    error.with_context(format!("the keys and settings in {location} are refused")).note(advice)
+    Ok(error.with_context(format!("the keys and settings in {location} are refused")).note(advice))
 }
 
 /// How to reach the bucket at `address`. The folder of the server comes first, then the environment, and then the recovery

@@ -350,7 +350,7 @@ fn writes_go_on_while_one_node_is_slow_or_silent() {
 #[test]
 fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
     let test = "three_nodes_lose_nothing_and_stay_equal_whatever_fails";
-    TestCampaign::begin("cluster", test, 40_000).with_debug_case_count(50).run_rounds(
+    TestCampaign::begin("cluster", test, 40_000).with_debug_case_count(300).run_rounds(
         |campaign, seed| {
             let walks: Vec<u64> = match campaign.selected_step {
                 Some(step) => vec![step],
@@ -388,12 +388,9 @@ fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
                 .filter(|_| campaign.selected_step.is_none() && !campaign.has_too_many_failures())
             {
                 let count = total_counts.get(label).copied().unwrap_or(0);
-                let usual_count = per_thousand * campaign.case_count / 1000;
-                // In few walks, the number of an event varies more, and a rare one can be missing.
-                let min_count = match campaign.case_count {
-                    2_000.. => usual_count,
-                    _ => usual_count.saturating_sub(10) / 4,
-                };
+                // In few walks, the number of a rare event varies more.
+                let margin = if campaign.case_count < 2_000 { 4 } else { 1 };
+                let min_count = per_thousand * campaign.case_count / 1000 / margin;
                 assert!(
                     count >= min_count,
                     "{label}: {count} times in {} walks",

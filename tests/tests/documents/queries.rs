@@ -289,8 +289,8 @@ fn compare_with_sqlite(collection: &Collection, sqlite: &Connection, seed: u64, 
     let is_indexed = !collection.indexes().expect("indexes").is_empty();
     // Without indexes each query reads all records several times.
     let default_query_count = match (blockdb_tests::is_debug_build(), is_indexed) {
-        (true, true) => 18,
-        (true, false) => 6,
+        (true, true) => 30,
+        (true, false) => 15,
         (false, _) => 200,
     };
     compare_generated_queries(collection, sqlite, seed, case_name, default_query_count, &|rng| {

@@ -167,17 +167,22 @@ fn map_run_files(machine: &SimMachine) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn random_histories_agree_with_queries() {
-    let campaign = TestCampaign::begin("answers", "random_histories_agree_with_queries", 120);
-    campaign.with_debug_case_count(3).run_rounds(|campaign, seed| {
-        let numbers = campaign
-            .selected_step
-            .map_or_else(|| (0..campaign.case_count).collect(), |it| vec![it]);
-        campaign.for_each_parallel(&numbers, |number| {
-            let case_id =
-                CaseId { seed, workload: "history".to_owned(), step: Some(*number), crash: None };
-            campaign.run_case(&case_id, || Ok(run_history(mix_seeds(seed, *number), *number)));
-        });
-    });
+    TestCampaign::begin("answers", "random_histories_agree_with_queries", 120).run_rounds(
+        |campaign, seed| {
+            let numbers = campaign
+                .selected_step
+                .map_or_else(|| (0..campaign.case_count).collect(), |it| vec![it]);
+            campaign.for_each_parallel(&numbers, |number| {
+                let case_id = CaseId {
+                    seed,
+                    workload: "history".to_owned(),
+                    step: Some(*number),
+                    crash: None,
+                };
+                campaign.run_case(&case_id, || Ok(run_history(mix_seeds(seed, *number), *number)));
+            });
+        },
+    );
 }
 
 /// Plays one history, and returns the number of its comparisons.
@@ -237,8 +242,9 @@ fn a_crash_at_every_step_leaves_right_answers_and_no_erased_value() {
         db.wait_until_idle().unwrap();
         erase(&payments, "k7", ErasedRevisions::All).unwrap();
     });
-    let stride = if blockdb_tests::is_debug_build() { 17 } else { 1 };
-    for (crash_point, crashed) in crashed_machines(&machine, snapshots).step_by(stride) {
+    for (crash_point, crashed) in crashed_machines(&machine, snapshots)
+        .step_by(if blockdb_tests::is_debug_build() { 4 } else { 1 })
+    {
         let db = crashed.open().unwrap();
         db.wait_until_idle().unwrap();
         if db.collection("payments").get("k7").unwrap().is_none() {

@@ -18,7 +18,7 @@ use blockdb_tests::simulation::{
 const MAX_CRASHES_PER_POINT: u64 = 8;
 /// Unoptimised builds crash at one in this many steps of a recovery. The number is odd, because the eight kinds of
 /// crashes alternate.
-const RECOVERY_STRIDE: usize = 25;
+const RECOVERY_STRIDE: usize = 9;
 /// One in this many images must not only have an allowed state but also accept new writes, which takes four times as
 /// long.
 const CONTINUED_USE_STRIDE: u64 = 3;

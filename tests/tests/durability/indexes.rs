@@ -230,8 +230,8 @@ fn a_crash_at_every_step_of_an_index_or_schema_leaves_all_or_nothing() {
     run_workload(&uncrashed, seed, &mut acked).expect("without a crash all of it works");
     check_after_crash(&uncrashed, &acked).expect("and is as told");
     let operations = uncrashed.disk.op_count();
-    // Debug builds try one in 61 operations, selected by the seed.
-    let stride = if blockdb_tests::is_debug_build() { 61 } else { 1 };
+    // Debug builds try one in 23 operations, selected by the seed.
+    let stride = if blockdb_tests::is_debug_build() { 23 } else { 1 };
     let mut checked_count = 0;
     for step in (1 + seed % stride..operations).step_by(stride as usize) {
         let machine = SimMachine::new(tiny_tuning(), Durability::Sync, seed);

@@ -302,6 +302,11 @@ impl KeyCommand {
                 verifier_key::print_keys(output, &keys)?;
                 let advice = "send these lines to everyone who checks receipts now";
                 print_note(cli.output, &format!("{advice}; without them, {id} is still trusted"));
+                #[cfg(feature = "server")]
+                if cli.server_folder.is_some() {
+                    let note = "if the key was stolen, also run `key recovery`, because the recovery key still trusts it";
+                    print_note(cli.output, note);
+                }
                 print_note(
                     cli.output,
                     "make a backup now, because a restore keeps only the revocations that its backup has",

@@ -116,13 +116,13 @@ impl BackupCommand {
         let recovery = RecoveryFolder::open(recovery_path)?;
         // The keys of the server's folder are lost with it, so the drill must pass without them.
         let settings = settings.map(|config| Config { encryption: Default::default(), ..config });
-        let sources = RestoreSources::read(recovery, settings.as_ref(), location, None)?;
+        let read_sources =
+            || RestoreSources::read(recovery.clone(), settings.as_ref(), location, None);
+        let sources = read_sources()?;
         let store_options = &sources.store_options;
         let (_, report) = sources.with_master_key(|key| {
-            // A restore reaches the archive in the same way.
-            let options =
-                blockdb_storage::with_archives(blockdb_command::open::options(), store_options);
-            blockdb_storage::verify_backup(&options.master_key(key), location, store_options)
+            let options = blockdb_command::open::options().master_key(key);
+            blockdb_storage::verify_backup(&options, location, store_options)
         });
         let report = report?;
         print_verification_report(
@@ -131,7 +131,9 @@ impl BackupCommand {
             &store_options.describe(&report.place),
             output,
         )?;
-        sources.findings.check_drill()?;
+        let newest_state = report.states.last().map(|it| blockdb::Timestamp::parse(&it.time));
+        // The server may have made further backups meanwhile.
+        read_sources()?.findings.check_drill(newest_state.transpose()?)?;
         let text = format!("this backup and {} can rebuild the server", recovery_path.display());
         print_note(cli.output, &text);
         Ok(())

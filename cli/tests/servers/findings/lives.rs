@@ -361,7 +361,7 @@ fn play_lives(test: &'static str, is_honest: bool, count: u64) {
 
 #[test]
 fn each_finding_is_in_every_verdict_until_it_is_accepted() {
-    play_lives("each_finding_is_in_every_verdict_until_it_is_accepted", false, 40);
+    play_lives("each_finding_is_in_every_verdict_until_it_is_accepted", false, 80);
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! Single cases of a stale backup, of keys and credentials from other sources, and of successors in a bucket.
 
+use blockdb_test_support::wait;
+
+use super::bucket::Bucket;
 use super::site::{BACK_UP_NOW, Keys, Site};
 
 const BACK_UP_BY_HAND: &str = "blockdb --db shop backup share";
@@ -132,6 +135,40 @@ fn a_replacement_gets_a_new_authority_but_not_its_key() {
     let invite = "blockdb --db shop cluster invite localhost:1 --recovery safe";
     site.run_refused(invite, "copy the new ca.crt and ca.key");
     site.run_ok(&format!("cp new-ca/ca.* safe && {invite}"));
+}
+
+#[test]
+fn a_replacement_keeps_a_certificate_that_was_copied_over_that_of_init() {
+    let site = Site::with_folder();
+    site.run_ok(&format!(
+        "blockdb certs company && cp company/server.* shop/certs && {BACK_UP_BY_HAND}"
+    ));
+    site.run_ok(&format!("rm -r shop && {}", site.restore_command("shop", "--replace")));
+    site.run_ok("cmp company/server.crt shop/certs/server.crt && cmp company/server.key shop/certs/server.key");
+}
+
+#[test]
+fn a_server_and_its_replacement_reach_the_archive_with_its_file_of_credentials() {
+    let (site, archive) = (Site::with_folder(), Bucket::start("old/"));
+    let shell = &site.protected.shell;
+    shell.write("archive.env", "AWS_ACCESS_KEY_ID=key\nAWS_SECRET_ACCESS_KEY=secret\n");
+    let settings = format!(
+        "[archive]\nplace = 's3://b/old'\nafter = '1d'\nendpoint = {:?}\ncredentials = {:?}\n",
+        archive.endpoint,
+        shell.path("archive.env")
+    );
+    site.protected.append_settings("shop", &settings);
+    for folder in ["shop", "new"] {
+        let server = site.serve(folder);
+        wait::until("the server has written its marker", || !archive.objects().is_empty());
+        site.run_ok(&format!("blockdb --db {folder} backup --now"));
+        assert!(server.terminate().success());
+        archive.objects().clear();
+        site.run_ok(&format!(
+            "rm -rf shop new archive.env && {}",
+            site.restore_command("new", "--replace")
+        ));
+    }
 }
 
 #[test]

@@ -89,7 +89,9 @@ fn a_backup_that_ends_before_its_last_step_opens_with_either_master_key() {
     site.serve_and_back_up();
     assert_eq!(read_needs(&site, "share")["sealed"].as_array().unwrap().len(), 1);
     site.protected.shell.write("share/needs", interrupted.to_string());
-    site.run_ok(&format!("rm safe/master.key && {}", site.drill_command()));
+    site.run_ok("rm safe/master.key");
+    assert_eq!(site.restored_keys(), Keys::from(["first".to_owned()]));
+    site.run_refused(&site.drill_command(), "from an earlier backup than the newest");
 }
 
 #[test]
@@ -122,7 +124,7 @@ fn a_new_recovery_key_keeps_the_earlier_one_and_that_of_another_server() {
     site.run_refused("blockdb --db shop key recovery other/recovery", "another database");
     site.run_refused("blockdb --db shop key recovery shop", "no recovery folder");
     site.run_ok("blockdb --db shop key recovery safe");
-    site.run_refused("blockdb backup --verify weekly --recovery safe", "`earlier`");
+    site.run_refused("blockdb backup --verify weekly --recovery safe", "name safe/earlier/");
     site.run_ok("blockdb backup --verify weekly --recovery safe/earlier/*.key");
 
     // A restore to a moment does not bring the earlier key back.

@@ -23,7 +23,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use crate::config::{TlsSettings, read_file};
 use expiry::CertificateExpiry;
 pub use listener_config::{CertificateCheckResult, TlsListenerConfig, TlsPeer};
-pub use x509::subject_alt_names;
+pub use x509::{has_issuer_in, subject_alt_names};
 
 /// HTTP/2 first: gRPC needs it.
 const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];

@@ -27,6 +27,19 @@ pub fn subject_alt_names(path: &str, pem: &[u8]) -> Result<Vec<String>> {
     }
 }
 
+/// Whether the first certificate in `pem` names one of those in `authority_pem` as its issuer. No signature is checked.
+pub fn has_issuer_in(pem: &[u8], authority_pem: &[u8]) -> Result<bool> {
+    let certificate = parse("server.crt", &parse_certificates("server.crt", pem)?[0])?;
+    for authority in parse_certificates("ca.crt", authority_pem)? {
+        if parse("ca.crt", &authority)?.tbs_certificate.subject
+            == certificate.tbs_certificate.issuer
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns `None` for other kinds of names, such as mail addresses.
 fn host_from_general_name(name: &GeneralName) -> Option<String> {
     match name {

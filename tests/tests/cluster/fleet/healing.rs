@@ -46,7 +46,7 @@ impl MultiGroupCluster {
 #[test]
 fn seven_nodes_lose_one_after_another_down_to_three_and_the_history_is_linearizable() {
     let test = "fleet::healing::seven_nodes_lose_one_after_another_down_to_three_and_the_history_is_linearizable";
-    TestCampaign::begin("cluster", test, 100).with_debug_case_count(1).run_rounds(
+    TestCampaign::begin("cluster", test, 100).with_debug_case_count(2).run_rounds(
         |campaign, seed| {
             let numbers = campaign
                 .selected_step

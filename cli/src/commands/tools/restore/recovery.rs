@@ -66,14 +66,14 @@ impl RestoreCommand {
             check_folder_owner(root)?;
         }
         let mut replacement = ServerReplacement::begin(root, recovery, &self.dir, self.time()?)?;
-        let sources = replacement.sources();
-        let (store_options, findings) = (sources.store_options.clone(), sources.findings.clone());
+        let RestoreSources { store_options, findings, .. } = replacement.sources();
+        let (store_options, findings) = (store_options.clone(), findings.clone());
         if self.at.is_none() {
             findings.check_is_newest()?;
         }
-        let options = cli.server_options(replacement.settings())?;
         let dir = replacement.create_database_folder()?;
-        let (master_key, result) = sources.with_master_key(|key| {
+        let options = cli.server_options(replacement.settings())?;
+        let (master_key, result) = replacement.sources().with_master_key(|key| {
             self.restore(&options.clone().master_key(key), &store_options, &dir)
         });
         let options = options.master_key(master_key.clone());
@@ -93,6 +93,10 @@ impl RestoreCommand {
                     && options.clone().read_only(true).open(&dir).is_ok() =>
             {
                 None
+            }
+            Err(_) if dir.join("global_metadata").exists() => {
+                let advice = format!("delete {} before you repeat the restore", dir.display());
+                return Ok(result.map(drop).map_err(|error| error.note(advice))?);
             }
             Err(_) => return Ok(result.map(drop)?),
         };
