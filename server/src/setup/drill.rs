@@ -93,20 +93,21 @@ impl DrillFindings {
         Err(Error::new(Code::PreconditionFailed, detail))
     }
 
-    /// The verdict of the drill, which has read the backup up to `newest_state`. Fails with `precondition_failed` unless the
-    /// backup is fresh, and can rebuild the server.
-    pub fn check_drill(mut self, newest_state: Option<Timestamp>) -> Result<()> {
-        self.check_is_newest()?;
-        self.check_has_all_files()?;
-        if self
-            .backup_us
-            .zip(newest_state)
-            .is_some_and(|(backup_us, state)| backup_us < state.micros())
-        {
-            let doubt = "the keys and settings are from an earlier backup than the newest one. If a backup is just ending, repeat \
-                         the drill. Otherwise run `blockdb backup --now` on the server";
+    /// Adds a doubt if the keys and settings are not from the backup that has stored `newest_state`, a time in RFC 3339.
+    pub fn compare_with_newest_state(&mut self, newest_state: &str) -> Result<()> {
+        let state_us = Timestamp::parse(newest_state)?.micros();
+        if self.backup_us.is_some_and(|backup_us| backup_us < state_us) {
+            let doubt = "the keys and settings are from an earlier backup than the newest one. If a backup is just ending, try \
+                         again. Otherwise run `blockdb backup --now` on the server";
             self.doubts.push(doubt.to_owned());
         }
+        Ok(())
+    }
+
+    /// The verdict of the drill. Fails with `precondition_failed` unless the backup is fresh, and can rebuild the server.
+    pub fn check_drill(&self) -> Result<()> {
+        self.check_is_newest()?;
+        self.check_has_all_files()?;
         if self.doubts.is_empty() {
             return Ok(());
         }

@@ -20,6 +20,7 @@ mod files;
 mod invitation;
 mod invite;
 mod new_folder;
+mod outdated_folder;
 mod recovery;
 mod replacement;
 mod restore_sources;

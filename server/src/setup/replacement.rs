@@ -9,6 +9,7 @@ use blockdb::unstable::access::AccessRegistry;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use blockdb_storage::runtime::block_on;
 
+use super::outdated_folder::check_not_outdated;
 use super::server_folder::has_database;
 use super::{
     DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, RestoreSources, SETTINGS_FILE, ServerFolder,
@@ -64,7 +65,11 @@ impl ServerReplacement {
         let own_settings =
             has_settings.then(|| ServerFolder::open(&root)?.settings()).transpose()?;
         let sources = RestoreSources::read(recovery, own_settings.as_ref(), address, at)?;
-        let config = own_settings.map_or_else(|| settings_for_folder(&sources.files, &root), Ok)?;
+        let copied_settings = settings_for_folder(&sources.files, &root)?;
+        if let Some(own) = &own_settings {
+            check_not_outdated(&root, own, &sources.files, &copied_settings)?;
+        }
+        let config = own_settings.unwrap_or(copied_settings);
         Ok(ServerReplacement {
             root,
             sources,
@@ -160,8 +165,9 @@ impl ServerReplacement {
 
         if let Some(id) = db.database().keys().reload_missing_key()? {
             self.manual_steps.push(format!(
-                "Nothing is signed yet, because the backup lacks the signing key {id:08x}. Put its files into {}. If it \
-                 is lost, and an earlier key is not revoked, run `blockdb --db {} key rotate --lost` before the server starts.",
+                "Nothing is signed yet, because the backup lacks the signing key {id:08x}. Put its files into {}; \
+                 the recovery folder has the first key in `keys`. If it is lost, and an earlier key is not revoked, \
+                 run `blockdb --db {} key rotate --lost` before the server starts.",
                 self.root.join(KEYS_FOLDER).display(),
                 self.root.display()
             ));

@@ -21,6 +21,8 @@ pub struct RestoreSources {
     pub(super) files: ServerFiles,
     /// The keys to try, in their order.
     master_keys: Vec<MasterKey>,
+    /// Whether the backup has one of them.
+    has_sealed_master_key: bool,
     /// How to reach the bucket of the backup.
     pub store_options: ObjectStoreOptions,
     /// What may keep a replacement from working.
@@ -54,9 +56,11 @@ impl RestoreSources {
             DrillFindings::new(&recovery, key.is_some(), needs.as_ref(), sealed.as_ref())?;
 
         let server_file = server_settings.map(|it| Path::new(&it.encryption.master_key));
+        let sealed_master_key = sealed.as_ref().and_then(ServerFiles::master_key);
+        let has_sealed_master_key = sealed_master_key.is_some();
         let master_keys = [
             server_file.filter(|file| file.is_file()).map(MasterKey::file),
-            sealed.as_ref().and_then(ServerFiles::master_key),
+            sealed_master_key,
             MasterKey::of_environment(),
             copies.master_key(),
         ];
@@ -71,6 +75,7 @@ impl RestoreSources {
             recovery,
             files: sealed.unwrap_or(copies),
             master_keys,
+            has_sealed_master_key,
             store_options,
             findings,
         })
@@ -86,9 +91,11 @@ impl RestoreSources {
             match read(key.clone()) {
                 // A wrong key is refused before anything is written.
                 Err(error) if error.code() == Code::InvalidArgument => {
-                    let is_about_key = error.detail().contains("master key");
-                    let error =
-                        if is_about_key { error.note(OTHER_MASTER_KEY_ADVICE) } else { error };
+                    let error = if self.has_sealed_master_key {
+                        error
+                    } else {
+                        error.note(OTHER_MASTER_KEY_ADVICE)
+                    };
                     first_refusal.get_or_insert((key, Err(error)));
                 }
                 result => return (key, result),
@@ -125,7 +132,7 @@ fn explain_refusal(
         (Code::IntegrityViolation, None) => {
             "someone may have changed this backup. With your own copy of the master key, you can restore its data without --recovery".to_owned()
         }
-        (_, None) => "name the newest recovery key of this server".to_owned(),
+        (_, None) => "name the key that the server had when it made this backup".to_owned(),
     };
     Ok(error.with_context(format!("the keys and settings in {location} are refused")).note(advice))
 }

@@ -177,6 +177,10 @@ fn replace_recovery_key(cli: &Cli, recovery: &std::path::Path) -> CommandResult 
         recovery.display()
     );
     print_note(cli.output, &text);
+    if !recovery.join("ca.key").exists() {
+        let note = "copy ca.key, ca.crt and admin.token from the earlier recovery folder, because no backup has them";
+        print_note(cli.output, note);
+    }
     if let Some(path) = earlier_key {
         print_note(
             cli.output,

@@ -131,9 +131,12 @@ impl BackupCommand {
             &store_options.describe(&report.place),
             output,
         )?;
-        let newest_state = report.states.last().map(|it| blockdb::Timestamp::parse(&it.time));
         // The server may have made further backups meanwhile.
-        read_sources()?.findings.check_drill(newest_state.transpose()?)?;
+        let mut findings = read_sources()?.findings;
+        if let Some(state) = report.states.last() {
+            findings.compare_with_newest_state(&state.time)?;
+        }
+        findings.check_drill()?;
         let text = format!("this backup and {} can rebuild the server", recovery_path.display());
         print_note(cli.output, &text);
         Ok(())

@@ -91,7 +91,9 @@ fn a_backup_that_ends_before_its_last_step_opens_with_either_master_key() {
     site.protected.shell.write("share/needs", interrupted.to_string());
     site.run_ok("rm safe/master.key");
     assert_eq!(site.restored_keys(), Keys::from(["first".to_owned()]));
-    site.run_refused(&site.drill_command(), "from an earlier backup than the newest");
+    let doubt = "from an earlier backup than the newest";
+    site.run_refused(&site.drill_command(), doubt);
+    assert!(site.run_ok(&site.restore_command("warned", "")).contains(doubt));
 }
 
 #[test]
@@ -179,4 +181,16 @@ fn one_command_gives_the_server_of_an_earlier_init_a_recovery_key() {
         shell.run_ok("blockdb --db shop restore kept --recovery safe/recovery.key --replace");
         shell.run_ok("blockdb --db shop export orders | cmp - orders.jsonl");
     }
+}
+
+#[test]
+fn a_folder_from_an_old_image_does_not_undo_later_settings() {
+    let site = Site::with_folder();
+    site.run_ok("cp -a shop image && rm -r image/data");
+    site.protected.append_settings("shop", "[auth]\naudited_reads = ['payroll']\n");
+    site.change_authority("new-ca");
+    site.run_ok("blockdb --db shop backup share && rm -r shop && mv image shop");
+    let restore = site.restore_command("shop", "--replace");
+    site.run_refused(&restore, "in auth.audited_reads, the certificate authority;");
+    site.run_ok(&format!("touch shop/blockdb.toml shop/certs/ca.crt && {restore}"));
 }

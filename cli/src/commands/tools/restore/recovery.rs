@@ -1,7 +1,7 @@
 //! `restore --recovery`: restores with the keys that the recovery key opens in the backup. The result is a trial copy that
 //! signs nothing, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
 
-use blockdb::{Code, Error};
+use blockdb::{Code, Error, RestoreReport};
 use blockdb_command::server_folder::check_folder_owner;
 use blockdb_server::setup::{
     DATA_FOLDER, DrillFindings, RecoveryFolder, RestoreSources, ServerReplacement,
@@ -31,7 +31,8 @@ impl RestoreCommand {
             // A trial gets no signing keys, also if the environment names some.
             self.restore(&blockdb_command::open::options().master_key(key), store_options, dir)
         });
-        self.print_report(&report?, store_options, cli, output)?;
+        let report = report?;
+        self.print_report(&report, store_options, cli, output)?;
         let advice = master_key_file.map_or_else(
             || "it has the master key of the backup".to_owned(),
             |path| {
@@ -45,7 +46,7 @@ impl RestoreCommand {
             cli.output,
             &format!("this is a trial, which signs, publishes and backs up nothing; {advice}"),
         );
-        print_doubts(findings, cli);
+        print_doubts(findings.clone(), Some(&report), cli)?;
         let newest_result = if self.at.is_none() { findings.check_is_newest() } else { Ok(()) };
         Ok(newest_result
             .and(findings.check_has_all_files())
@@ -107,7 +108,7 @@ impl RestoreCommand {
                 root.join(DATA_FOLDER).display()
             ))
         })?;
-        print_doubts(&findings, cli);
+        print_doubts(findings, result.as_ref().ok(), cli)?;
         let start_command = format!("`blockdb serve {}`", shell_quote(&root.to_string_lossy()));
         next_steps.push(match result {
             Ok(_) => format!("Start the server with {start_command}."),
@@ -133,8 +134,16 @@ impl RestoreCommand {
     }
 }
 
-fn print_doubts(findings: &DrillFindings, cli: &Cli) {
+fn print_doubts(
+    mut findings: DrillFindings,
+    report: Option<&RestoreReport>,
+    cli: &Cli,
+) -> CommandResult {
+    if let Some(report) = report {
+        findings.compare_with_newest_state(&report.time)?;
+    }
     for doubt in &findings.doubts {
         print_note(cli.output, &format!("warning: {doubt}"));
     }
+    Ok(())
 }
