@@ -10,6 +10,7 @@ use super::{
 };
 use crate::config::paths::server_folder_from_config;
 use crate::config::{Config, ConfigSources, wildcard_address};
+use crate::jobs::backups::recovery_key::PUBLIC_KEY_FILE;
 
 /// Entries that show that `init` has made a folder. Operators move some of them away, so one is enough.
 const INIT_MARKERS: [&str; 3] = ["auditor/auditor.token", OPERATOR_TOKEN_FILE, "recovery/ca.key"];
@@ -73,6 +74,11 @@ impl ServerFolder {
     /// The file with the token `app`, unless this was moved away. An invited node has none.
     pub fn writer_token_file(&self) -> Option<PathBuf> {
         Some(self.root.join(WRITER_TOKEN_FILE)).filter(|path| path.is_file())
+    }
+
+    /// Whether it has the public half of a recovery key. An invited node has none, and takes it from the database.
+    pub fn has_recovery_key(&self) -> bool {
+        self.root.join(PUBLIC_KEY_FILE).is_file()
     }
 
     /// Whether a process has its database open for writing.

@@ -84,12 +84,11 @@ impl BackupCommand {
             Ok(report)
         })?;
         report.warning().iter().for_each(|text| print_note(cli.output, text));
-        // The backups of a server have them.
         #[cfg(feature = "server")]
-        if cli.server_folder.is_some() {
-            return Ok(output.write_object(&report)?);
-        }
-        if let Some(keys) = cli.stored_signing_keys_dir() {
+        let has_keys = cli.server_folder.as_ref().is_some_and(|folder| folder.has_recovery_key());
+        #[cfg(not(feature = "server"))]
+        let has_keys = false;
+        if let Some(keys) = cli.stored_signing_keys_dir().filter(|_| !has_keys) {
             let keys = keys.display();
             print_note(
                 cli.output,

@@ -167,6 +167,8 @@ fn one_command_gives_the_server_of_an_earlier_init_a_recovery_key() {
     for shell in golden::unpack_server_folders() {
         let protected = ProtectedServer::from_existing(shell);
         let shell = &protected.shell;
+        let by_hand = shell.run("blockdb --db shop backup by-hand");
+        assert!(by_hand.stderr.contains("does not contain the signing keys"), "{by_hand:?}");
         let server = protected.serve("shop");
         protected.run_ok_as("operator", "backup --now");
         for refused in [drill, "blockdb --db shop renew-recovery safe"] {
