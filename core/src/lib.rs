@@ -122,7 +122,7 @@ pub use archive::ArchiveSettings;
 pub use backup::BackupReport;
 pub use backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
 pub use backup::retention::BackupRetention;
-pub use backup::schedule::ScheduledBackups;
+pub use backup::schedule::{BackupDelivery, ScheduledBackups};
 pub use backup::scrub::{BackupState, VerifiedBackup};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;

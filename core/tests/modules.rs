@@ -116,6 +116,10 @@ const ENGINE_EXCEPTIONS: &[LayerException] = &[
         allowed_path: "backup::schedule::ScheduledBackups",
     },
     LayerException { importer: "database/other_groups.rs", allowed_path: "backup" },
+    LayerException {
+        importer: "erasure/subjects/report.rs",
+        allowed_path: "backup::schedule::BackupDelivery",
+    },
     // A name is a record that a transaction of the embedded engine writes, also for a collection of another group.
     LayerException { importer: "named_writes/mod.rs", allowed_path: "embedded::transaction" },
     LayerException { importer: "transaction/session", allowed_path: "named_writes::written" },

@@ -93,7 +93,7 @@ groups:
       - alert: BlockDBBackup
         expr: max by (job) (blockdb_alert{alert="backup"}) == 1
         labels: { severity: warning }
-        annotations: { summary: "the next backup is late; /health/ready says why" }
+        annotations: { summary: "the backup lags or is late; /health/ready says why" }
       - alert: BlockDBArchive
         expr: blockdb_alert{alert="archive"} == 1
         labels: { severity: warning }

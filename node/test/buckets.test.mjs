@@ -37,7 +37,6 @@ test('a bucket is restored with the options of a folder', { skip }, async t => {
   const home = await folder(t)
   await bucket(t)
   process.env.BLOCKDB_BACKUP_PLACE = PLACE
-  process.env.BLOCKDB_BACKUP_COPY = join(home, 'copy')
   const server = await serve(join(home, 'data'))
   after(t, server.stop)
   const db = await connect(server.url)

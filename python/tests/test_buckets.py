@@ -39,7 +39,6 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BLOCKDB_BACKUP_PLACE", PLACE)
-    monkeypatch.setenv("BLOCKDB_BACKUP_COPY", str(folder / "copy"))
     server = Server(folder)
     try:
         with blockdb.connect(server.url) as db:

@@ -1,6 +1,6 @@
 //! Tests scheduled backups of a cluster.
 
-use blockdb::{CollectionOptions, Options, doc};
+use blockdb::{CollectionOptions, Db, EraseOptions, doc};
 use blockdb_test_support::wait;
 
 use crate::shell::Shell;
@@ -56,7 +56,50 @@ fn one_node_makes_a_scheduled_backup() {
         });
     }
     assert_eq!(backup_count(&cluster), 0);
-    assert_eq!(Options::new().backup_times(&backup_dir).unwrap().len(), 1);
+    assert_eq!(
+        shell.run_json("backup --verify backup", 0)[0]["states"].as_array().unwrap().len(),
+        1
+    );
     shell.run_ok("blockdb --db again restore backup");
     assert_eq!(shell.run_ok("blockdb --db again count events").trim(), "1");
+}
+
+#[test]
+fn the_backup_of_a_cluster_follows_all_groups_and_has_an_erasure_when_its_call_returns() {
+    let shell = Shell::new();
+    let mut cluster = Cluster::create(&shell.path(""), |db| {
+        for name in ["a", "b"] {
+            db.create_collection(name, CollectionOptions::new())
+                .unwrap()
+                .insert(("old", doc! {}))
+                .unwrap();
+        }
+    });
+    cluster
+        .env_variables
+        .push(("BLOCKDB_BACKUP_PLACE", shell.path("backup").display().to_string()));
+    cluster.start_all();
+    let url = cluster.url(1);
+    wait::until("a group is added", || {
+        shell.run(&format!("blockdb --db {url} cluster add-groups 1")).status == 0
+    });
+    shell.run_ok(&format!("blockdb --db {url} cluster move b --to 1"));
+    let db = Db::connect(&url).unwrap();
+    let restored_counts = || {
+        shell.run("rm -rf again && blockdb --db again restore backup >&2 && blockdb --db again count a && blockdb --db again count b").stdout
+    };
+    for name in ["a", "b"] {
+        db.collection(name).insert(("new", doc! {})).unwrap();
+    }
+    wait::until("the backup has the new records", || restored_counts() == "2\n2\n");
+
+    let options = EraseOptions { reason: "a request".into(), ..EraseOptions::default() };
+    wait::until("the erasure is not pending", || {
+        db.collection("b")
+            .erase(&["old"], &options)
+            .unwrap()
+            .backup
+            .is_some_and(|it| it.pending.is_none())
+    });
+    assert_eq!(restored_counts(), "2\n1\n");
 }

@@ -14,8 +14,6 @@ use std::fs;
 
 use blockdb::internals::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
-use blockdb_storage::runtime::block_on;
-use blockdb_storage::{ObjectStorage, backup};
 use blockdb_test_support::clusters;
 use blockdb_test_support::server::ServerProcess;
 use tokio::runtime::Runtime;
@@ -135,11 +133,7 @@ fn an_encrypted_database_keeps_its_records_rules_and_erasures_also_after_a_resto
 #[test]
 fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
     for golden in unpack_archives() {
-        let bucket = golden.0.path("bucket").display().to_string();
-        let object_store = ObjectStorage::open(&bucket, &Default::default()).unwrap();
-        let destination = golden.0.path("fetched");
-        block_on(|| backup::fetch(&object_store, &destination)).unwrap();
-        for backup in ["fetched", "copy"] {
+        for backup in ["bucket", "copy"] {
             let db = format!("from-{backup}");
             golden.run_ok(&db, &format!("blockdb restore {backup}"));
             // The signing keys are not in a backup.

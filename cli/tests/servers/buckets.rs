@@ -24,67 +24,61 @@ fn command_with_aws_variables(shell: &Shell, moto: &Moto) -> &'static str {
 
 #[test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
-fn init_tests_its_buckets_and_both_kinds_of_backups_there_are_verified_and_repaired() {
+fn init_tests_its_buckets_and_a_backup_there_is_verified_and_repaired() {
     let moto = Moto::start();
     let runtime = Runtime::new().unwrap();
-    // A direct backup goes straight to the bucket. The other kind is uploaded from a local copy.
-    for backup_kind in ["direct", "copy"] {
-        let shell = Shell::new();
-        let blockdb = command_with_aws_variables(&shell, &moto);
-        for option in ["--backup", "--publish"] {
-            let refusal = shell.run(&format!("{blockdb} init shop {option} s3://missing/shop"));
-            assert!(refusal.stderr.contains("create the bucket"), "{refusal:?}");
-        }
-        let address = format!("s3://plain/{backup_kind}");
-        shell.run_ok(&format!("{blockdb} init shop --backup {address}"));
-        let settings = String::from_utf8(shell.read("shop/blockdb.toml")).unwrap();
-        assert!(settings.contains(moto.options.endpoint.as_deref().unwrap()), "{settings}");
-        assert!(!settings.contains(moto.options.secret_access_key.as_deref().unwrap()));
-        let copy_folder = if backup_kind == "copy" { shell.path("copy") } else { "".into() };
-        let extra_settings =
-            format!("[backup]\ncredentials = {:?}\ncopy = {copy_folder:?}\n", shell.path("aws"));
-        shell.write("shop/blockdb.toml", settings + &extra_settings);
-
-        let server = ServerProcess::from_command(
-            shell.blockdb_command(&format!("serve shop --listen {}", ports::ANY_PORT_ADDRESS)),
-        );
-        let url = server.url.replace("http:", "https:");
-        let backup_command = format!(
-            "blockdb --db {url} --ca shop/certs/ca.crt --token-file shop/tokens/operator.token backup --now"
-        );
-        shell.run_ok(&backup_command);
-        let intact_report =
-            shell.run_json(&format!("--db shop backup --verify {address}"), 0).remove(0);
-        assert!(
-            intact_report["master_key"].is_string() && intact_report["states"][0].is_object(),
-            "{intact_report}"
-        );
-        assert_eq!(shell.run(&format!("{blockdb} backup --verify {address}")).status, 2);
-        assert_eq!(shell.run(&format!("{blockdb} init other --backup {address}")).status, 2);
-
-        // A running server could repair the damage before the command sees it.
-        server.terminate();
-        let object_store = ObjectStorage::open(&address, &moto.options).unwrap();
-        let parts = runtime.block_on(object_store.list("parts")).unwrap();
-        let largest = parts.iter().max_by_key(|part| part.bytes).unwrap();
-        runtime
-            .block_on(object_store.put(&largest.name, vec![0; largest.bytes as usize].into()))
-            .unwrap();
-        let verify_command =
-            format!("{blockdb} backup --verify {address} --recovery shop/recovery");
-        let output = shell.run(&verify_command);
-        assert!(output.status == 3 && output.stdout.contains(&largest.name), "{output:?}");
-        let mut server = ServerProcess::from_command(
-            shell.blockdb_command(&format!("serve shop --listen {}", ports::ANY_PORT_ADDRESS)),
-        );
-        server.await_log_line("the backup was repaired");
-        assert!(
-            shell
-                .run_ok(&verify_command)
-                .contains(intact_report["states"][0]["time"].as_str().unwrap())
-        );
-        shell.run_ok(&format!("BLOCKDB_MASTER_KEY=shop/master.key {blockdb} restore {address}"));
+    let shell = Shell::new();
+    let blockdb = command_with_aws_variables(&shell, &moto);
+    for option in ["--backup", "--publish"] {
+        let refusal = shell.run(&format!("{blockdb} init shop {option} s3://missing/shop"));
+        assert!(refusal.stderr.contains("create the bucket"), "{refusal:?}");
     }
+    let address = "s3://plain/shop";
+    shell.run_ok(&format!("{blockdb} init shop --backup {address}"));
+    let settings = String::from_utf8(shell.read("shop/blockdb.toml")).unwrap();
+    assert!(settings.contains(moto.options.endpoint.as_deref().unwrap()), "{settings}");
+    assert!(!settings.contains(moto.options.secret_access_key.as_deref().unwrap()));
+    let extra_settings = format!("[backup]\ncredentials = {:?}\n", shell.path("aws"));
+    shell.write("shop/blockdb.toml", settings + &extra_settings);
+
+    let server = ServerProcess::from_command(
+        shell.blockdb_command(&format!("serve shop --listen {}", ports::ANY_PORT_ADDRESS)),
+    );
+    let url = server.url.replace("http:", "https:");
+    let backup_command = format!(
+        "blockdb --db {url} --ca shop/certs/ca.crt --token-file shop/tokens/operator.token backup --now"
+    );
+    shell.run_ok(&backup_command);
+    let intact_report =
+        shell.run_json(&format!("--db shop backup --verify {address}"), 0).remove(0);
+    assert!(
+        intact_report["master_key"].is_string() && intact_report["states"][0].is_object(),
+        "{intact_report}"
+    );
+    assert_eq!(shell.run(&format!("{blockdb} backup --verify {address}")).status, 2);
+    assert_eq!(shell.run(&format!("{blockdb} init other --backup {address}")).status, 2);
+
+    // A running server could repair the damage before the command sees it.
+    server.terminate();
+    let object_store = ObjectStorage::open(address, &moto.options).unwrap();
+    let parts = runtime.block_on(object_store.list("parts")).unwrap();
+    let largest = parts.iter().max_by_key(|part| part.bytes).unwrap();
+    runtime
+        .block_on(object_store.put(&largest.name, vec![0; largest.bytes as usize].into()))
+        .unwrap();
+    let verify_command = format!("{blockdb} backup --verify {address} --recovery shop/recovery");
+    let output = shell.run(&verify_command);
+    assert!(output.status == 3 && output.stdout.contains(&largest.name), "{output:?}");
+    let mut server = ServerProcess::from_command(
+        shell.blockdb_command(&format!("serve shop --listen {}", ports::ANY_PORT_ADDRESS)),
+    );
+    server.await_log_line("the backup was repaired");
+    assert!(
+        shell
+            .run_ok(&verify_command)
+            .contains(intact_report["states"][0]["time"].as_str().unwrap())
+    );
+    shell.run_ok(&format!("BLOCKDB_MASTER_KEY=shop/master.key {blockdb} restore {address}"));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod bucket;
 mod destinations;
 mod drills;
+mod following;
 mod life;
 mod operator_lives;
 mod recovery_keys;

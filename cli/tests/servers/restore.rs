@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 
-use blockdb::{Code, Db, Options, doc};
+use blockdb::{Code, Db, doc};
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
@@ -101,11 +101,7 @@ fn serve(
     backup_location: &str,
     variables: &[(&'static str, String)],
 ) -> ServerProcess {
-    let copy_folder = shell.path("copy");
-    let mut all_variables = vec![
-        ("BLOCKDB_BACKUP_PLACE", backup_location),
-        ("BLOCKDB_BACKUP_COPY", copy_folder.to_str().unwrap()),
-    ];
+    let mut all_variables = vec![("BLOCKDB_BACKUP_PLACE", backup_location)];
     all_variables.extend(variables.iter().map(|(name, value)| (*name, value.as_str())));
     ServerProcess::start_with_env(&shell.path(""), &[], &all_variables)
 }
@@ -191,6 +187,8 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
     let shell = Shell::new();
     let server = serve(&shell, "s3://b/shop", &variables);
     back_up(&server, "first").unwrap();
+    let before =
+        Db::connect(&server.url).unwrap().collection("default").insert(doc! {}).unwrap().timestamp;
     back_up(&server, "second").unwrap();
     assert!(server.terminate().success());
     let temp_folder_count = || {
@@ -214,9 +212,6 @@ fn a_restore_from_a_bucket_removes_what_a_killed_one_has_left_and_names_the_buck
         "{early_restore:?}"
     );
 
-    let times = Options::new().backup_times(shell.path("copy/current")).unwrap();
-    let newest_backup_time = times[times.len() - 1];
-    let before = blockdb::Timestamp::from_micros(newest_backup_time.micros() - 1);
     let second_restore =
         run(&shell, &format!("--db again restore s3://b/shop --at {before}"), &variables);
     assert!(

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::unstable::backups::{ScrubSlice, Scrubber};
+use blockdb::unstable::backups::{BackupRequest, ScrubSlice, Scrubber};
 use blockdb::{BackupRetention, Code, Db, EraseOptions, MasterKey, Options, doc};
 use blockdb_storage::ObjectStoreOptions;
 use blockdb_storage::backup::BlockingBucket;
@@ -48,6 +48,15 @@ fn kill_and_read_log(server: ServerProcess) -> String {
 
 fn back_up(server: &ServerProcess) -> blockdb::Result<blockdb::BackupReport> {
     Db::connect(&server.url)?.backup("")
+}
+
+fn upload(bucket: &BlockingBucket, db: &Db) {
+    let request = BackupRequest {
+        retention: &BackupRetention::default(),
+        skipped_groups: &[],
+        keeps_state: true,
+    };
+    bucket.upload_direct_backup(db.database(), request).unwrap();
 }
 
 fn await_alert(shell: &Shell, server: &ServerProcess, expected_text: &str) {
@@ -124,7 +133,8 @@ fn a_deleted_checkpoint_or_state_costs_no_record_and_the_checkpoint_returns() {
     );
     shell.run_ok("blockdb backup nas && blockdb insert a '{}' && blockdb backup nas");
     let first_state_time = &shell.run_json("backup --verify nas", 0)[0]["states"][0]["time"];
-    let checkpoint = shell.run_ok("cat nas/collections/*/checkpoint");
+    let checkpoints = || shell.run_ok("cat nas/collections/*/checkpoint");
+    let checkpoint = checkpoints();
     shell.run_ok("rm nas/collections/*/checkpoint nas/shard/0/restart-*");
 
     assert_eq!(
@@ -132,7 +142,7 @@ fn a_deleted_checkpoint_or_state_costs_no_record_and_the_checkpoint_returns() {
         1
     );
     shell.run_ok("blockdb backup nas");
-    assert_eq!(shell.run_ok("cat nas/collections/*/checkpoint"), checkpoint);
+    assert_eq!(checkpoints(), checkpoint);
 }
 
 #[test]
@@ -175,9 +185,7 @@ fn backups_with_erasures_at_the_same_time_cause_no_false_report() {
         events.insert((key.as_str(), doc! { "text": "x".repeat(5000) })).unwrap();
         // Probing the lock holds it for a moment.
         wait::until_ok("the folder is free", || db.backup(&dir));
-        open_bucket()
-            .upload_direct_backup(db.database(), &BackupRetention::default(), &[])
-            .unwrap();
+        upload(&open_bucket(), &db);
         events.erase(&[key.as_str()], &erase_options).unwrap();
     };
     insert_back_up_and_erase(0);
@@ -202,10 +210,7 @@ fn each_damaged_object_of_a_direct_backup_is_found_in_slices_and_costs_at_most_i
         let shell = Shell::new();
         let address = shell.path("bucket");
         let bucket = BlockingBucket::open(address.to_str().unwrap(), &Default::default()).unwrap();
-        let upload_backup = || {
-            bucket.upload_direct_backup(db.database(), &BackupRetention::default(), &[]).unwrap()
-        };
-        upload_backup();
+        upload(&bucket, &db);
         // The objects differ in each round, but the order of their lengths does not.
         let mut objects = files_matching(&shell, "bucket", "/parts/");
         objects.sort_by_key(|path| path.metadata().unwrap().len());
@@ -224,7 +229,7 @@ fn each_damaged_object_of_a_direct_backup_is_found_in_slices_and_costs_at_most_i
         }
         assert_eq!(faults, std::slice::from_ref(object));
         events.insert(doc! {}).unwrap();
-        upload_backup();
+        upload(&bucket, &db);
         let after = bucket.verify(&scrubber).unwrap();
         assert!(
             after.faults.is_empty() && files_matching(&shell, "bucket", "/damaged/").is_empty()
@@ -243,7 +248,12 @@ fn a_server_reads_its_backup_repairs_it_and_raises_the_alert() {
         (server.startup_log.clone() + &server.log()).contains("a backup was made")
     });
     server.terminate();
-    files_matching(&shell, "nas", "blockchain_").iter().for_each(|path| damage(path));
+    damage(
+        files_matching(&shell, "nas", "/parts/")
+            .iter()
+            .max_by_key(|it| it.metadata().unwrap().len())
+            .unwrap(),
+    );
 
     let server = serve(&shell, "data");
     await_alert(&shell, &server, "was repaired at");

@@ -145,9 +145,8 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
     let endpoint = format!("http://{address}");
     let faulty_variables = aws_variables(&moto.options, &endpoint);
     let direct_variables = aws_variables(&moto.options, direct_endpoint);
-    let copy_folder = shell.path("copy");
     let settings = format!(
-        "[backup]\nplace = {BACKUP_URL:?}\nschedule = \"1m\"\ncopy = {copy_folder:?}\n\
+        "[backup]\nplace = {BACKUP_URL:?}\nschedule = \"1m\"\n\
          [publish]\nplace = {CHECKPOINTS_URL:?}\ninterval_ms = 1000\ntimeout_ms = 1000\n"
     );
     shell.write("blockdb.toml", settings);

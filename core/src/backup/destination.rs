@@ -1,4 +1,4 @@
-//! Backups and exports must not be written into the folder of the database: its files would be taken for damage, and
+//! The folders that a backup refuses. Backups and exports must not be written into the folder of the database: its files would be taken for damage, and
 //! the copy would be lost together with the original.
 
 use std::io::ErrorKind;
@@ -6,9 +6,31 @@ use std::path::Path;
 
 use crate::backup::BackupManager;
 use crate::database::in_memory::IN_MEMORY_PATH;
-use crate::error::{Error, IoResultExt, Result};
+use crate::disk::Vfs;
+use crate::disk::if_exists::list_if_exists;
+use crate::error::{Code, Error, IoResultExt, Result};
+
+/// Refuses the folder of a direct backup, which only `blockdb_storage` reads and continues.
+pub(super) fn check_has_no_pieces(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let entries = list_if_exists(vfs, dir)?;
+    if !["backups", "parts"].iter().all(|name| entries.iter().any(|entry| entry.name == *name)) {
+        return Ok(());
+    }
+    let detail = format!(
+        "{} has the backup of a server, which this call cannot use. Use the commands `blockdb backup` and `blockdb restore`, or in \
+         Rust the crate blockdb-storage. For a backup from a program, name another folder",
+        dir.display()
+    );
+    Err(Error::new(Code::Unsupported, detail))
+}
 
 impl BackupManager<'_> {
+    /// Refuses a folder within the database, and one that another copy of the database has taken.
+    pub fn check_may_back_up_into(&self, dir: &Path) -> Result<()> {
+        self.check_destination(dir)?;
+        self.check_not_taken_over(dir)
+    }
+
     /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files.
     /// `dir` may be missing.
     pub(crate) fn check_destination(&self, dir: &Path) -> Result<()> {

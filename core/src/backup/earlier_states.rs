@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::backup::BackupManager;
+use crate::backup::destination::check_has_no_pieces;
 use crate::backup::restore::load_backup;
 use crate::backup::retention::BackupRetention;
 use crate::collection::CollectionId;
@@ -42,12 +43,17 @@ impl Options {
     pub fn backup_times(&self, dir: impl AsRef<Path>) -> Result<Vec<Timestamp>> {
         let vfs = &*self.host.vfs;
         let dir = dir.as_ref();
+        check_has_no_pieces(vfs, dir)?;
         let (_, newest) = load_backup(vfs, dir)?;
         list_times(vfs, dir, &newest)
     }
 }
 
-fn list_times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timestamp>> {
+pub(super) fn list_times(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    newest: &RestartPoint,
+) -> Result<Vec<Timestamp>> {
     let mut times_us =
         &stored_times(vfs, dir, COMPLETE_PREFIX)? | &stored_times(vfs, dir, PARTIAL_PREFIX)?;
     // A crash may have prevented the copy of the newest restart point.

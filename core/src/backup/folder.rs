@@ -6,6 +6,7 @@ use std::path::Path;
 use super::ledger_copy::{ArchiveCopyMode, LedgerCopies, prepare_folder};
 use super::references::{ArchiveAlignment, BackupPassOutcome};
 use super::retention::BackupRetention;
+use super::snapshot::checkpoint_of_live_log;
 use super::{
     BackupReport, SNAPSHOT_ATTEMPTS_MAX, earlier_states, erased_too_fast_error,
     history_mismatch_error, is_collection_damage, validate_existing_backup,
@@ -119,8 +120,7 @@ impl<'a> FolderBackup<'a> {
         })
     }
 
-    /// The restart point for the ledgers of `snapshot`, which end with `ledger_ends`. Copies the last checkpoints of
-    /// dropped collections.
+    /// The restart point for the ledgers of `snapshot`, which end with `ledger_ends`. Copies their last checkpoints.
     fn build_restart_point(
         &self,
         snapshot: &SealedSnapshot,
@@ -134,8 +134,13 @@ impl<'a> FolderBackup<'a> {
             folder_copy_kind: Some(FolderCopyKind::Backup),
             ..RestartPoint::default()
         };
-        for id in restart_point.ledger_positions.keys() {
+        for (id, end) in &restart_point.ledger_positions {
             let view = &snapshot.state.collections[id];
+            if view.descriptor.status == CollectionStatus::Live
+                && let Some(note) = checkpoint_of_live_log(self.shard, view, end.end_seq)?
+            {
+                self.ledgers.store_checkpoint(*id, note.text.as_bytes())?;
+            }
             // The leaves of a purged collection have no bodies, and the run purges its copy.
             let is_purged = view.descriptor.status == CollectionStatus::Purged;
             if !is_purged && !view.collection.erasures.load().leaves.is_empty() {

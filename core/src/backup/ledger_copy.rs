@@ -11,6 +11,7 @@ use crate::database::recovery::{
     DATABASE_FOLDERS, SHARD_NUMBER, acquire_folder_lock, check_no_orphaned_data, make_folders,
 };
 use crate::disk::atomic_replace::replace_file;
+use crate::disk::damage::none_if_corrupt;
 use crate::disk::encryption::folder_keys::ENCRYPTION_KEY_FILES;
 use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::disk::pool::FilePool;
@@ -24,7 +25,8 @@ use crate::ledger::{
 use crate::limits::NOTE_BYTES_MAX;
 use crate::lsm::BlockCache;
 use crate::maps;
-use crate::proof::Positions;
+use crate::proof::{self, Positions};
+use crate::shard::open_collection::checkpoint_file::{EARLIER_NOTE_FILE, read_note};
 use crate::shard::restart_point::{self, RestartPoint};
 
 /// Limit of open files. They are closed when the copy is dropped.
@@ -246,9 +248,34 @@ impl LedgerCopies {
         Ok(entries.iter().any(|entry| entry.name == "checkpoint"))
     }
 
-    /// Stores the last signed checkpoint of a collection.
+    /// Stores the last signed checkpoint of a collection, unless the folder has it.
     pub fn store_checkpoint(&self, id: CollectionId, checkpoint: &[u8]) -> Result<()> {
-        replace_file(&*self.vfs, &self.checkpoint_path(id), checkpoint)
+        let path = self.checkpoint_path(id);
+        let stored = none_if_corrupt(read_if_exists(&*self.vfs, &path, NOTE_BYTES_MAX))?.flatten();
+        match stored.as_deref() == Some(checkpoint) {
+            true => Ok(()),
+            false => replace_file(&*self.vfs, &path, checkpoint),
+        }
+    }
+
+    /// Keeps the checkpoint that `source` has of the log `id`, if the restored ledger has its tree. A damaged one is left out,
+    /// because the signing key can make a new one.
+    pub(super) fn keep_earlier_checkpoint(
+        &self,
+        id: CollectionId,
+        end: LedgerPosition,
+        source: &LedgerCopies,
+    ) -> Result<()> {
+        let matching_note = read_note(&*self.vfs, &source.checkpoint_path(id)).and_then(|note| {
+            let Some(note) = note.filter(|it| it.tree_head.size <= end.end_seq) else {
+                return Ok(None);
+            };
+            let root = proof::root_at(&self.ledger(id, end).tiles(), note.tree_head.size)?;
+            Ok((root == note.tree_head.root).then_some(note))
+        });
+        let Some(note) = none_if_corrupt(matching_note)?.flatten() else { return Ok(()) };
+        let path = self.collection_dir(id).join(EARLIER_NOTE_FILE);
+        replace_file(&*self.vfs, &path, note.text.as_bytes())
     }
 
     /// The file with the last signed checkpoint of a collection.

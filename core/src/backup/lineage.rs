@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::backup::direct::BackupBucket;
 use crate::backup::direct::catalog::BackupCatalog;
 use crate::backup::direct::objects::ObjectUnpacker;
+use crate::backup::direct::tail::Tail;
 use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::{BackupManager, restore};
 use crate::collection::CollectionId;
@@ -15,6 +16,7 @@ use crate::disk::Vfs;
 use crate::disk::encryption::EncryptedVfs;
 use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::error::{Code, Error, Result};
+use crate::host::Host;
 use crate::proof;
 use crate::shard::Shard;
 
@@ -77,14 +79,8 @@ impl BackupManager<'_> {
 
     /// Whether the backup in `dir` has blocks that this database lacks, so that it cannot continue this backup.
     pub fn is_behind_folder_backup(&self, dir: &Path) -> Result<bool> {
-        // `dir` can be temporary, and the file system of the database would keep its keys for ever.
-        let host = &self.shard.env.host;
-        let encryption = host.vfs.encryption();
-        let encryption = encryption.map(|it| {
-            EncryptedVfs::new(it.inner().clone(), host.random.clone(), it.master_key_source())
-        });
-        let vfs: &dyn Vfs = encryption.as_ref().map_or(&*host.vfs, |encryption| encryption);
-        let (_, newest_restart_point) = restore::load_backup(vfs, dir)?;
+        let (_, newest_restart_point) =
+            with_temporary_keys(&self.shard.env.host, |vfs| restore::load_backup(vfs, dir))?;
         for (id, end) in newest_restart_point.ledger_positions {
             if self.lacks_block(id, end.end_seq, &end.head_hash)? {
                 return Ok(true);
@@ -98,7 +94,9 @@ impl BackupManager<'_> {
         let head = bucket.head()?;
         // With `true`, the head is the newest one of the backup.
         let unpacker = ObjectUnpacker::new(&self.shard.env.host, bucket, &head, true)?;
-        for (id, log) in unpacker.read::<BackupCatalog>(&head.catalog)?.logs {
+        let mut catalog: BackupCatalog = unpacker.read(&head.catalog)?;
+        Tail::read(&unpacker, &head, &mut catalog)?;
+        for (id, log) in catalog.logs {
             if self.lacks_block(id, log.source.end_seq, &log.source.head_hash)? {
                 return Ok(true);
             }
@@ -183,7 +181,19 @@ impl BackupManager<'_> {
     }
 }
 
-fn database_generation(shard: &Shard) -> u64 {
+/// Runs `read` on a backup folder that can be temporary. The file system of the database would keep its keys for ever.
+pub(super) fn with_temporary_keys<T>(host: &Host, read: impl FnOnce(&dyn Vfs) -> T) -> T {
+    match host.vfs.encryption() {
+        Some(encryption) => read(&EncryptedVfs::new(
+            encryption.inner().clone(),
+            host.random.clone(),
+            encryption.master_key_source(),
+        )),
+        None => read(&*host.vfs),
+    }
+}
+
+pub(super) fn database_generation(shard: &Shard) -> u64 {
     let state = shard.snapshot();
     state.collections[&state.system_collection_id].descriptor.log_generation()
 }

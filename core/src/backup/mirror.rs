@@ -416,27 +416,30 @@ impl BackupMirror {
     }
 
     /// Like [`BackupMirror::finish_with_deferred_removals`], for a folder that must end with `sources`. `descriptors` are the newest
-    /// descriptors.
+    /// descriptors. The folder keeps the erased and purged documents at the `retained` positions.
     pub(super) fn finish_copy<'o>(
         mut self,
         sources: impl Iterator<Item = &'o SourceCollection>,
         descriptors: Vec<CollectionDescriptor>,
+        retained: BTreeMap<CollectionId, Positions>,
     ) -> Result<()> {
         self.sync()?;
+        self.retain_documents(retained)?;
         self.check_log_ends(sources)?;
         self.restart_point.other_group_descriptors = descriptors;
         self.store_and_apply_removals(&BTreeMap::new())?.first_failure?;
         self.finish_encryption()
     }
 
-    /// Checks that the logs end with `sources`, and stores the last checkpoints of dropped ones. Returns the other
+    /// Checks that the logs end with `sources`, and stores their last checkpoints. Returns the other
     /// logs.
     fn check_log_ends<'o>(
         &mut self,
         sources: impl Iterator<Item = &'o SourceCollection>,
     ) -> Result<BTreeMap<CollectionId, LedgerPosition>> {
         let mut ends = self.restart_point.ledger_positions.clone();
-        for SourceCollection { descriptor, end_seq, head_hash, last_checkpoint } in sources {
+        for source in sources {
+            let SourceCollection { descriptor, end_seq, head_hash, last_checkpoint } = source;
             let end = ends.remove(&descriptor.id).unwrap_or_default();
             if (end.end_seq, end.head_hash) != (*end_seq, *head_hash) {
                 return Err(history_mismatch_error(
@@ -444,11 +447,12 @@ impl BackupMirror {
                     format!("the log of {} was rolled back or rewritten", descriptor.name),
                 ));
             }
-            if let Some((signed_head, checkpoint_text)) = last_checkpoint
-                && self.restart_point.signed_tree_heads.insert(descriptor.id, *signed_head)
-                    != Some(*signed_head)
-            {
+            if let Some((signed_head, checkpoint_text)) = last_checkpoint {
                 self.ledgers.store_checkpoint(descriptor.id, checkpoint_text.as_bytes())?;
+                // A restored log keeps its origin only if it was dropped.
+                if !source.is_live() {
+                    self.restart_point.signed_tree_heads.insert(descriptor.id, *signed_head);
+                }
             }
         }
         Ok(ends)

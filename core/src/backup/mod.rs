@@ -15,7 +15,7 @@
 //!
 //! This folder also has the restore (`restore.rs`, `sharded_restore.rs`), the earlier states in a backup (`earlier_states.rs`,
 //! `retention.rs`, `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go
-//! from the database to a bucket without a local folder (`direct/`). `scrub/` finds and repairs their damage.
+//! from a server to its destination as pieces, and follow its log (`direct/`). `scrub/` finds and repairs their damage.
 
 pub(crate) mod destination;
 pub mod direct;
@@ -52,6 +52,8 @@ use crate::database::recovery::SHARD_NUMBER;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::restart_point::{FolderCopyKind, RestartPoint};
 
 /// How many snapshots one backup takes at most.
@@ -178,8 +180,9 @@ impl BackupManager<'_> {
         skipped_groups: &[u32],
     ) -> Result<BackupReport> {
         self.group_handle.check_writable()?;
-        self.check_destination(dir)?;
-        self.check_not_taken_over(dir)?;
+        self.check_may_back_up_into(dir)?;
+        destination::check_has_no_pieces(&*self.shard.env.host.vfs, dir)?;
+        self.sign_logs()?;
         // Damage that cannot be repaired must not keep new records out of the backup.
         let repair_result = self.repair_marked_damage(dir);
         let add_result = self.add_state(dir, retention, skipped_groups);
@@ -213,6 +216,23 @@ impl BackupManager<'_> {
         })
     }
 
+    /// Signs all records, so that the next backup can prove them. Does nothing on a node of a cluster, or without a signing key.
+    pub fn sign_logs(&self) -> Result<()> {
+        let Shard { signer, env, .. } = &**self.shard;
+        if self.shard.is_replica()
+            || signer.signer().is_none()
+            || env.durability == Durability::None
+        {
+            return Ok(());
+        }
+        signer.sign_all(self.shard).map(drop)
+    }
+
+    /// Whether all nodes can read a backup that follows the log.
+    pub fn may_follow(&self) -> bool {
+        may_follow(&self.shard.env)
+    }
+
     /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may
     /// try again at once.
     fn folder_mutex(&self, dir: &Path) -> Arc<Mutex<()>> {
@@ -230,6 +250,10 @@ impl BackupManager<'_> {
             dir,
         )
     }
+}
+
+fn may_follow(env: &ShardEnv) -> bool {
+    env.feature_levels.all_nodes_support(FeatureLevel::FOLLOWING_BACKUPS)
 }
 
 /// The restart point of an existing backup of this database, or an empty one for a new folder.

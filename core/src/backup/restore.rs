@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::ledgers::{check_target_is_new, check_target_path};
 pub(crate) use self::revocations::{PROTECTIONS_RECORD_KEY, TOKEN_RECORD_PREFIX};
+use crate::backup::destination::check_has_no_pieces;
 use crate::backup::ledger_copy::{LedgerCopies, check_folder};
 use crate::backup::snapshot::SourceCollection;
 use crate::backup::{earlier_states, partial};
@@ -67,6 +68,10 @@ pub struct RestoreReport {
     /// reach them.
     #[serde(skip)]
     pub can_have_objects: bool,
+    /// The time of the last run, in microseconds since 1970, if the backup also follows the log between its runs.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub stored_state_us: Option<i64>,
 }
 
 /// A backup folder, and the state to restore from it.
@@ -232,6 +237,11 @@ impl Options {
                 "a restore that keeps the groups needs at least one node, and cannot end at earlier blocks",
             ));
         }
+        if self.undoes_removals && (time.is_none() || self.restore_cluster_node_count.is_some()) {
+            return Err(Error::invalid(
+                "a restore that undoes removals needs a time before them, and cannot keep the groups",
+            ));
+        }
         check_target_path(dir)?;
         check_folder(&*self.host.vfs, dir, |existing| check_target_is_new(existing, dir))
     }
@@ -242,8 +252,8 @@ impl Options {
         match self.restore_cluster_node_count {
             None => Ok(()),
             Some(_) => Err(Error::invalid(format!(
-                "the backup in {} can only be restored as one group; --nodes needs a backup that was sent to a bucket without \
-                 backup.copy",
+                "the backup in {} can only be restored as one group; --nodes needs a backup that a server has made in its \
+                 backup.place",
                 backup.display()
             ))),
         }
@@ -258,6 +268,14 @@ impl Options {
     ) -> Result<RestoreReport> {
         self.check_one_group(backup)?;
         let vfs = &*self.host.vfs;
+        check_has_no_pieces(vfs, backup)?;
+        if self.undoes_removals {
+            return Err(Error::invalid(format!(
+                "the backup in {} keeps no removed documents for a day, because it does not follow the log of a server; restore it \
+                 without undoing removals",
+                backup.display()
+            )));
+        }
         let (database_id, latest) = load_backup(vfs, backup)
             .map_err(|error| explain_encrypted_backup_error(vfs, backup, error))?;
         let mut source = RestoreSource {

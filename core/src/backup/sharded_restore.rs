@@ -42,8 +42,8 @@ pub(crate) fn stored_erasure_file(root_shard: &Shard) -> Result<Option<String>> 
 
 impl Options {
     /// Lets a restore keep the groups of a cluster. It then creates only group 0. The other groups are restored by the
-    /// nodes of the new cluster, as soon as it has `nodes` nodes. This needs a backup that was sent to a bucket
-    /// without a local copy.
+    /// nodes of the new cluster, as soon as it has `nodes` nodes. This needs a backup that a server has made in its
+    /// `backup.place`.
     pub fn keep_groups(mut self, nodes: Option<u32>) -> Self {
         self.restore_cluster_node_count = nodes;
         self

@@ -16,7 +16,7 @@ use crate::database::background::WorkerPool;
 use crate::database::other_groups::OtherGroups;
 use crate::database::proofs::keyring::SharedKeyring;
 use crate::database::recovery::SHARD_NUMBER;
-use crate::database::{Database, Options};
+use crate::database::{BackupActivity, Database, Options};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
@@ -57,6 +57,7 @@ pub(crate) struct ParentGroup {
     /// The signing keys.
     pub(super) keyring: SharedKeyring,
     pub(super) groups: Weak<LocalGroups>,
+    pub(super) backup_activity: Arc<BackupActivity>,
 }
 
 impl ParentGroup {
@@ -225,6 +226,7 @@ impl Database {
             shard: self.shard.clone(),
             keyring: self.keyring.clone(),
             groups: Arc::downgrade(&self.groups),
+            backup_activity: self.backup_activity.clone(),
         });
         Ok(options)
     }

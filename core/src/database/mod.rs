@@ -172,7 +172,11 @@ impl Database {
                 options.is_cluster_member.then(|| options.clone()),
             )),
             leader_client: Default::default(),
-            backup_activity: Arc::default(),
+            backup_activity: options
+                .parent_group
+                .as_ref()
+                .map(|it| it.backup_activity.clone())
+                .unwrap_or_default(),
             stored_sizes: Arc::default(),
             name_secret: OnceLock::new(),
             groups: LocalGroups::new(options),

@@ -50,6 +50,8 @@ pub struct Options {
     pub(crate) retention_after_restore: PostRestoreRetention,
     /// Whether a restore may use a state that lacks some groups.
     pub(crate) accepts_partial_restore: bool,
+    /// See [`Options::undo_removals`].
+    pub(crate) undoes_removals: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
     pub(crate) restore_cluster_node_count: Option<u32>,
     /// The settings of the archive. `None` for those in the folder.
@@ -96,6 +98,7 @@ impl Default for Options {
             erasure_file: None,
             retention_after_restore: PostRestoreRetention::default(),
             accepts_partial_restore: false,
+            undoes_removals: false,
             restore_cluster_node_count: None,
             archive: None,
             store_factory: None,

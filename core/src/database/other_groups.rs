@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::api::engine::Engine;
 use crate::backup::BackupReport;
-use crate::backup::direct::{BackupAttempt, UploadedBackup};
+use crate::backup::direct::leaders::BackupLeaders;
 use crate::backup::retention::BackupRetention;
 use crate::collection::CollectionId;
 use crate::collection::descriptor::Tombstone;
@@ -56,8 +56,8 @@ pub trait OtherGroups: Debug + Send + Sync {
         skipped_groups: &[u32],
     ) -> Result<BackupReport>;
 
-    /// Lets the leaders of the groups upload a direct backup, which goes straight to an object store.
-    fn upload_direct_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup>;
+    /// The leaders of the groups, as a direct backup calls them.
+    fn backup_leaders(&self) -> Result<Box<dyn BackupLeaders>>;
 
     /// Returns some leaves of the collection `id` from a group other than 0. Empty if no such group has the
     /// leaf `first_seq`.

@@ -52,7 +52,11 @@ pub mod backups {
         check_store_capabilities, is_archive_object,
     };
     pub use crate::backup::direct::objects::sha256_hex;
-    pub use crate::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
+    pub use crate::backup::direct::tail::TAIL_FOLDER;
+    pub use crate::backup::direct::tail_writer::{TailStep, TailWriter};
+    pub use crate::backup::direct::{
+        BackupAttempt, BackupBucket, BackupHead, BackupRequest, UploadedBackup,
+    };
     pub use crate::backup::lineage::{OWNER_FILE, SUCCESSOR_LINK_FILE, behind_original_error};
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
     pub use crate::backup::partial::format_group_names;

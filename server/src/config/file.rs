@@ -8,6 +8,9 @@ use toml::Table;
 
 use super::{Config, SETTINGS};
 
+pub(super) const REMOVED_COPY_STEP: &str = "the setting backup.copy was removed; delete it, and its folder. The server converts the \
+                                            backup in the bucket, with all its states";
+
 /// Parses `text`, the content of the file at `path`. An error names its line.
 pub fn parse(text: &str, path: &Path) -> Result<Config> {
     let error_at = |offset: usize, message: &str| {
@@ -15,7 +18,12 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
         Error::invalid(format!("{} line {line}: {}", path.display(), message.replace('\n', " ")))
     };
     let toml_error = |part_offset: usize, error: toml::de::Error| {
-        error_at(part_offset + error.span().map_or(0, |span| span.start), error.message())
+        let span = error.span().unwrap_or_default();
+        let is_copy = text.get(part_offset + span.start..part_offset + span.end) == Some("copy");
+        error_at(
+            part_offset + span.start,
+            if is_copy { REMOVED_COPY_STEP } else { error.message() },
+        )
     };
     if text.parse::<Table>().is_ok() {
         return toml::from_str(text).map_err(|error| toml_error(0, error));

@@ -212,9 +212,9 @@ settings! {
         /// Time limit for a response of the storage. Writes and reads never wait for it.
         live timeout_ms: u32 = 10_000;
     }
-    /// Scheduled backups. See `docs/operate/backup.md`.
+    /// The backup, which follows the log. See `docs/operate/backup.md`.
     backup: BackupSettings {
-        /// Where to store them: the absolute path of a folder, or `s3://bucket/prefix`.
+        /// Where to store it: the absolute path of a folder, or `s3://bucket/prefix`.
         live place: String = String::new();
         /// URL of an S3-compatible service. It replaces the one in `AWS_ENDPOINT_URL`.
         live endpoint: String = String::new();
@@ -224,11 +224,8 @@ settings! {
         live credentials: String = String::new();
         /// PEM file with the certificate authority of the service. It replaces the one in `AWS_CA_BUNDLE`.
         live authority: String = String::new();
-        /// When to make them: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
+        /// When a state is kept: an interval, as `6h` or `30m`, or a time of day, as `03:30` (UTC) or `03:30 Europe/Berlin`.
         live schedule: String = "6h".to_owned();
-        /// Folder for a local copy from which a backup in a bucket is stored. It needs about as much space as the
-        /// database. Without it, the leader of each group sends its blocks straight to the bucket.
-        live copy: String = String::new();
         /// Lost groups that the backups leave out, as `[2]`. Such backups are partial.
         live without_groups: Vec<u32> = Vec::new();
         /// Takes the destination from another copy of the database. The error of a refused backup names the value, as

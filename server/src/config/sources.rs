@@ -113,8 +113,8 @@ fn apply_variable(config: &mut Config, variable: &str, text: &str) -> Result<()>
         |reason: String| Error::invalid(format!("the variable {variable} {reason}"));
     let table = Table::try_from(&*config).expect("every setting has a form in TOML");
     let current = table[section].get(&name);
-    let current =
-        current.ok_or_else(|| variable_error("is not a setting; see --print-config".to_owned()))?;
+    let advice = if name == "copy" { file::REMOVED_COPY_STEP } else { "see --print-config" };
+    let current = current.ok_or_else(|| variable_error(format!("is not a setting; {advice}")))?;
     let config_with = |value: Value| -> Result<Config> {
         let mut table = table.clone();
         table[section][name.as_str()] = value;

@@ -41,7 +41,7 @@ pub struct Server {
     context: Arc<ServerContext>,
     accept_task: Task<()>,
     /// Background tasks that run as long as the server.
-    background_tasks: [Task<()>; 6],
+    background_tasks: [Task<()>; 7],
     /// The jobs of the add-ons, which end by themselves when the server stops.
     add_on_tasks: Vec<(AddOnKind, Task<()>)>,
     /// The further groups of a node of a cluster.
@@ -147,6 +147,7 @@ impl Server {
             spawn(monitor::roll_back_abandoned_transactions(context.clone())),
             spawn(context.attestation_jobs.clone().run()),
             spawn(backups::run_schedule(context.clone())),
+            spawn(backups::follow_log(context.clone())),
             spawn(protections::run(context.clone())),
             spawn(missing_add_ons::run(context.clone(), all_groups_db)),
         ];
@@ -268,6 +269,7 @@ impl Server {
         let save = move || app.add_ons.iter().for_each(|it| it.save(&app.unrestricted_engine));
         // This fails only by a panic, which is logged.
         let _ = spawn_blocking(save).await;
+        self.context.app.backups.send_last_writes(self.context.database()).await;
         if let Some(groups) = &self.groups {
             groups.stop().await;
         }

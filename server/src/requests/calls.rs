@@ -333,7 +333,9 @@ mod tests {
         for _ in 0..2 {
             app.backup(destination.clone()).await.unwrap();
         }
-        assert_eq!(app.unrestricted_engine.backups().backup_times(&folder).unwrap().len(), 1);
+        let report =
+            blockdb_storage::verify_backup(&blockdb::Options::new(), &folder, &Default::default());
+        assert_eq!(report.unwrap().states.len(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -29,8 +29,12 @@ mod server_folder;
 use std::path::{Path, PathBuf};
 
 use blockdb::unstable::access::{AccessRequest, AccessResult, NewToken};
+use blockdb::unstable::backups::BackupRequest;
 use blockdb::unstable::system::{Host, RealVfs, list_if_exists};
-use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
+use blockdb::{
+    BackupReport, BackupRetention, Code, Db, Error, MasterKey, Options, Result, Timestamp,
+};
+use blockdb_storage::backup::{BlockingBucket, ledger_folder};
 use serde::Serialize;
 
 pub use self::drill::DrillFindings;
@@ -125,9 +129,23 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
     })
 }
 
-/// Must be called after a command has backed up `db` into `dir` itself, so that this backup has the keys and settings too.
-pub fn record_recovery_needs(db: &Db, dir: &Path) -> Result<()> {
-    RecoveryNeeds::record_in_folder(db.database(), &files::absolute(dir)?)
+/// Backs up `db`, which a command has opened, into the folder `dir`. This continues the backup of a stopped server too. If `db` is
+/// that of a server, the backup gets its keys and settings.
+pub fn back_up_by_hand(db: &Db, dir: &Path) -> Result<BackupReport> {
+    let absolute_dir = files::absolute(dir)?;
+    let report = match ledger_folder(dir)? {
+        Some(_) => db.backup(dir)?,
+        None => {
+            let request = BackupRequest {
+                retention: &BackupRetention::default(),
+                skipped_groups: &[],
+                keeps_state: true,
+            };
+            BlockingBucket::open(&absolute_dir.to_string_lossy(), &Default::default())?
+                .upload_direct_backup(db.database(), request)?
+        }
+    };
+    RecoveryNeeds::record_in_folder(db.database(), &absolute_dir).map(|()| report)
 }
 
 /// Copies the signing keys and the settings into the recovery folder. The settings tell a restore how to reach the bucket.

@@ -206,10 +206,11 @@ impl ServerReplacement {
             full_backup,
             restored_time: self.restored_time.clone(),
             newest_backup_us: None,
+            last_increment: None,
         };
         // Backups into the empty folder of a missing mount would report success, and no restore would find them.
         let had_backups = !Path::new(place).starts_with(&self.root);
-        let first = BackupDestination::with_options(&self.config.backup, options);
+        let first = BackupDestination::open(place, options);
         let destination = first.as_ref().map_or_else(|_| place.clone(), ToString::to_string);
         let step = first.and_then(|first| match had_backups && block_on(|| first.is_empty())? {
             true => Ok(format!(

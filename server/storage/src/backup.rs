@@ -1,14 +1,15 @@
-//! A backup in a bucket: the files of a backup folder, cut into parts.
+//! The backup of a server, in a bucket or in a folder.
 //!
 //! ```text
-//!   parts/<number>-<run>/<hash>   up to 8 MiB of a file; written once and read back
-//!   backups/<number>              the list of all files and their parts; written last, and never replaced
+//!   parts/<number>-<run>/<hash>   a piece, a state or a catalog; written once and read back
+//!   backups/<number>              the list, which names the catalog; written last, and never replaced
+//!   tail/<series>/<number>        an increment, with the writes of about a second
 //! ```
 //!
-//! The manifest, which messages call the list, names all files and their parts. The one with the highest number is the
-//! backup. Each run stores the next number, and reuses the unchanged parts of the last manifest. If two nodes run at
-//! the same time, only one of them can store its number, and the other one fails. After that, older manifests and
-//! parts that the new one does not name are deleted. So erased documents disappear from the bucket, too.
+//! The manifest, which messages call the list, with the highest number is the backup. Each run stores the next number,
+//! and reuses the unchanged parts of the last one. If two nodes run at the same time, only one of them can store its number,
+//! and the other one fails. After that, older manifests are deleted, and then the objects that the new one does not use. So
+//! erased documents disappear, too.
 //!
 //! A run also uses the parts that interrupted runs with its number have sent. They remain until a run has stored this
 //! number, and then all others with this number fail.
@@ -16,20 +17,21 @@
 //! A run deletes only parts of its own number or earlier ones that its manifest does not name. A later manifest names
 //! none of these, because it only reuses parts of the one before.
 //!
-//! A backup without a local copy has other parts, and the same rules (`backup/direct.rs`).
+//! In format 1, the manifest lists the files of a backup folder instead. Such a backup is restored, scrubbed and converted.
 
 mod checksum;
+mod conversion;
 mod damage_marks;
 mod direct;
 mod fetch;
-mod hashes;
 mod probe;
 mod scrub;
+mod tail;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use blockdb::unstable::backups::{BackupHead, sha256_hex};
+use blockdb::unstable::backups::{BackupHead, TAIL_FOLDER, sha256_hex};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -37,37 +39,46 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use crate::ObjectStorage;
-use crate::runtime::run_blocking;
 use crate::versions::ObjectVersions;
+pub use conversion::{LEDGER_FOLDERS, has_ledgers, ledger_folder};
 pub use damage_marks::has_damage_marks;
 pub use direct::BlockingBucket;
-pub use fetch::{fetch, reset_local_copy};
-pub use hashes::FolderHashes;
+pub(crate) use fetch::fetch;
 pub use probe::{PROBE_OBJECT, probe};
 pub use scrub::verify_backup;
+pub use tail::BackupTail;
 
-/// Size of a part. A change near the end of a file sends at most one unchanged part again.
-const PART_BYTES: u64 = 8 << 20;
+/// The folders that have the data of a backup.
+pub const DATA_FOLDERS: [&str; 3] = ["backups", "parts", TAIL_FOLDER];
 /// Parts that are sent or received at the same time. Each is in memory.
 const CONCURRENT_PARTS: usize = 4;
+/// Requests for small objects, or without content, that run at the same time.
+const CONCURRENT_REQUESTS: usize = 16;
 /// The attempts to read the newest manifest. New backups can delete it before it is read.
 const READ_ATTEMPTS_MAX: usize = 5;
 /// The version of a manifest of files.
 const FORMAT_FILES: u32 = 1;
-/// The version of the manifest of a direct backup.
+/// The version of a manifest with a catalog.
 const FORMAT_DIRECT: u32 = 2;
-/// The same for one with copies of objects of the archive.
+/// The same with copies of objects of the archive.
 const FORMAT_ARCHIVE_COPIES: u32 = 3;
+/// The same with a tail.
+const FORMAT_TAIL: u32 = 4;
 
-/// The list of all files of a backup.
+/// The object that completes a backup. Times are microseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketManifest {
     format: u32,
-    /// The time of the newest state in the backup, in microseconds since 1970.
+    /// The time of its newest state.
     pub time_us: i64,
-    /// The id of the local copy from which it was stored.
-    #[serde(rename = "copy")]
-    pub local_copy_id: String,
+    /// The time of the newest state that later runs keep, if it is an earlier one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_us: Option<i64>,
+    /// When a run has to remove the next erased documents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal_us: Option<i64>,
+    /// Empty since format 2. Nodes of 0.3 require the field.
+    copy: String,
     /// The id of the database. Manifests of earlier builds have none.
     #[serde(default)]
     database: String,
@@ -78,7 +89,7 @@ pub struct BucketManifest {
     #[serde(rename = "lacks", default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_groups: Vec<u32>,
     files: Vec<StoredFile>,
-    /// The head of a direct backup, which the engine has sent without a local copy, and which has no files.
+    /// The head, which replaces the files since format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     direct: Option<BackupHead>,
     /// Whether its object has changed since it was stored. A restore still tries to use it.
@@ -87,22 +98,14 @@ pub struct BucketManifest {
 }
 
 impl BucketManifest {
-    /// Whether the backup was sent without a local copy.
+    /// Whether it has a catalog instead of files.
     pub fn is_direct(&self) -> bool {
         self.format >= FORMAT_DIRECT
     }
 
-    /// Fails unless the backup in `storage` is of the kind that `is_direct` names. One kind cannot continue the other.
-    pub fn check_same_backup_kind(&self, storage: &ObjectStorage, is_direct: bool) -> Result<()> {
-        let (found, advice) = match (self.is_direct(), is_direct) {
-            (true, false) => ("without a local copy", "remove backup.copy"),
-            (false, true) => ("from a local copy", "set backup.copy"),
-            _ => return Ok(()),
-        };
-        let detail = format!(
-            "the backups in {storage} were sent {found}; {advice} to continue them, or set backup.place to a new prefix"
-        );
-        Err(Error::new(Code::PreconditionFailed, detail))
+    /// Whether increments can follow it.
+    pub fn has_tail(&self) -> bool {
+        self.direct.as_ref().is_some_and(BackupHead::has_tail)
     }
 }
 
@@ -134,12 +137,10 @@ pub async fn newest_manifest(storage: &ObjectStorage) -> Result<Option<(u64, Buc
         })?;
         manifest.differs_from_checksum = checksum::has_wrong_checksum(&bytes);
         return match manifest.format {
-            FORMAT_FILES..=FORMAT_ARCHIVE_COPIES
-                if manifest.is_direct() != manifest.direct.is_some() =>
-            {
+            FORMAT_FILES..=FORMAT_TAIL if manifest.is_direct() != manifest.direct.is_some() => {
                 Err(corrupt_error(storage, &name, "the list does not fit its format"))
             }
-            FORMAT_FILES..=FORMAT_ARCHIVE_COPIES => Ok(Some((*number, manifest))),
+            FORMAT_FILES..=FORMAT_TAIL => Ok(Some((*number, manifest))),
             _ if manifest.differs_from_checksum => {
                 Err(corrupt_error(storage, &name, "the list differs from its checksum"))
             }
@@ -195,106 +196,6 @@ fn corrupt_error(storage: &ObjectStorage, name: &str, detail: &str) -> Error {
     Error::corrupt(Path::new(&format!("{storage}/{name}")), 0, detail)
 }
 
-/// A backup folder that is to be stored.
-#[derive(Clone, Copy, Debug)]
-pub struct BackupUpload<'a> {
-    /// The folder. It must not change during the upload.
-    pub folder: &'a Path,
-    /// The hashes of its files.
-    pub hashes: &'a FolderHashes,
-    /// The id of the folder.
-    pub copy_id: &'a str,
-    /// The id of the database.
-    pub database_id: &'a str,
-    /// The log generation of the database.
-    pub generation: u64,
-    /// The time of the newest state in the folder, in microseconds since 1970.
-    pub time_us: i64,
-}
-
-/// Uploads a backup folder as the next backup, and returns its number. Its newest state lacks `missing_groups`.
-pub async fn upload_backup_folder(
-    storage: &ObjectStorage,
-    source: BackupUpload<'_>,
-    missing_groups: &[u32],
-) -> Result<u64> {
-    let BackupUpload { folder, hashes, copy_id, database_id, generation, time_us } = source;
-    // Find the parts that need no upload: those of the last backup, and those of interrupted runs.
-    let (last_number, files_before) = match newest_manifest_for(storage, database_id).await? {
-        None => (0, Vec::new()),
-        Some((number, manifest)) => {
-            manifest.check_same_backup_kind(storage, false).map(|()| (number, manifest.files))?
-        }
-    };
-    let damaged = damage_marks::confirmed_damaged_objects(storage).await?;
-    let mut stored_parts = list_parts(storage).await?;
-    stored_parts.retain(|name, _| !damaged.contains(name));
-    // A rule of the bucket may have deleted old objects.
-    let is_stored = |part: &FilePart| stored_parts.get(&part.object) == Some(&part.bytes);
-    let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_stored);
-    let reusable_parts: HashMap<String, FilePart> =
-        parts_before.map(|part| (part.sha256.clone(), part)).collect();
-    let number = last_number + 1;
-    let number_prefix = format!("parts/{number:012}-");
-    let resumable_parts =
-        stored_parts.keys().filter(|name| name.starts_with(&number_prefix)).filter_map(|name| {
-            let (_, sha256) = name.rsplit_once('/')?;
-            Some((sha256.to_owned(), name.clone()))
-        });
-    let resumable_parts: HashMap<String, String> = resumable_parts.collect();
-    let run_prefix = format!("{number_prefix}{}", random_id()?);
-    // Upload the other parts, several at a time.
-    let mut files = Vec::new();
-    let mut uploads = Vec::new();
-    for (file_index, (name, parts)) in hashes.files().enumerate() {
-        files.push(StoredFile { path: name.clone(), parts: Vec::new() });
-        let ranges = (0..).step_by(PART_BYTES as usize).zip(parts);
-        uploads.extend(
-            ranges.map(|(offset, hash)| (file_index, folder.join(name), offset, hash.clone())),
-        );
-    }
-    let reusable_parts = &reusable_parts;
-    let resumable_parts = &resumable_parts;
-    let run_prefix = &run_prefix;
-    let part_uploads = uploads.into_iter().map(|(file_index, path, offset, hash)| async move {
-        if let Some(part) = reusable_parts.get(&hash.sha256) {
-            return Ok::<_, Error>((file_index, part.clone()));
-        }
-        let length = hash.bytes;
-        let sha256 = hash.sha256.clone();
-        let bytes = run_blocking(move || hashes::read_part(&path, offset, &hash)).await?;
-        let object = upload_part(
-            storage,
-            resumable_parts.get(&sha256),
-            format!("{run_prefix}/{sha256}"),
-            bytes,
-        )
-        .await?;
-        Ok((file_index, FilePart { object, bytes: length, sha256 }))
-    });
-    let mut part_uploads = stream::iter(part_uploads).buffered(CONCURRENT_PARTS);
-    while let Some((file_index, part)) = part_uploads.try_next().await? {
-        files[file_index].parts.push(part);
-    }
-    // Storing the manifest completes the backup.
-    let manifest = BucketManifest {
-        format: FORMAT_FILES,
-        time_us,
-        local_copy_id: copy_id.to_owned(),
-        database: database_id.to_owned(),
-        incarnation: Some(generation),
-        skipped_groups: missing_groups.to_vec(),
-        files,
-        direct: None,
-        differs_from_checksum: false,
-    };
-    let parts = manifest.files.iter().flat_map(|file| &file.parts);
-    let used_parts: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
-    commit_backup(storage, number, &manifest, &used_parts).await?;
-    damage_marks::remove_for_replaced_objects(storage, &damaged, &used_parts).await?;
-    Ok(number)
-}
-
 /// The names and lengths of all parts.
 async fn list_parts(storage: &ObjectStorage) -> Result<HashMap<String, u64>> {
     Ok(storage.list("parts").await?.into_iter().map(|it| (it.name, it.bytes)).collect())
@@ -307,8 +208,13 @@ async fn commit_backup(
     manifest: &BucketManifest,
     used_parts: &BTreeSet<&str>,
 ) -> Result<()> {
+    // A later run can begin another series as soon as this manifest is stored, so the increments are listed before.
+    let mut merged_increments = storage.list(TAIL_FOLDER).await?;
+    merged_increments
+        .retain(|it| manifest.direct.as_ref().is_some_and(|head| head.supersedes(&it.name)));
     put_manifest(storage, number, manifest).await?;
-    delete_superseded(storage, number, used_parts).await.map_err(|error| {
+    let merged_increments = merged_increments.into_iter().map(|it| it.name).collect();
+    delete_superseded(storage, number, used_parts, merged_increments).await.map_err(|error| {
         error.note("the new backup is stored, but parts of earlier ones could not be deleted")
     })
 }
@@ -351,22 +257,11 @@ async fn put_manifest(
     Ok(())
 }
 
-/// Stores a part and reads it back, unless an interrupted run has stored it as `resumable`. Returns the name of the
-/// object.
-async fn upload_part(
-    storage: &ObjectStorage,
-    resumable: Option<&String>,
-    object: String,
-    bytes: Bytes,
-) -> Result<String> {
-    if let Some(resumable) = resumable
-        && storage.get(resumable).await?.is_some_and(|found| found == bytes)
-    {
-        return Ok(resumable.clone());
-    }
+/// Stores a part and reads it back.
+async fn upload_part(storage: &ObjectStorage, object: String, bytes: Bytes) -> Result<()> {
     storage.put(&object, bytes.clone()).await?;
     match storage.get(&object).await? {
-        Some(found) if found == bytes => Ok(object),
+        Some(found) if found == bytes => Ok(()),
         Some(_) => Err(corrupt_error(storage, &object, "the part differs when it is read back")),
         None => Err(backup_replaced_error(storage)),
     }
@@ -390,7 +285,9 @@ async fn delete_superseded(
     storage: &ObjectStorage,
     number: u64,
     used_parts: &BTreeSet<&str>,
+    merged_increments: Vec<String>,
 ) -> Result<()> {
+    // The manifests go first. A node that appends an increment sees by their absence that its number may be a used one.
     for older in manifest_numbers(storage).await?.range(..number) {
         storage.delete(&manifest_name(*older)).await?;
     }
@@ -404,9 +301,13 @@ async fn delete_superseded(
     let names = items.into_iter().map(|item| item.name);
     let unused: Vec<String> = names
         .filter(|name| is_from_this_or_earlier_run(name) && !used_parts.contains(name.as_str()))
+        .chain(merged_increments)
         .collect();
     stream::iter(unused.into_iter().map(|name| async move { storage.delete(&name).await }))
-        .buffer_unordered(CONCURRENT_PARTS)
-        .try_collect()
-        .await
+        .buffer_unordered(CONCURRENT_REQUESTS)
+        .try_collect::<()>()
+        .await?;
+    let Some(folder) = storage.as_folder() else { return Ok(()) };
+    folder.remove_leftovers("parts").await?;
+    folder.remove_leftovers(TAIL_FOLDER).await
 }

@@ -136,7 +136,7 @@ pub fn write_link(
 
 /// Whether the folder or bucket at `address` has a backup, which may be damaged.
 pub fn has_backup(address: &str, options: &ObjectStoreOptions) -> Result<bool> {
-    if let Some(folder) = as_folder(address) {
+    if let Some(folder) = backup::ledger_folder(Path::new(address))? {
         return Ok(folder.join("collections").is_dir());
     }
     let storage = ObjectStorage::open(address, options)?;

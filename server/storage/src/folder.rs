@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use blockdb::unstable::system::{RealVfs, Vfs, make_private_folder};
 use blockdb::{Code, Error, Result};
@@ -19,6 +20,9 @@ use tempfile::NamedTempFile;
 use crate::ObjectInfo;
 use crate::address::TEMP_FILE_PREFIX;
 use crate::runtime::run_blocking;
+
+/// A temporary file that has not changed for this time is from an interrupted write.
+const WRITE_TIME_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct FolderStorage {
@@ -45,6 +49,10 @@ impl fmt::Display for FolderStorage {
 impl FolderStorage {
     pub fn new(root: PathBuf, is_public: bool) -> Self {
         FolderStorage { root, is_public }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.root
     }
 
     /// Creates the folder of the storage, if it is missing.
@@ -163,6 +171,28 @@ impl FolderStorage {
         .await
     }
 
+    /// Removes the empty folders in `prefix`, and the files that interrupted writes have left in its folders. Recent ones stay,
+    /// because another process may still use them.
+    pub async fn remove_leftovers(&self, prefix: &str) -> Result<()> {
+        let files = self.entries(prefix, true).await?.unfinished_files;
+        let folders = self.entries(prefix, false).await?.folders;
+        let root = self.root.clone();
+        run_blocking(move || {
+            for path in files.iter().chain(&folders).map(|name| root.join(name)) {
+                match remove_if_old(&path) {
+                    Err(error)
+                        if !is_absent(&error) && error.kind() != ErrorKind::DirectoryNotEmpty =>
+                    {
+                        return Err(Error::storage("deleting", &path, error));
+                    }
+                    _ => {}
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Empty folders stay, because another process may be about to create a file in them.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let path = self.root.join(name);
@@ -172,6 +202,15 @@ impl FolderStorage {
             Err(error) => Err(Error::storage("deleting", &path, error)),
         })
         .await
+    }
+}
+
+fn remove_if_old(path: &Path) -> io::Result<()> {
+    let metadata = fs::metadata(path)?;
+    match metadata.modified()?.elapsed().is_ok_and(|age| age > WRITE_TIME_MAX) {
+        false => Ok(()),
+        true if metadata.is_dir() => fs::remove_dir(path),
+        true => fs::remove_file(path),
     }
 }
 

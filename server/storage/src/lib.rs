@@ -227,6 +227,18 @@ impl ObjectStorage {
         }
     }
 
+    /// The path of the folder, unless this is a bucket.
+    pub fn folder(&self) -> Option<&Path> {
+        self.as_folder().map(FolderStorage::path)
+    }
+
+    fn as_folder(&self) -> Option<&FolderStorage> {
+        match &self.0 {
+            StorageBackend::Folder(folder) => Some(folder),
+            StorageBackend::Bucket(_) => None,
+        }
+    }
+
     /// The bucket, unless this is a folder.
     fn bucket(&self) -> Option<&S3Storage> {
         match &self.0 {

@@ -1,7 +1,7 @@
 //! Restores a database from a backup in a folder or in a bucket.
 //!
 //! ```text
-//!   s3://bucket/prefix ─▶ fetch ─▶ download: a private folder next to the new database ─▶ the engine restores ─▶ removed
+//!   the backup of a server ─▶ fetch ─▶ download: a private folder next to the new database ─▶ the engine restores ─▶ removed
 //! ```
 
 mod download;
@@ -11,10 +11,10 @@ use std::path::Path;
 use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 
 use crate::archive::with_archives;
-use crate::backup::{BlockingBucket, fetch, newest_manifest};
+use crate::backup::{BlockingBucket, fetch, ledger_folder, newest_manifest};
 use crate::backup_successor::{LocatedBackup, locate_backup};
 use crate::runtime::block_on;
-use crate::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
+use crate::{ObjectStorage, ObjectStoreOptions};
 use download::{DownloadFolder, missing_folders, remove_empty_folders};
 
 /// Options of [`restore`]. By default, the newest state is restored completely.
@@ -33,7 +33,7 @@ pub struct RestoreOptions<'a> {
 /// the restore has ended. If a restore has replaced the database of `backup`, this uses the [next
 /// backup](crate::backup_successor).
 ///
-/// A backup in a bucket is fetched first, so it needs twice its space next to `dir`. The errors are those of
+/// The backup of a server is unpacked first, so it needs twice its space next to `dir`. The errors are those of
 /// [`blockdb::restore`], `unavailable` if the bucket cannot be reached, and `permission_denied` if it refuses the
 /// credentials or a request.
 ///
@@ -73,24 +73,22 @@ fn restore_from(
     // This restores the state at `options.at` if there is such a time, and otherwise the given blocks.
     let restore =
         |from: &Path| db_options.restore_to_blocks_or_time(from, dir, options.blocks, options.at);
-    let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
-        return restore(backup).map_err(|error| match error.code() {
+    if let Some(folder) = ledger_folder(backup)? {
+        return restore(&folder).map_err(|error| match error.code() {
             Code::NotFound if backup.starts_with("s3:") => error.note(
                 "the address of a bucket has two slashes, as in s3://bucket/prefix; pass it as text, because a path \
                  object removes one",
             ),
             _ => error,
         });
-    };
-    if let Some(folder) = folder_from_file_url(address) {
-        return restore(&folder);
     }
+    let address = &*backup.to_string_lossy();
     let storage = ObjectStorage::open(address, &options.place)?;
     db_options.check_restore(dir, options.blocks, options.at)?;
     let new_folders = missing_folders(dir);
     let restore_result = DownloadFolder::create(dir).and_then(|download| {
         let download_path = download.backup_path();
-        // A direct backup was sent without a local copy. The engine reads it from the bucket itself.
+        // The engine fetches a backup with a catalog itself.
         let is_direct = block_on(|| async {
             match newest_manifest(&storage).await? {
                 Some((_, manifest)) if manifest.is_direct() => return Ok(true),
@@ -102,7 +100,11 @@ fn restore_from(
         });
         let restore_result = is_direct.and_then(|is_direct| {
             if is_direct {
-                let bucket = BlockingBucket::open(address, &options.place)?;
+                // The nodes of a new cluster open this address too, from other working directories.
+                let folder = storage.folder().map(std::path::absolute).transpose();
+                let folder = folder.map_err(|error| Error::storage("find", backup, error))?;
+                let address = folder.as_ref().map_or(address.into(), |it| it.to_string_lossy());
+                let bucket = BlockingBucket::open(&address, &options.place)?;
                 db_options.restore_direct(&bucket, &download_path, dir, options.blocks, options.at)
             } else {
                 restore(&download_path)

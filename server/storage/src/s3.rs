@@ -401,6 +401,12 @@ impl S3Storage {
         listing.map_err(|error| error.with_context(format!("{self}: listing versions failed")))
     }
 
+    /// Whether the existing object `name` would stay as a version after its deletion.
+    pub async fn has_version(&self, name: &str) -> Result<bool> {
+        let ids = self.version_ids(&self.key(name)?).await?;
+        Ok(ids.iter().any(|id| !matches!(id.as_str(), "" | "null")))
+    }
+
     /// Lets the service copy an object of `source`. Returns false if it cannot.
     pub async fn copy_from(&self, source: &S3Storage, from: &str, to: &str) -> Result<bool> {
         let from_key = source.key(from)?;

@@ -20,8 +20,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blockdb::proof::{Checkpoint, Note};
-use blockdb::{Code, Db, Options, Timestamp, doc};
-use blockdb_storage::backup::{self, BackupUpload, FolderHashes};
+use blockdb::unstable::backups::{BackupRequest, TailStep};
+use blockdb::{BackupRetention, Code, Db, Options, Timestamp, doc};
+use blockdb_storage::backup::{BackupTail, BlockingBucket};
 use blockdb_storage::{
     ObjectStorage, ObjectStoreOptions, PublishedCheckpoints, RestoreOptions,
     checkpoint_object_name, publish_signed_checkpoint, restore,
@@ -231,30 +232,26 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
     let moto = Moto::start();
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(":memory:").unwrap();
-    let folder = dir.path().join("copy");
     let events = db.create_collection("events", Default::default()).unwrap();
-    for key in ["e-1", "e-2"] {
-        events.insert((key, doc! {})).unwrap();
-        db.backup(&folder).unwrap();
+    let first_time = events.insert(("e-1", doc! {})).unwrap().timestamp;
+    // A bucket with object lock has versions.
+    for (address, has_versions) in [("s3://plain/shop", false), ("s3://locked/shop", true)] {
+        let request = BackupRequest {
+            retention: &BackupRetention::default(),
+            skipped_groups: &[],
+            keeps_state: true,
+        };
+        BlockingBucket::open(address, &moto.options)
+            .unwrap()
+            .upload_direct_backup(db.database(), request)
+            .unwrap();
+        events.insert(doc! {}).unwrap();
+        let mut tail = BackupTail::new(address, &moto.options, &[]).unwrap();
+        assert_eq!(
+            (tail.append(db.database()).unwrap(), tail.may_keep_versions()),
+            (TailStep::Appended, has_versions)
+        );
     }
-    let times = Options::new().backup_times(&folder).unwrap();
-    let hashes = &FolderHashes::default().rehash_after_backup(&folder).unwrap().unwrap();
-    let time_us = times[1].micros();
-    let source = BackupUpload {
-        folder: &folder,
-        hashes,
-        copy_id: "c",
-        database_id: "d",
-        generation: 1,
-        time_us,
-    };
-    backup::upload_backup_folder(
-        &ObjectStorage::open("s3://plain/shop", &moto.options).unwrap(),
-        source,
-        &[],
-    )
-    .await
-    .unwrap();
 
     // The parent folder is missing, and the caller's thread belongs to a runtime.
     let parent = dir.path().join("restored");
@@ -262,11 +259,8 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
         let options = RestoreOptions { at, place: moto.options.clone(), ..Default::default() };
         restore(&Options::new(), address, parent.join(name), &options)
     };
-    for (name, at, time, records) in
-        [("new", None, times[1], 2), ("old", Some(times[0]), times[0], 1)]
-    {
-        let report = restore_at("s3://plain/shop", name, at).unwrap();
-        assert_eq!(report.time, time.to_string());
+    for (name, at, records) in [("new", None, 2), ("old", Some(first_time), 1)] {
+        restore_at("s3://plain/shop", name, at).unwrap();
         assert_eq!(
             Db::open(parent.join(name)).unwrap().collection("events").count().unwrap(),
             records

@@ -5,8 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use blockdb::internals::archive::ArchiveStore;
-use blockdb::internals::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
+use blockdb::internals::backup::direct::tail_writer::TailWriter;
+use blockdb::internals::backup::direct::{
+    BackupAttempt, BackupBucket, BackupHead, BackupRequest, UploadedBackup,
+};
 use blockdb::internals::database::Database;
+use blockdb::unstable::backups::TAIL_FOLDER;
 use blockdb::{BackupRetention, Code, Error, Result};
 use bytes::Bytes;
 
@@ -54,6 +58,17 @@ impl SimBucket {
         retention: &BackupRetention,
         skipped_groups: &[u32],
     ) -> Result<UploadedBackup> {
+        self.run(database, BackupRequest { retention, skipped_groups, keeps_state: true })
+    }
+
+    /// Reads the end of its backup.
+    pub fn open_tail(&self, database: &Database) -> Result<TailWriter> {
+        Ok(database.backups().open_tail(self, &self.head()?)?.expect("the backup has a tail"))
+    }
+
+    /// [`SimBucket::back_up`] for any request.
+    pub fn run(&self, database: &Database, request: BackupRequest<'_>) -> Result<UploadedBackup> {
+        let skipped_groups = request.skipped_groups;
         self.lock_state().attempt_count += 1;
         let BucketState { objects, head, interrupted_attempt, attempt_count, .. } =
             self.lock_state().clone();
@@ -69,8 +84,8 @@ impl SimBucket {
                 .map(|(name, bytes)| (name, bytes.len() as u64))
                 .collect(),
             previous_head: base.as_ref(),
-            retention,
-            skipped_groups,
+            converted_folder: None,
+            request,
             save_progress: &|head| {
                 self.lock_state().interrupted_attempt = Some((head, skipped_groups.to_vec()));
                 Ok(())
@@ -79,7 +94,9 @@ impl SimBucket {
         let mut state = self.lock_state();
         state.head = Some(uploaded.head.clone());
         state.interrupted_attempt = None;
-        state.objects.retain(|name, _| uploaded.objects.contains_key(name));
+        let is_in_tail =
+            |name: &str| name.starts_with(TAIL_FOLDER) && !uploaded.head.supersedes(name);
+        state.objects.retain(|name, _| uploaded.objects.contains_key(name) || is_in_tail(name));
         Ok(uploaded)
     }
 }
@@ -94,6 +111,23 @@ impl BackupBucket for SimBucket {
             .head
             .clone()
             .ok_or_else(|| Error::new(Code::NotFound, "there is no backup"))
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<String>> {
+        Ok(self
+            .lock_state()
+            .objects
+            .keys()
+            .filter(|name| name.starts_with(folder))
+            .cloned()
+            .collect())
+    }
+
+    fn put_if_absent(&self, name: &str, content: Bytes) -> Result<bool> {
+        if self.lock_state().objects.contains_key(name) {
+            return Ok(false);
+        }
+        self.put(vec![(name.to_owned(), content)]).map(|()| true)
     }
 
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {

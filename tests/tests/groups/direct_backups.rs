@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "several tests share their steps")]
 
 mod archived;
+mod following;
 mod single_node;
 
 use std::cell::Cell;
@@ -10,6 +11,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use blockdb::internals::backup::direct::tail_writer::TailStep;
 use blockdb::internals::backup::direct::{BackupBucket, UploadedBackup};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
@@ -28,6 +30,9 @@ use crate::{RandomFaults, Workload};
 
 const BACKUP_WORKLOAD: Workload =
     Workload { name: "backups", faulty_tasks: &["backup"], run: run_backup_workload };
+
+/// After this time, a run removes the documents of an erasure.
+const REMOVAL_DELAY_US: u64 = (24 * 60 + 10) * 60_000_000;
 
 /// The options of another machine with this disk, a day after the founding.
 fn restore_machine_options(disk: &SimDisk) -> Options {
@@ -68,6 +73,12 @@ fn back_up(
     world.request_any_node(|db| world.bucket.back_up(db.database(), retention, skipped_groups))
 }
 
+fn append_to_tail(world: &SimCluster) -> Result<TailStep> {
+    world.request_any_node(|db| {
+        world.bucket.open_tail(db.database())?.append(&db.database().backups(), &world.bucket, &[])
+    })
+}
+
 /// Makes backups while money is transferred and a collection moves. After each attempt, the bucket has a whole backup.
 fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
     let transfers = Transfers::default();
@@ -80,6 +91,12 @@ fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
         world.spawn_client("backup", move |world| {
             let uploaded = none_if_transient(back_up(world, &retention, &[]))?;
             world.count_event(if uploaded.is_some() { "backup made" } else { "backup failed" });
+            // Any node appends, also after a failed step, and while a collection moves.
+            for _ in 0..2 {
+                if none_if_transient(append_to_tail(world))? == Some(TailStep::Appended) {
+                    world.count_event("increment stored");
+                }
+            }
             Ok(())
         });
         world.move_collection_to_group(MOVING_COLLECTION, target_group)?;
@@ -87,7 +104,10 @@ fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
         check_total_balance(&restore_from_bucket(&world.bucket, None).map_err(error_text)?)?;
     }
     world.stop_faults_and_quiesce();
-    world.retry_until_ok(|| back_up(world, &retention, &[]))?;
+    // The tail alone must bring the backup up to date.
+    if world.retry_until_ok(|| append_to_tail(world))? == TailStep::NeedsRun {
+        return Err("the tail cannot continue the backup".to_owned());
+    }
     let db = restore_from_bucket(&world.bucket, None).map_err(error_text)?;
     for name in COLLECTIONS {
         let found: Result<Vec<Record>> =
@@ -96,6 +116,7 @@ fn run_backup_workload(world: &Arc<SimCluster>) -> CheckResult {
             return Err(format!("the restored collection {name} differs"));
         }
     }
+    world.retry_until_ok(|| back_up(world, &retention, &[]))?;
     check_total_balance(&restore_from_bucket(&world.bucket, Some(first_us)).map_err(error_text)?)
 }
 
@@ -107,7 +128,7 @@ fn the_bucket_always_has_a_whole_backup_despite_faults_and_moves() {
         test,
         300,
         RandomFaults { count_max: 4, point_count: 60 },
-        &["crash", "backup made", "backup failed"],
+        &["crash", "backup made", "backup failed", "increment stored"],
     );
 }
 

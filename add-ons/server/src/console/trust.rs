@@ -148,7 +148,7 @@ fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
     let is_on_database_device =
         |destination: &str| is_on_same_device(destination, app.unrestricted_engine.dir());
     let backups = app.backups.state().map(|state| ProtectionJob {
-        last_success: state.last_backup_us,
+        last_success: state.covered_us(app.unrestricted_engine.wall_us()),
         failure: redact(state.failure_or_partial_warning()),
         is_local: is_on_database_device(state.destination()),
     });

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
+use crate::commands::protection::backup_note::warn_if_server_stopped;
 use crate::commands::protection::forwarded::warn_if_forwarded;
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
@@ -21,7 +22,7 @@ that existing receipts remain valid. Leaves contain keys, times and authors, but
 
 \"erased\" in the output is true if no file of the database contains the documents any more. In a
 cluster it is false: each node deletes them from its log as soon as all nodes have the same entries.
-Backups keep them until the next backup into the same folder.")]
+The backup of a server keeps them for a day, and others until the next backup into the same folder.")]
 pub struct DropCommand {
     /// Name of the collection
     name: String,
@@ -49,6 +50,7 @@ impl DropCommand {
         let tombstone = cli.run_with_write_access(|db| {
             let tombstone = db.drop_collection(&self.name, self.purge)?;
             warn_if_forwarded(db, &[&self.name], cli);
+            warn_if_server_stopped(db, cli);
             Ok(tombstone)
         })?;
         if self.purge && !tombstone.erased {

@@ -194,7 +194,13 @@ fn parse_grant(text: &str) -> Result<Grant> {
 impl Cli {
     /// Runs `request` on the server, or on the folder of a database.
     fn manage_access(&self, request: &AccessRequest) -> CommandResult<AccessResult> {
-        self.run_with_write_access(|db| Ok(db.manage_access(request)?))
+        self.run_with_write_access(|db| {
+            let result = db.manage_access(request)?;
+            if matches!(request, AccessRequest::RevokeToken { .. }) {
+                super::backup_note::warn_if_backup_lags(db, self);
+            }
+            Ok(result)
+        })
     }
 }
 

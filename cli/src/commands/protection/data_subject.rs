@@ -58,6 +58,9 @@ pub fn erase(
             for name in report.collections.iter().map(|searched| &searched.collection) {
                 super::erase::warn_if_followed(db, name, &erased, cli)?;
             }
+            if !erased.is_empty() {
+                super::backup_note::warn_if_server_stopped(db, cli);
+            }
             // A server names the destinations in its report.
             if db.is_embedded() {
                 let names = Vec::from_iter(report.collections.iter().map(|it| &*it.collection));

@@ -30,7 +30,8 @@ output is a report. Without --yes it only shows the counts; `blockdb export --su
 records. If the command is interrupted, repeat it with the same reason. The status is 4 if nothing
 matches, and 1 if rules protect all matches. Protected records are erased when their rule ends.
 
-Backups keep the documents until the next backup into the same folder.")]
+The backup of a server gets the erasure at once, and keeps the documents for a day. Other backups keep
+them until the next backup into the same folder.")]
 pub struct EraseCommand {
     /// Name of the collection
     #[arg(required_unless_present = "subject", conflicts_with = "subject")]
@@ -131,6 +132,7 @@ impl EraseCommand {
         let report = cli.run_with_write_access(|db| {
             let report = erase_and_warn(db, &request, cli)?;
             warn_if_followed(db, name, &[], cli)?;
+            super::backup_note::warn_if_server_stopped(db, cli);
             Ok(report)
         })?;
         if !report.is_removed {
@@ -142,17 +144,20 @@ impl EraseCommand {
             );
             print_note(output.format(), &message);
         }
-        if report.records > 0 {
-            print_note(
+        match report.backup.as_ref().filter(|it| report.records > 0 || it.pending.is_some()) {
+            Some(backup) => print_note(output.format(), &backup.to_string()),
+            None if report.records > 0 => print_note(
                 output.format(),
                 "each backup keeps its copies of the documents until its next run",
-            );
+            ),
+            None => {}
         }
         Ok(output.write_object(&json!({
             "collection": name,
             "records": report.records,
             "seq": report.seq,
             "is_removed": report.is_removed,
+            "backup": report.backup,
         }))?)
     }
 }

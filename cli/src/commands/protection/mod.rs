@@ -1,6 +1,7 @@
 //! Commands for erasure and retention, for keys, and for access to a server.
 
 pub mod access;
+pub mod backup_note;
 #[cfg(feature = "server")]
 pub mod certs;
 pub mod data_subject;

@@ -8,7 +8,7 @@ use blockdb::{Code, Db, Error, ScheduledBackups, VerifiedBackup};
 #[cfg(feature = "server")]
 use blockdb_server::config::Config;
 #[cfg(feature = "server")]
-use blockdb_server::setup::{RecoveryFolder, RestoreSources, record_recovery_needs};
+use blockdb_server::setup::{RecoveryFolder, RestoreSources, back_up_by_hand};
 use blockdb_transfer::files::check_output_path;
 use clap::Args;
 
@@ -29,8 +29,8 @@ hashed. If a backup is interrupted, the previous backup stays intact. The backup
 its keys and settings, encrypted to the recovery key. Otherwise store the signing keys separately.
 
 A server that has the database open continues to run during the backup. With a URL in --db, DIR is
-an absolute path on the machine of the server. Only the scheduled backups of a server can be stored
-in a bucket; --now makes the next one at once.
+an absolute path on the machine of the server. A server also keeps a backup in its backup.place, which
+can be a bucket, and gets each write within seconds. --now keeps the current state there.
 
 --verify needs no database. Its master key is that of the server's folder in --db, or of the
 environment. It marks damage in the backup, so that the next backup repairs it, and then exits with
@@ -40,7 +40,7 @@ pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
     dir: Option<PathBuf>,
-    /// Make the scheduled backup of the server now
+    /// Keep the current state in the backup.place of the server
     #[arg(long, conflicts_with = "dir")]
     pub now: bool,
     /// List the states of the backup in this folder or s3://bucket/prefix, and check all its data
@@ -73,11 +73,11 @@ impl BackupCommand {
             } else {
                 dir
             };
-            let report = db.backup(&dir)?;
             #[cfg(feature = "server")]
-            if cli.server_folder.is_some() && db.is_embedded() {
-                record_recovery_needs(db, &dir)?;
+            if db.is_embedded() {
+                return Ok(back_up_by_hand(db, &dir)?);
             }
+            let report = db.backup(&dir)?;
             if self.now {
                 destination_notes(db).iter().for_each(|text| print_note(cli.output, text));
             }

@@ -29,8 +29,7 @@ type StoreOptions = ();
 Example:
   blockdb --db shop-again restore /mnt/backup/shop
   blockdb --db trial restore s3://backups/shop --recovery safe --at 2h
-  blockdb --db shop restore s3://backups/shop --recovery safe --replace \\
-      --erasures erasures.txt
+  blockdb --db shop restore s3://backups/shop --recovery safe --replace
   blockdb --db first-node restore s3://backups/shop --nodes 5
 
 --db names a new or empty folder, or with --replace the folder of the server. Every block is hashed
@@ -38,7 +37,7 @@ again and compared with the hashes recorded in the backup. Existing receipts rem
 continue under new origins: a client that has seen the restored database rejects the old one from
 then on. So only --replace puts the signing keys back, and a trial signs nothing.
 
-What was erased or revoked after --at stays so. If parts of the backup are lost, the rest is
+What was revoked or erased after --at stays so, unless you give --undo-removals. If parts of the backup are lost, the rest is
 restored. The command then lists what is missing, and fails.")]
 pub struct RestoreCommand {
     /// Backup folder, or s3://bucket/prefix
@@ -61,6 +60,9 @@ pub struct RestoreCommand {
     /// File from `blockdb erasures`; the records that it lists are erased again
     #[arg(long, value_name = "FILE")]
     erasures: Option<PathBuf>,
+    /// Bring back what was erased or purged after --at. The backup of a server has it for a day
+    #[arg(long, requires = "at", conflicts_with_all = ["nodes", "erasures"])]
+    undo_removals: bool,
     /// Accept a state that lacks lost groups, or what a backup with references has lost in the archive
     #[arg(long)]
     partial: bool,
@@ -146,7 +148,10 @@ impl RestoreCommand {
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = options.clone().apply_erasures(erasures.as_deref());
         // With `--nodes`, only group 0 is restored here, and the new cluster restores the other groups.
-        let options = options.accept_partial(self.partial).keep_groups(self.nodes);
+        let options = options
+            .accept_partial(self.partial)
+            .keep_groups(self.nodes)
+            .undo_removals(self.undo_removals);
         let blocks: Vec<(&str, u64)> =
             self.blocks.iter().map(|(name, id)| (name.as_str(), *id)).collect();
 

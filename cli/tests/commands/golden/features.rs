@@ -1,10 +1,8 @@
 //! The archives, derived files and proofs of an earlier build. A backup *with references* names the objects
 //! of the archive instead of copying them.
 
-use blockdb::MasterKey;
 use blockdb::proof::answer::hashes::hash;
 use blockdb::unstable::text::hex;
-use blockdb_storage::backup::BlockingBucket;
 
 use crate::shell::{Shell, golden};
 
@@ -33,18 +31,6 @@ fn assert_export_hash(shell: &Shell, db: &str, name: &str, hash_file: &str) {
     assert_eq!(export_hash.as_bytes(), shell.read(hash_file).trim_ascii(), "{db}: {name}");
 }
 
-/// Restores the objects of a bucket from the folder `bucket`. The command takes a folder for another kind of backup.
-fn restore_bucket(shell: &Shell, db: &str) {
-    let mut options = blockdb_storage::options();
-    if shell.path("master.key").exists() {
-        options = options.master_key(MasterKey::file(shell.path("master.key")));
-    }
-    let bucket = shell.path("bucket").display().to_string();
-    let bucket = BlockingBucket::open(&bucket, &Default::default()).unwrap();
-    // A direct backup is one that the database has sent to a bucket without a local copy.
-    options.restore_direct(&bucket, &shell.path("fetched"), &shell.path(db), &[], None).unwrap();
-}
-
 #[test]
 fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_restored() {
     for shell in ["plain", "encrypted"].into_iter().flat_map(golden::unpack_databases_with_archive)
@@ -54,7 +40,7 @@ fn a_database_with_an_archive_opens_whole_and_its_backups_with_references_are_re
             run_ok(&shell, db, "blockdb archive --to archive --after 36500d");
         }
         run_ok(&shell, "from-folder", "blockdb restore backup");
-        restore_bucket(&shell, "from-bucket");
+        run_ok(&shell, "from-bucket", "blockdb restore bucket");
         run_ok(&shell, "data", "blockdb backup later");
         run_ok(&shell, "from-later", "blockdb restore later");
         for db in ["data", "from-folder", "from-bucket", "from-later"] {

@@ -35,7 +35,7 @@ fn a_replacement_changes_nothing_in_the_destination_until_its_server_starts() {
 fn a_replacement_from_an_incomplete_backup_can_be_repeated_with_the_whole_one() {
     let site = Site::with_folder();
     site.insert("first");
-    site.serve_and_back_up();
+    site.run_ok("blockdb --db shop backup share");
     let restore = format!("rm -r shop && {}", site.restore_command("shop", "--replace"));
     let orders = site.protected.shell.run_json("--db shop describe orders", 0);
     let folder = format!("share/collections/col_{}", orders[0]["id"].as_str().unwrap());

@@ -1,7 +1,7 @@
 //! The steps of an operator, and a model of what a restore must give after each of them.
 
-use blockdb_test_support::ports;
 use blockdb_test_support::server::ServerProcess;
+use blockdb_test_support::{ports, wait};
 
 use super::site::{Keys, Site, commit_time};
 
@@ -51,8 +51,6 @@ pub struct Life {
     /// Makes the names of records, CAs and collections unique.
     last_number: u32,
     keys: Keys,
-    /// The keys in the last backup that has reported success.
-    backed_up_keys: Keys,
     setup: Setup,
     /// The setup at the last backup.
     recorded_setup: Setup,
@@ -70,7 +68,6 @@ impl Life {
             is_node: false,
             last_number: 0,
             keys: Keys::new(),
-            backed_up_keys: Keys::new(),
             setup: Setup::default(),
             recorded_setup: Setup::default(),
         };
@@ -82,12 +79,12 @@ impl Life {
     /// Takes the step, and panics if the law is broken.
     pub fn take(&mut self, step: Step) {
         match step {
-            Step::Write => return drop(self.write()),
-            Step::Erase => return self.erase(),
-            Step::RotateSigningKey => return self.rotate_signing_key(),
-            Step::RotateMasterKey => return self.rotate_master_key(),
-            Step::ChangeAuthority => return self.change_authority(),
-            Step::EditSetting => return self.edit_setting(),
+            Step::Write => drop(self.write()),
+            Step::Erase => self.erase(),
+            Step::RotateSigningKey => self.rotate_signing_key(),
+            Step::RotateMasterKey => self.rotate_master_key(),
+            Step::ChangeAuthority => self.change_authority(),
+            Step::EditSetting => self.edit_setting(),
             Step::BackUp => self.back_up("shop"),
             Step::ReplaceRecoveryKey => self.replace_recovery_key(),
             Step::Drill => self.rehearse(),
@@ -137,7 +134,6 @@ impl Life {
 
     fn back_up(&mut self, folder: &str) {
         self.site.run_ok(&format!("blockdb --db {folder} backup --now"));
-        self.backed_up_keys = self.keys.clone();
         self.recorded_setup = self.setup;
     }
 
@@ -177,20 +173,21 @@ impl Life {
         self.site.protected.append_settings("shop", &settings);
     }
 
-    /// A trial from the first address has the last backup. It needs only the recovery key.
+    /// A trial from the first address soon has all writes, without a further step. It needs only the recovery key.
     fn check_trial(&self) {
         let restore = self.site.restore_command("trial", "").replace("safe", "safe/recovery.key");
-        let notes = self.site.run_ok(&format!("rm -rf trial && {restore}"));
-        assert!(!notes.contains("warning"), "{notes}");
-        let keys = self
-            .site
-            .exported_keys("BLOCKDB_MASTER_KEY=safe/recovery.master.key blockdb --db trial");
-        assert_eq!(keys, self.backed_up_keys, "a trial has other records than the last backup");
+        wait::until_ok("a trial has the records of the database", || {
+            let notes = self.site.run_ok(&format!("rm -rf trial && {restore}"));
+            let keys = self
+                .site
+                .exported_keys("BLOCKDB_MASTER_KEY=safe/recovery.master.key blockdb --db trial");
+            (keys == self.keys && !notes.contains("warning")).then_some(()).ok_or((notes, keys))
+        });
     }
 
     /// Passes the drill for a restore of `state`. Returns the options of this restore, and the keys that it must give.
     fn prepare_restore(&mut self, state: RestoredState) -> (String, Keys) {
-        let mut restore = ("--replace".to_owned(), self.backed_up_keys.clone());
+        let mut restore = ("--replace".to_owned(), self.keys.clone());
         if state == RestoredState::Earlier {
             restore = (format!("--replace --at {}", self.write()), self.keys.clone());
             self.write();
@@ -233,6 +230,7 @@ impl Life {
         let original = (self.keys.clone(), self.setup, self.is_node);
         self.start_on_new_machine("other", options, keys);
         self.stop();
+        self.check_trial();
         self.site.run_ok("rm -r other");
         (self.keys, self.setup, self.is_node) = original;
     }
@@ -242,12 +240,11 @@ impl Life {
         self.stop();
         let objects = self.site.bucket.as_ref().map(|bucket| bucket.objects().clone());
         self.site.run_ok("mkdir -p share && cp -a share share-before");
-        self.run_second_machine(&options, keys.clone());
+        self.run_second_machine(&options, keys);
         self.site.run_ok("rm -r share && mv share-before share");
         if let Some((bucket, objects)) = self.site.bucket.as_ref().zip(objects) {
             *bucket.objects() = objects;
         }
-        self.backed_up_keys = keys;
         self.start("shop");
     }
 
@@ -276,7 +273,6 @@ impl Life {
         }
         self.stop();
         self.run_second_machine(&options, keys);
-        self.check_trial();
         self.start("shop");
 
         self.write();

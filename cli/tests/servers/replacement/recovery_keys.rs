@@ -75,15 +75,15 @@ fn a_backup_that_ends_before_its_last_step_opens_with_either_master_key() {
     site.serve_and_back_up();
     let earlier = read_needs(&site, "share");
     site.run_ok(ROTATE_MASTER_KEY);
-    // The run fails after it has added the new keys, because it cannot take the lock of the destination.
-    site.run_ok("rm -f share/LOCK && mkdir share/LOCK");
+    // The run fails after it has added the new keys, because it cannot read its progress.
+    site.run_ok("mkdir share/begun");
     let server = site.serve("shop");
-    site.run_refused(BACK_UP_NOW, "LOCK");
+    site.run_refused(BACK_UP_NOW, "begun");
     let interrupted = read_needs(&site, "share");
     assert_eq!(interrupted["sealed"].as_array().unwrap().len(), 2);
     assert_eq!(interrupted["backup_us"], earlier["backup_us"]);
     assert!(server.terminate().success());
-    site.run_ok("rmdir share/LOCK && rm safe/master.key");
+    site.run_ok("rmdir share/begun && rm safe/master.key");
     assert_eq!(site.restored_keys(), Keys::from(["first".to_owned()]));
 
     site.serve_and_back_up();

@@ -91,8 +91,15 @@ impl Operation for ManageAccess {
             Some(guard) => guard.registry.clone(),
             None => Arc::new(AccessRegistry::new(context.database)),
         };
-        let execute =
-            || access::execute_request(context.database, &registry, &self.act, context.actor);
+        let execute = || {
+            let result =
+                access::execute_request(context.database, &registry, &self.act, context.actor)?;
+            // A change of a role or a tenant can take rights away too.
+            if self.act.is_change() && !matches!(self.act, AccessRequest::CreateToken(_)) {
+                context.database.backups().wait_for_delivery();
+            }
+            Ok(result)
+        };
         if context.guard.is_none() && context.actor.is_none() && self.act.is_change() {
             // The caller has the files of the database, so no user was checked, and nothing has been recorded yet.
             let event =

@@ -282,10 +282,10 @@ impl Operation for DropCollection {
 
     fn run(&self, context: &OperationContext<'_>) -> Result<DropCollectionResponse> {
         validate_collection_name(&self.collection)?;
-        context
-            .database
-            .drop_collection(&self.collection, self.purge, context.actor)
-            .map(DropCollectionResponse::from)
+        let tombstone =
+            context.database.drop_collection(&self.collection, self.purge, context.actor)?;
+        context.database.backups().wait_for_delivery();
+        Ok(tombstone.into())
     }
 }
 

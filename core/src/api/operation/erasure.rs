@@ -10,6 +10,7 @@ use super::{
     collection_operation_spec, database_operation_spec,
 };
 use crate::access::{AccessGuard, AccessRequirement, Permission};
+use crate::backup::schedule::BackupDelivery;
 use crate::collection::descriptor::LegalHold;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
@@ -63,6 +64,9 @@ pub struct Erased {
     pub seq: Option<u64>,
     /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
     pub is_removed: bool,
+    /// What the backup has of the erasure. Null without a server that makes backups.
+    #[serde(default)]
+    pub backup: Option<BackupDelivery>,
 }
 
 impl OperationResponse for Erased {}
@@ -95,7 +99,13 @@ impl Operation for EraseRecords {
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let caller = WriteCaller { actor: context.actor.clone(), ..WriteCaller::default() };
         let erased = context.database.eraser().erase(&self.collection, &keys, &options, caller)?;
-        Ok(Erased { records: erased.records, seq: erased.seq, is_removed: erased.is_removed })
+        let backup = context.database.backups().wait_for_delivery();
+        Ok(Erased {
+            records: erased.records,
+            seq: erased.seq,
+            is_removed: erased.is_removed,
+            backup,
+        })
     }
 }
 
@@ -140,7 +150,9 @@ impl Operation for SetHold {
         let name = self.name.clone();
         let keys = self.keys.clone();
         let hold = LegalHold { name, keys, filter, ..LegalHold::default() };
-        context.database.eraser().set_hold(&self.collection, hold, context.actor)
+        context.database.eraser().set_hold(&self.collection, hold, context.actor)?;
+        context.database.backups().wait_for_delivery();
+        Ok(())
     }
 }
 

@@ -102,11 +102,13 @@ impl Operation for EraseSubject {
         let patterns =
             self.restrict_to_caller(context.database, context.guard)?.on.unwrap_or_default();
         let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
+        let eraser = context.database.eraser();
         if self.dry_run {
-            context.database.eraser().preview_subject_erasure(&query, &self.reason)
-        } else {
-            context.database.eraser().erase_subject(&query, &self.reason, context.actor)
+            return eraser.preview_subject_erasure(&query, &self.reason);
         }
+        let report = eraser.erase_subject(&query, &self.reason, context.actor)?;
+        let backup = (report.records() > 0).then(|| context.database.backups().wait_for_delivery());
+        Ok(SubjectReport { backup: backup.flatten(), ..report })
     }
 }
 

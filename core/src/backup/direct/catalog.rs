@@ -1,24 +1,27 @@
 //! The catalog of a direct backup, which the groups send straight to a bucket, and the decisions about what
-//! to send. A *state* is a restorable snapshot, and is *partial* if groups were skipped. Nothing here
-//! accesses the bucket.
+//! to send. A *state* is a restorable snapshot, and is *partial* if groups were skipped.
 //!
 //! Each reason to send something again removes pieces from the catalog. So the work that is left is always its gaps,
 //! and an unfinished catalog is all that the next attempt needs to continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 
-use super::objects::{StoredObject, sha256_hex};
+use super::objects::{ObjectUnpacker, StoredObject, sha256_hex};
+use super::removals::WaitingRemovals;
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::collection::CollectionId;
 use crate::disk::encryption::BackupKey;
 use crate::disk::fields::{BinaryField, impl_binary_field};
+use crate::error::{Error, Result};
 use crate::host::trusted_clock::ClockDoubtRecord;
 use crate::proof::Positions;
+use crate::shard::placement::transfer::TransferLeaf;
 
-/// A shorter piece at the end of a log is sent again with the next blocks. Otherwise each backup would add a small
-/// object.
+/// A shorter piece is sent again together with its neighbours. Otherwise each run would add a small object.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
 
 /// All pieces and states of a backup.
@@ -28,12 +31,36 @@ pub struct BackupCatalog {
     pub logs: BTreeMap<CollectionId, CatalogLog>,
     /// By their times, in microseconds since the epoch.
     pub states: BTreeMap<i64, CatalogStateEntry>,
+    /// The time of the newest state, if the next run replaces it.
+    pub interim_us: Option<i64>,
+    /// The erased and purged documents that the pieces still have.
+    pub removals: WaitingRemovals,
+}
+
+/// The last two fields are left out if they are empty. Version 0.3 does not know them.
+impl BinaryField for BackupCatalog {
+    fn encode_to(&self, out: &mut Vec<u8>) {
+        self.database_id.encode_to(out);
+        self.logs.encode_to(out);
+        self.states.encode_to(out);
+        if self.interim_us.or(self.removals.next_us()).is_some() {
+            self.interim_us.encode_to(out);
+            self.removals.encode_to(out);
+        }
+    }
+
+    fn decode_from(from: &mut &[u8]) -> Option<Self> {
+        let (database_id, logs, states) = BinaryField::decode_from(from)?;
+        let (interim_us, removals) =
+            if from.is_empty() { Default::default() } else { BinaryField::decode_from(from)? };
+        Some(BackupCatalog { database_id, logs, states, interim_us, removals })
+    }
 }
 
 /// The log of one collection.
 #[derive(Clone, Debug)]
 pub struct CatalogLog {
-    /// The collection at the last snapshot that had it. The pieces lack the documents that were erased until then.
+    /// The collection at the last snapshot that had it.
     pub source: SourceCollection,
     /// By the position of their first leaves.
     pub pieces: BTreeMap<u64, LogPiece>,
@@ -59,6 +86,8 @@ pub enum PieceFormat {
     ArchiveReference,
     /// The bytes of an object of the archive: their SHA-256, and the key of its chunks.
     ArchiveObjectCopy(String, Option<BackupKey>),
+    /// Leaves that were read from the tail. Such a piece has no object of its own, and its records are not counted.
+    InTail(Arc<[TransferLeaf]>),
 }
 
 impl BinaryField for PieceFormat {
@@ -69,6 +98,7 @@ impl BinaryField for PieceFormat {
             PieceFormat::ArchiveObjectCopy(sha256, key) => {
                 (2u8, sha256.clone(), key.clone()).encode_to(out)
             }
+            PieceFormat::InTail(_) => unreachable!("a run replaces these pieces first"),
         }
     }
 
@@ -89,6 +119,16 @@ impl LogPiece {
     pub fn is_archive_reference(&self) -> bool {
         matches!(self.format, PieceFormat::ArchiveReference)
     }
+
+    pub fn is_in_tail(&self) -> bool {
+        matches!(self.format, PieceFormat::InTail(_))
+    }
+
+    /// Whether it should be joined with its neighbours.
+    pub fn is_small(&self) -> bool {
+        self.is_in_tail()
+            || matches!(self.format, PieceFormat::Leaves) && self.object.bytes < PIECE_BYTES_MIN
+    }
 }
 
 /// The entry of a state in the catalog.
@@ -100,6 +140,13 @@ pub struct CatalogStateEntry {
     pub object: StoredObject,
 }
 
+impl CatalogStateEntry {
+    pub fn new(snapshot: &BackupSnapshot, object: StoredObject) -> CatalogStateEntry {
+        let is_partial = snapshot.partial.is_some();
+        CatalogStateEntry { is_partial, sha256: snapshot_digest(snapshot), object }
+    }
+}
+
 /// The content of the object of a state.
 #[derive(Clone, Debug)]
 pub struct StateObject {
@@ -109,7 +156,6 @@ pub struct StateObject {
 }
 
 impl_binary_field! {
-    BackupCatalog { database_id, logs, states }
     CatalogLog { source, pieces }
     LogPiece { end_seq, record_count, format, object }
     CatalogStateEntry { is_partial, sha256, object }
@@ -126,21 +172,17 @@ pub fn snapshot_digest(snapshot: &BackupSnapshot) -> String {
 }
 
 impl CatalogLog {
-    /// Continues with the collection of a later snapshot, whose new leaves erase the records `erased_positions`.
-    pub fn advance_to_snapshot(&mut self, source: SourceCollection, erased_positions: &Positions) {
-        if source.is_purged() && !self.source.is_purged() {
-            self.pieces.clear();
+    /// Removes the small pieces next to gaps, so that they become a part of larger ones.
+    pub fn drop_small_pieces(&mut self) {
+        let gaps = self.gaps();
+        let small = self.pieces.iter().filter(|(_, piece)| piece.is_small());
+        let small: Vec<Range<u64>> = small.map(|(first_seq, it)| *first_seq..it.end_seq).collect();
+        for run in small.chunk_by(|one, next| one.end == next.start) {
+            let (start, end) = (run[0].start, run[run.len() - 1].end);
+            if gaps.iter().any(|gap| gap.end == start || gap.start == end) {
+                self.pieces.extract_if(start..end, |_, _| true).for_each(drop);
+            }
         }
-        self.pieces
-            .retain(|first_seq, piece| !erased_positions.overlaps(*first_seq, piece.end_seq));
-        if source.end_seq > self.source.end_seq
-            && let Some(last) = self.pieces.last_entry()
-            && last.get().object.bytes < PIECE_BYTES_MIN
-            && matches!(last.get().format, PieceFormat::Leaves)
-        {
-            last.remove();
-        }
-        self.source = source;
     }
 
     /// Removes the copies of the first `archived_end_seq` leaves, which are archived, and the references to later ones.
@@ -163,6 +205,71 @@ impl CatalogLog {
 }
 
 impl BackupCatalog {
+    pub fn new(database_id: CollectionId) -> BackupCatalog {
+        let (logs, states, interim_us, removals) = Default::default();
+        BackupCatalog { database_id, logs, states, interim_us, removals }
+    }
+
+    /// Continues a log with the collection of a later snapshot, whose new leaves erase the records `erased`. These documents, or
+    /// all of a purged collection, are to be removed at `due_us`.
+    pub fn advance_log(&mut self, source: &SourceCollection, erased: &Positions, due_us: i64) {
+        let id = source.descriptor.id;
+        let new_log = || CatalogLog { source: source.clone(), pieces: BTreeMap::new() };
+        let log = self.logs.entry(id).or_insert_with(new_log);
+        let is_newly_purged = source.is_purged() && !log.source.is_purged();
+        let removed = if is_newly_purged { &Positions::all() } else { erased };
+        self.removals.add(due_us, id, removed);
+        let earlier_source = std::mem::replace(&mut log.source, source.clone());
+        log.source.keep_checkpoint_of(&earlier_source);
+    }
+
+    /// Lists the stored state `snapshot`, whose blocks have to be sent again. States must be added in their order.
+    pub fn add_state_without_pieces(&mut self, snapshot: BackupSnapshot, object: StoredObject) {
+        self.states.insert(snapshot.time_us, CatalogStateEntry::new(&snapshot, object));
+        for (_, source) in snapshot.collections {
+            let id = source.descriptor.id;
+            if self.logs.get(&id).is_none_or(|log| log.source.end_seq <= source.end_seq) {
+                self.logs.insert(id, CatalogLog { source, pieces: BTreeMap::new() });
+            }
+        }
+    }
+
+    /// Lists the state of a run, and removes those that `retention` does not include. Without `retention`, the next run
+    /// replaces the new state.
+    pub fn add_state(
+        &mut self,
+        time_us: i64,
+        entry: CatalogStateEntry,
+        retention: Option<&BackupRetention>,
+    ) {
+        // A partial state never displaces a complete one.
+        if let Some(interim_us) = self.interim_us.take()
+            && self.states.get(&interim_us).is_some_and(|it| it.is_partial || !entry.is_partial)
+        {
+            self.states.remove(&interim_us);
+        }
+        let is_only_state = self.states.is_empty();
+        let has_replaced_kept_state = self.states.insert(time_us, entry).is_some();
+        match retention {
+            Some(retention) => self.apply_retention(retention),
+            None if is_only_state || has_replaced_kept_state => {}
+            None => self.interim_us = Some(time_us),
+        }
+    }
+
+    /// The time of the newest state that later runs keep.
+    pub fn last_kept_us(&self) -> Option<i64> {
+        self.states.keys().copied().rfind(|time_us| Some(*time_us) != self.interim_us)
+    }
+
+    pub fn read_newest_state(&self, unpacker: &ObjectUnpacker<'_>) -> Result<StateObject> {
+        let address = Path::new(unpacker.bucket.address());
+        let newest = self.states.values().next_back();
+        unpacker.read(
+            &newest.ok_or_else(|| Error::corrupt(address, 0, "the catalog has no state"))?.object,
+        )
+    }
+
     /// The time under which `snapshot` is listed. It replaces the newest state if nothing has changed, and is later
     /// than it otherwise. The time of a snapshot alone does not ensure this, because the groups have different clocks.
     pub fn time_us_for_new_state(&self, snapshot: &BackupSnapshot) -> i64 {
@@ -173,7 +280,7 @@ impl BackupCatalog {
     }
 
     /// Removes the states that `retention` does not include.
-    pub fn apply_retention(&mut self, retention: &BackupRetention) {
+    fn apply_retention(&mut self, retention: &BackupRetention) {
         let state_times = |is_partial: bool| -> BTreeSet<i64> {
             let states = self.states.iter().filter(|(_, state)| state.is_partial == is_partial);
             states.map(|(time_us, _)| *time_us).collect()

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::catalog::{BackupCatalog, CatalogLog, CatalogStateEntry, StateObject, snapshot_digest};
+use super::catalog::{BackupCatalog, StateObject};
 use super::objects::{ObjectUnpacker, StoredObject};
 use super::{BackupAttempt, BackupHead};
 use crate::collection::CollectionId;
@@ -21,7 +21,7 @@ pub(super) fn salvage_catalog(
     head: &BackupHead,
     database_id: CollectionId,
 ) -> Result<BackupCatalog> {
-    let mut catalog = BackupCatalog { database_id, logs: BTreeMap::new(), states: BTreeMap::new() };
+    let mut catalog = BackupCatalog::new(database_id);
     let bytes_max = head.catalog.bytes.saturating_mul(STATE_TO_CATALOG_SIZE_RATIO_MAX);
     // Later backups have later names, so each log ends as in its newest state.
     let candidates: BTreeMap<_, _> =
@@ -31,15 +31,8 @@ pub(super) fn salvage_catalog(
         let object = StoredObject { name: name.clone(), bytes: *bytes };
         // Other kinds of objects are malformed as states.
         let state = none_if_corrupt(unpacker.read::<StateObject>(&object))?;
-        let Some(StateObject { snapshot, .. }) = state else { continue };
-        let is_partial = snapshot.partial.is_some();
-        let entry = CatalogStateEntry { is_partial, sha256: snapshot_digest(&snapshot), object };
-        catalog.states.insert(snapshot.time_us, entry);
-        for (_, source) in snapshot.collections {
-            let id = source.descriptor.id;
-            if catalog.logs.get(&id).is_none_or(|log| log.source.end_seq <= source.end_seq) {
-                catalog.logs.insert(id, CatalogLog { source, pieces: BTreeMap::new() });
-            }
+        if let Some(StateObject { snapshot, .. }) = state {
+            catalog.add_state_without_pieces(snapshot, object);
         }
     }
     Ok(catalog)

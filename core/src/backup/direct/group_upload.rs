@@ -22,9 +22,9 @@ use crate::shard::open_collection::OpenCollection;
 use crate::shard::placement::transfer::TransferLeaf;
 
 /// A piece ends with the block that gives it this size before compression. An erasure sends its piece again.
-const PIECE_TARGET_BYTES: u64 = 8 << 20;
+pub const PIECE_TARGET_BYTES: u64 = 8 << 20;
 /// One call ends with the piece that gives it this size before compression. All its pieces are in memory.
-const BATCH_BYTES: usize = 32 << 20;
+pub const BATCH_BYTES: usize = 32 << 20;
 
 /// About the size of a leaf without its body.
 const LEAF_OVERHEAD_BYTES: usize = 128;
@@ -64,7 +64,40 @@ pub struct PieceBatch {
     pub may_lack_erased_documents: bool,
 }
 
+/// What a log has got between two snapshots.
+#[derive(Clone, Debug)]
+pub struct LogGrowth {
+    pub leaves: Vec<TransferLeaf>,
+    /// The runs of the records that these leaves erase.
+    pub erased: Vec<(u64, u64)>,
+}
+
+impl LogGrowth {
+    pub fn leaf_bytes(&self) -> u64 {
+        self.leaves.iter().map(|leaf| leaf.size_bytes() as u64).sum()
+    }
+}
+
+/// What pieces have of archived segments.
+#[derive(Clone, Copy, Debug)]
+pub enum ArchivedSegments<'a> {
+    References,
+    /// With a bucket, its service is asked to make the copies.
+    Copies(Option<&'a dyn BackupBucket>),
+}
+
+impl<'a> ArchivedSegments<'a> {
+    pub fn new(uses_references: bool, bucket: Option<&'a dyn BackupBucket>) -> Self {
+        if uses_references {
+            ArchivedSegments::References
+        } else {
+            ArchivedSegments::Copies(bucket)
+        }
+    }
+}
+
 impl_binary_field! {
+    LogGrowth { leaves, erased }
     LogEnd { id, end_seq, head_hash, is_purged }
     ChangedLog { previous, current }
     MissingBlockRange { log, first_seq, end_seq }
@@ -79,6 +112,15 @@ impl LogEnd {
     pub fn from_source(source: &SourceCollection) -> LogEnd {
         let SourceCollection { end_seq, head_hash, .. } = *source;
         LogEnd { id: source.descriptor.id, end_seq, head_hash, is_purged: source.is_purged() }
+    }
+
+    fn to_transfer_leaves(self, stored_leaves: &[StoredLeaf]) -> Result<Vec<TransferLeaf>> {
+        let leaves = stored_leaves.iter().map(|leaf| {
+            let encoded = TransferLeaf::from_stored(self.id, leaf)?;
+            // The replica may not have deleted the documents of a purged collection yet.
+            Ok(if self.is_purged { TransferLeaf { salted_body: None, ..encoded } } else { encoded })
+        });
+        leaves.collect()
     }
 
     /// Runs `read` on the collection, if this replica has its log up to this end.
@@ -118,22 +160,66 @@ impl LogEnd {
     }
 }
 
-/// Compares a log with its earlier state.
-pub fn find_changes(
-    shard: &Shard,
-    ChangedLog { previous, current }: &ChangedLog,
-) -> Result<LogChanges> {
-    current.with_collection(shard, |collection| {
+impl ChangedLog {
+    /// The records that the new leaves erase. `None` if the log does not continue the earlier one.
+    fn newly_erased(&self, collection: &OpenCollection) -> Result<Option<Vec<(u64, u64)>>> {
+        let ChangedLog { previous, current } = self;
         let has_not_shrunk = previous.end_seq <= current.end_seq;
         if !has_not_shrunk || !collection.ledger.has_block(previous.end_seq, &previous.head_hash)? {
             return Ok(None);
         }
-        // The leaves of a purged collection have no bodies, and all its pieces are sent again.
+        // The leaves of a purged collection have no bodies, and all its documents are removed anyway.
         let new_seqs = previous.end_seq..if current.is_purged { 0 } else { current.end_seq };
         let erased =
             erased_positions(collection, |seq| new_seqs.contains(&seq), 0, previous.end_seq)?;
-        Ok(Some((erased.runs().to_vec(), collection.ledger.archived_end_seq()?)))
+        Ok(Some(erased.runs().to_vec()))
+    }
+}
+
+/// Compares a log with its earlier state.
+pub fn find_changes(shard: &Shard, log: &ChangedLog) -> Result<LogChanges> {
+    log.current.with_collection(shard, |collection| {
+        let Some(erased) = log.newly_erased(collection)? else { return Ok(None) };
+        Ok(Some((erased, collection.ledger.archived_end_seq()?)))
     })
+}
+
+/// Reads the new leaves of `logs`. Returns `None` if they have more than `bytes_max`, or if a log does not continue its earlier
+/// state. Fails with `conflict` if one of their documents was erased after the snapshot.
+pub fn read_growth(
+    shard: &Shard,
+    logs: &[ChangedLog],
+    mut bytes_max: u64,
+) -> Result<Option<Vec<LogGrowth>>> {
+    let mut all_growth = Vec::new();
+    for log in logs {
+        let seqs = log.previous.end_seq..log.current.end_seq;
+        let growth = log.current.with_collection(shard, |collection| {
+            let Some(erased) = log.newly_erased(collection)? else { return Ok(None) };
+            let stored_leaves = match seqs.is_empty() {
+                true => Vec::new(),
+                false => collection.ledger.read_verified_blocks(seqs.clone(), bytes_max)?,
+            };
+            if seqs.start + (stored_leaves.len() as u64) < seqs.end {
+                return Ok(None);
+            }
+            if !erased_positions(collection, |seq| seq >= seqs.end, seqs.start, seqs.end)?
+                .is_empty()
+            {
+                return Err(Error::new(
+                    Code::Conflict,
+                    "a new record was erased during the backup",
+                ));
+            }
+            Ok(Some(LogGrowth { leaves: log.current.to_transfer_leaves(&stored_leaves)?, erased }))
+        })?;
+        let Some(growth) = growth.filter(|it| it.leaf_bytes() <= bytes_max) else {
+            return Ok(None);
+        };
+        bytes_max -= growth.leaf_bytes();
+        all_growth.push(growth);
+    }
+    Ok(Some(all_growth))
 }
 
 /// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions pass `is_selected`.
@@ -154,13 +240,14 @@ fn erased_positions(
     Ok(erased)
 }
 
-/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store. With
-/// `copy_bucket`, archived segments are copied to this bucket. Otherwise the pieces refer to them.
+/// Makes pieces for the first of the `gaps`. It ends with the piece that gives them `bytes_max`. Returns them, and the
+/// objects that the caller has to store.
 pub fn pack_gaps(
     shard: &Shard,
     packer: &ObjectPacker,
     gaps: &[MissingBlockRange],
-    copy_bucket: Option<&dyn BackupBucket>,
+    archived: ArchivedSegments<'_>,
+    bytes_max: usize,
 ) -> Result<(PieceBatch, Vec<(String, Bytes)>)> {
     let mut builder = PieceBatchBuilder {
         shard,
@@ -172,11 +259,16 @@ pub fn pack_gaps(
     for gap in gaps {
         let mut remaining_gap = *gap;
         while remaining_gap.first_seq < remaining_gap.end_seq
-            && builder.uncompressed_bytes < BATCH_BYTES
+            && builder.uncompressed_bytes < bytes_max
         {
-            let piece = match copy_bucket {
-                Some(bucket) => builder.copy_piece(&remaining_gap, bucket)?,
-                None => builder.reference_piece(&remaining_gap)?,
+            let piece = match archived {
+                ArchivedSegments::References => builder.reference_piece(&remaining_gap)?,
+                ArchivedSegments::Copies(Some(bucket)) => {
+                    builder.copy_piece(&remaining_gap, bucket)?
+                }
+                ArchivedSegments::Copies(None) => {
+                    builder.leaves_piece(&remaining_gap, gap.end_seq)?
+                }
             };
             let first_seq = std::mem::replace(&mut remaining_gap.first_seq, piece.end_seq);
             builder.batch.pieces.push((remaining_gap.log.id, first_seq, piece));
@@ -280,12 +372,7 @@ impl PieceBatchBuilder<'_> {
         let stored_leaves = log.with_collection(self.shard, |collection| {
             collection.ledger.read_verified_blocks(gap.first_seq..end_seq, PIECE_TARGET_BYTES)
         })?;
-        let leaves = stored_leaves.iter().map(|leaf| {
-            let encoded = TransferLeaf::from_stored(log.id, leaf)?;
-            // The replica may not have deleted the documents of a purged collection yet.
-            Ok(if log.is_purged { TransferLeaf { salted_body: None, ..encoded } } else { encoded })
-        });
-        let object = self.queue_object(&leaves.collect::<Result<Vec<_>>>()?);
+        let object = self.queue_object(&log.to_transfer_leaves(&stored_leaves)?);
         self.finish_piece(gap, &stored_leaves, PieceFormat::Leaves, object)
     }
 

@@ -1,7 +1,7 @@
 //! The objects of a direct backup: values that are compressed, encrypted, and named by their hash. The head
 //! of a backup is its beginning, from which a reader finds all objects.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
@@ -48,25 +48,30 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
 impl ObjectPacker {
     /// Returns the object for `value`, and its content.
     pub fn pack(&self, random: &dyn Random, value: &impl BinaryField) -> (StoredObject, Bytes) {
+        let content = self.encode(random, value);
+        let name = format!("{}/{}", self.prefix, sha256_hex(&content));
+        (StoredObject { name, bytes: content.len() as u64 }, content.into())
+    }
+
+    /// Compresses and encrypts `value`.
+    pub fn encode(&self, random: &dyn Random, value: &impl BinaryField) -> Vec<u8> {
         let mut raw = Vec::new();
         let mut packed = vec![0];
         value.encode_to(&mut raw);
         (raw.len() as u64).encode_to(&mut packed);
         let codec = Compression::Lz4.compress(&raw, &mut packed);
         packed[0] = codec as u8;
-        let content = match &self.key {
+        match &self.key {
             Some(key) => key.encrypt(random, packed),
             None => packed,
-        };
-        let name = format!("{}/{}", self.prefix, sha256_hex(&content));
-        (StoredObject { name, bytes: content.len() as u64 }, content.into())
+        }
     }
 }
 
 /// Reads the objects of one backup.
 #[derive(Debug)]
 pub struct ObjectUnpacker<'a> {
-    bucket: &'a dyn BackupBucket,
+    pub bucket: &'a dyn BackupBucket,
     /// The newest backup when the reading began. `None` if its objects cannot be deleted meanwhile, or if this fails
     /// anyway.
     newest_head: Option<&'a BackupHead>,
@@ -116,10 +121,14 @@ impl<'a> ObjectUnpacker<'a> {
         object: &StoredObject,
         content: Option<Bytes>,
     ) -> Result<T> {
+        let sha256 = object.name.rsplit('/').next().unwrap_or_default();
+        self.decode(object, self.check_hash(object, sha256, content)?)
+    }
+
+    /// Reverses [`ObjectPacker::encode`].
+    pub fn decode<T: BinaryField>(&self, object: &StoredObject, content: Bytes) -> Result<T> {
         let path = self.path(object);
         let corruption_error = |detail: &str| Error::corrupt(&path, 0, detail);
-        let content =
-            self.check_hash(object, object.name.rsplit('/').next().unwrap_or_default(), content)?;
         let packed = match &self.key {
             Some(key) => {
                 key.decrypt(&content).ok_or_else(|| corruption_error("it has another key"))?
@@ -155,7 +164,10 @@ impl<'a> ObjectUnpacker<'a> {
             Some(_) => {
                 Err(Error::corrupt(&self.path(object), 0, "the content differs from its hash"))
             }
-            None => Err(self.missing_error(&self.path(object))),
+            None => {
+                self.check_not_replaced()?;
+                Err(Error::corrupt(&self.path(object), 0, "the object is missing"))
+            }
         }
     }
 
@@ -164,15 +176,15 @@ impl<'a> ObjectUnpacker<'a> {
         format!("{}/{}", self.bucket.address(), object.name).into()
     }
 
-    fn missing_error(&self, path: &Path) -> Error {
-        // A backup deletes objects after its head is stored.
-        match self.newest_head.map(|known_head| Ok(self.bucket.head()? != *known_head)) {
-            None | Some(Ok(false)) => Error::corrupt(path, 0, "the object is missing"),
-            Some(Ok(true)) => Error::new(
+    /// Fails with `unavailable` if this has read the newest backup, and there is a later one now. A backup deletes objects only
+    /// after its head is stored.
+    pub fn check_not_replaced(&self) -> Result<()> {
+        match self.newest_head {
+            Some(known_head) if self.bucket.head()? != *known_head => Err(Error::new(
                 Code::Unavailable,
                 format!("{}: a new backup has replaced this one; try again", self.bucket.address()),
-            ),
-            Some(Err(error)) => error,
+            )),
+            _ => Ok(()),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::catalog::{BackupCatalog, LogPiece, StateObject};
 use super::objects::{ObjectUnpacker, StoredObject};
 use super::previous_pieces::decode_leaves;
+use super::tail::{TAIL_FOLDER, Tail};
 use super::{BackupBucket, BackupHead};
 use crate::backup::scrub::{BackupState, ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
 use crate::collection::CollectionId;
@@ -67,10 +68,13 @@ impl Scrubber {
     ) -> Result<()> {
         // The flag says that `head` is the newest backup, whose objects a later one can delete meanwhile.
         let unpacker = ObjectUnpacker::new(&self.host, bucket, head, true)?;
-        let catalog: BackupCatalog = unpacker.read(&head.catalog)?;
+        let mut catalog: BackupCatalog = unpacker.read(&head.catalog)?;
         let mut objects = BTreeMap::new();
         for (time_us, state) in &catalog.states {
-            outcome.report.states.push(BackupState::new(*time_us, state.is_partial));
+            // The next run replaces an interim state, and a restore to its time does not need it.
+            if Some(*time_us) != catalog.interim_us {
+                outcome.report.states.push(BackupState::new(*time_us, state.is_partial));
+            }
             objects.insert(&state.object.name, CatalogObject::State(&state.object));
         }
         for (id, log) in &catalog.logs {
@@ -100,6 +104,11 @@ impl Scrubber {
                 }
             };
             read_result.or_else(|error| outcome.record_damage(name, error))?;
+        }
+        // The tail is short, and its name is the last one.
+        outcome.next_cursor = Some(ScrubCursor { name: TAIL_FOLDER.to_owned(), block: 0 });
+        if let Some((name, error)) = Tail::read(&unpacker, head, &mut catalog)?.damage {
+            outcome.record_damage(&name, error)?;
         }
         outcome.next_cursor = None;
         Ok(())

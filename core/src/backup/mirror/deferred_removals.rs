@@ -123,6 +123,20 @@ impl BackupMirror {
         Ok((self.finish()?, state_time))
     }
 
+    /// Lets the folder keep the erased and purged documents at these positions, so that a restore to an earlier time has them.
+    pub(super) fn retain_documents(
+        &mut self,
+        mut retained: BTreeMap<CollectionId, Positions>,
+    ) -> Result<()> {
+        retained.retain(|id, _| self.restart_point.ledger_positions.contains_key(id));
+        for (id, erased_seqs) in retained {
+            self.ledgers.store_retained(id, Some(&erased_seqs))?;
+            let removals = DeferredRemovals { erased_seqs, ..DeferredRemovals::default() };
+            self.deferred_removals.insert(id, removals);
+        }
+        Ok(())
+    }
+
     /// Those of `requested_seqs` whose documents the stored state has, and whether some of them are not in
     /// `already_retained`.
     fn retainable_seqs(

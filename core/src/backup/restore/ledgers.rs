@@ -288,6 +288,9 @@ impl Options {
                 _ => copied_end,
             };
             restart_point.ledger_positions.insert(*id, end);
+            if descriptor.is_some() && status == Some(CollectionStatus::Live) {
+                target_ledgers.keep_earlier_checkpoint(*id, end, &source_ledgers)?;
+            }
             // Record the erasures that the first opening has to repeat or to log.
             if is_purged_since {
                 restart_point.first_unremoved_erasure_seqs.insert(*id, 0);
@@ -314,6 +317,11 @@ impl Options {
                     erased_since.remove(&erasure_file.erased_positions(*id))
                 });
                 erased_since.remove(&holes);
+                if !erased_since.is_empty() && erased_seqs_if_truncated.is_none() {
+                    // The tail of a backup can have erasures that are later than its references.
+                    let first_seq = source_ledger.archived_end_seq()?;
+                    erased_since.remove(&erased_positions_from(&source_ledger, first_seq)?);
+                }
                 if let Some(descriptor) =
                     descriptor.filter(|_| matches!(scope, RestoreScope::SingleGroup))
                 {

@@ -1,5 +1,4 @@
-//! Reads the small files of a backup folder: its keys, its restart point, its states, and the checkpoints of dropped
-//! collections.
+//! Reads the small files of a backup folder: its keys, its restart point, its states, and its checkpoints.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -106,19 +105,16 @@ impl BackupMetadata {
         Ok(())
     }
 
-    /// Also verifies the checkpoints of dropped collections. Their files have no checksums, so their signatures
-    /// decide.
+    /// Also verifies the checkpoints. Their files have no checksums, so their signatures decide.
     pub fn verify_checkpoints(mut self, ledgers: &LedgerCopies) -> Result<BackupMetadata> {
-        let newest = self
-            .newest
-            .as_ref()
-            .filter(|newest| !newest.restart_point.signed_tree_heads.is_empty());
-        let Some(NewestState { database_id, restart_point }) = newest else { return Ok(self) };
+        let Some(NewestState { database_id, restart_point }) = &self.newest else {
+            return Ok(self);
+        };
         let end = restart_point.ledger_positions.get(database_id).copied().unwrap_or_default();
         // The scrub of this ledger reports its damage.
         let keys = none_if_corrupt(verifier_keys(&ledgers.ledger(*database_id, end)))?;
         let Some(keys) = keys else { return Ok(self) };
-        for id in restart_point.signed_tree_heads.keys() {
+        for id in restart_point.ledger_positions.keys() {
             let path = ledgers.checkpoint_path(*id);
             if let Err(error) = verify_checkpoint(&*ledgers.vfs, &path, &keys) {
                 self.report.faults.push(damage_to_fault(&path, error)?);

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::archive::Archive;
 use crate::backup::BackupManager;
+use crate::backup::destination::check_has_no_pieces;
 use crate::database::Options;
 use crate::database::verification_fault::Fault;
 use crate::document::Timestamp;
@@ -180,6 +181,7 @@ impl Options {
     /// ```
     pub fn verify_backup(&self, dir: impl AsRef<Path>) -> Result<VerifiedBackup> {
         let dir = dir.as_ref();
+        check_has_no_pieces(&*self.host.vfs, dir)?;
         let report = Scrubber::new(self, dir)?.scrub_folder(dir, &ScrubSlice::full_pass())?.report;
         Ok(VerifiedBackup { place: dir.display().to_string(), ..report })
     }

@@ -71,6 +71,8 @@ impl<'a> LogHistory<'a> {
             GenerationStart::Created { previous_generation } => {
                 return Ok(Some(created_line(previous_generation)));
             }
+            // The checkpoint is from before the restore.
+            GenerationStart::Restored { seq } if seq >= size => return Ok(None),
             GenerationStart::Restored { seq } => seq,
         };
         let leaf = view.collection.read(seq)?;

@@ -40,6 +40,7 @@ use crate::proof::{
 use crate::shard::Shard;
 use crate::shard::entry::signed::{SignedNote, TreeHead};
 use crate::shard::environment::Durability;
+use crate::shard::open_collection::checkpoint_file::load_earlier_note;
 use crate::shard::state::CollectionView;
 use crate::shard::two_phase::ReadScope;
 
@@ -221,6 +222,15 @@ impl Prover<'_> {
             Ok(note.filter(|note| note.tree_head.size > seq))
         };
         if let Some(note) = covering_checkpoint(view)? {
+            return Ok((view.clone(), note));
+        }
+        // A restored database without its signing key still proves what its original has signed.
+        if self.shard.signer.signer().is_none()
+            && view.last_signed_checkpoint.is_none()
+            && !self.shard.env.read_only
+            && let Some(note) = load_earlier_note(&*self.shard.env.host.vfs, view)?
+            && note.tree_head.size > seq
+        {
             return Ok((view.clone(), note));
         }
         let name = &view.descriptor.name;

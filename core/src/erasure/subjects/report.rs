@@ -5,6 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::schedule::BackupDelivery;
 use crate::erasure::records::describe_unconfirmed_nodes;
 use crate::sorting::SizeOptimizedSort;
 
@@ -47,6 +48,9 @@ pub struct SubjectReport {
     /// The collections with damaged leaves, which could not be searched.
     #[serde(default)]
     pub damaged_collections: Vec<String>,
+    /// What the backup has of the erasures. Missing without a server that makes backups, or if nothing was erased.
+    #[serde(default)]
+    pub backup: Option<BackupDelivery>,
 }
 
 /// The result of an erasure by person in one word.
@@ -157,6 +161,9 @@ impl SubjectReport {
         self.unconfirmed_nodes.extend(part.unconfirmed_nodes);
         self.unconfirmed_nodes.sort_unstable();
         self.unconfirmed_nodes.dedup();
+        // One pending erasure makes the whole report pending.
+        self.backup =
+            self.backup.take().into_iter().chain(part.backup).max_by_key(|it| it.pending.is_some());
         self.found += part.found;
         self.earlier_revisions += part.earlier_revisions;
         self.made_at = std::mem::take(&mut self.made_at).max(part.made_at);
@@ -214,7 +221,9 @@ impl fmt::Display for SubjectReport {
         if !self.unconfirmed_nodes.is_empty() {
             writeln!(f, "\nNot complete: {}", describe_unconfirmed_nodes(&self.unconfirmed_nodes))?;
         }
-        if !self.is_dry_run && self.records() > 0 {
+        if let Some(backup) = &self.backup {
+            writeln!(f, "\nBackup: {backup}.")?;
+        } else if !self.is_dry_run && self.records() > 0 {
             writeln!(
                 f,
                 "\nEach backup keeps its copies of the documents until its next run, also those of archived ones."

@@ -11,8 +11,7 @@ use std::sync::{Arc, Weak};
 use super::scatter_gather::GetRecordCall;
 use super::timestamps::RecordTimestampCall;
 use crate::api::engine::Engine;
-use crate::backup::direct::coordinator::run_direct_backup;
-use crate::backup::direct::{BackupAttempt, UploadedBackup};
+use crate::backup::direct::leaders::BackupLeaders;
 use crate::backup::mirror::BackupMirror;
 use crate::backup::partial::cannot_skip_group_error;
 use crate::backup::references::{BackupPassOutcome, repeat_backup_until_complete};
@@ -236,9 +235,8 @@ impl OtherGroups for Weak<GroupRouter> {
         repeat_backup_until_complete(|| router.backup_once(dir, retention, excluded_groups))
     }
 
-    fn upload_direct_backup(&self, attempt: &BackupAttempt<'_>) -> Result<UploadedBackup> {
-        let router = upgrade_router(self)?;
-        run_direct_backup(&router.group_zero_database.shard, &router, attempt)
+    fn backup_leaders(&self) -> Result<Box<dyn BackupLeaders>> {
+        Ok(Box::new(upgrade_router(self)?))
     }
 
     fn read_leaves(&self, id: CollectionId, first_seq: u64) -> Result<Vec<TransferLeaf>> {

@@ -1,20 +1,28 @@
-//! The calls of a direct backup (`backup/direct`), which needs no local backup folder. Blocks go from the
-//! leader of each group to the bucket. Only the names of their objects return to the node that makes the
-//! backup. A *gap* is a range of blocks that the backup lacks, and a *piece* is an uploaded part of a gap.
+//! The calls of a direct backup (`backup/direct`), which needs no local backup folder. Pieces go from the
+//! leader of each group to the bucket. Only their names return to the node that makes the backup. But this node stores increments
+//! itself, and also the pieces for a folder, which the others may not reach.
+//! A *gap* is a range of blocks that the backup lacks, and a *piece* is an uploaded part of a gap.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::backup::direct::BackupBucket;
-use crate::backup::direct::coordinator::BackupLeaders;
 use crate::backup::direct::group_upload::{
-    self, ChangedLog, LogChanges, MissingBlockRange, PieceBatch,
+    self, ArchivedSegments, BATCH_BYTES, ChangedLog, LogChanges, LogGrowth, MissingBlockRange,
+    PieceBatch,
 };
+use crate::backup::direct::leaders::BackupLeaders;
 use crate::backup::direct::objects::ObjectPacker;
 use crate::backup::snapshot::BackupSnapshot;
 use crate::error::{Code, Error, Result};
+use crate::multi_raft::placement::collection_lookup::GetAppliedIndexCall;
 use crate::multi_raft::rpc::calls::{CallContext, GroupCall, define_rpc_messages};
 use crate::multi_raft::rpc::router::{GroupRouter, LEADER_WAIT_TIMEOUT, is_outcome_unknown};
+
+/// The pieces in a response end with the one that gives them this size, so that the response fits into a message.
+const RESPONSE_BYTES: usize = 1 << 20;
 
 define_rpc_messages! {
     /// Compares logs with their states in the last backup.
@@ -24,6 +32,28 @@ define_rpc_messages! {
     struct UploadPiecesCall as "SendPieces" { address: String, packer: ObjectPacker, gaps: Vec<MissingBlockRange>, }
     /// The same with copies of archived segments instead of references.
     struct UploadWithArchiveCopiesCall as "SendCopies" { upload: UploadPiecesCall, }
+    /// Returns pieces for the first gaps, with their objects.
+    struct PackPiecesCall as "PackPieces" { packer: ObjectPacker, uses_references: bool, gaps: Vec<MissingBlockRange>, }
+    /// Returns the new leaves of logs, for an increment.
+    struct ReadGrowthCall as "Growth" { logs: Vec<ChangedLog>, bytes_max: u64, }
+}
+
+impl GroupCall for PackPiecesCall {
+    type Reply = (PieceBatch, Vec<(String, Bytes)>);
+    const TIMEOUT: Duration = UploadPiecesCall::TIMEOUT;
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
+        let archived = ArchivedSegments::new(self.uses_references, None);
+        group_upload::pack_gaps(context.shard(), &self.packer, &self.gaps, archived, RESPONSE_BYTES)
+    }
+}
+
+impl GroupCall for ReadGrowthCall {
+    type Reply = Option<Vec<LogGrowth>>;
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
+        group_upload::read_growth(context.shard(), &self.logs, self.bytes_max)
+    }
 }
 
 impl GroupCall for CompareLogsCall {
@@ -74,7 +104,8 @@ impl UploadPiecesCall {
                     context.shard(),
                     &self.packer,
                     &self.gaps,
-                    should_copy_archived.then_some(&*bucket),
+                    ArchivedSegments::new(!should_copy_archived, Some(&*bucket)),
+                    BATCH_BYTES,
                 )?;
                 bucket.put(objects).map(|()| piece_batch).map_err(add_node_to_error)
             });
@@ -89,6 +120,23 @@ impl UploadPiecesCall {
 }
 
 impl BackupLeaders for Arc<GroupRouter> {
+    fn applied_indexes(&self, excluded_groups: &[u32]) -> Result<Vec<u64>> {
+        // A new group changes the index of group 0.
+        let groups = self.directory().bootstrapped_groups().into_iter();
+        let groups = groups.filter(|group| !excluded_groups.contains(group));
+        let calls = groups.map(|group| (group, GetAppliedIndexCall {}));
+        self.call_leaders(calls.collect(), LEADER_WAIT_TIMEOUT).into_iter().collect()
+    }
+
+    fn read_growth(
+        &self,
+        group: u32,
+        logs: Vec<ChangedLog>,
+        bytes_max: u64,
+    ) -> Result<Option<Vec<LogGrowth>>> {
+        self.call(group, &ReadGrowthCall { logs, bytes_max })
+    }
+
     fn take_snapshot(&self, excluded_groups: &[u32]) -> Result<BackupSnapshot> {
         self.seal_for_backup(excluded_groups)
     }
@@ -104,6 +152,15 @@ impl BackupLeaders for Arc<GroupRouter> {
         references_archived_segments: bool,
         gaps: Vec<(u32, Vec<MissingBlockRange>)>,
     ) -> Vec<Result<PieceBatch>> {
+        if !bucket.address().contains("://") {
+            let calls = gaps.into_iter().map(|(group, gaps)| {
+                let uses_references = references_archived_segments;
+                (group, PackPiecesCall { packer: packer.clone(), uses_references, gaps })
+            });
+            let responses = self.call_leaders(calls.collect(), LEADER_WAIT_TIMEOUT).into_iter();
+            let store = |(piece_batch, objects)| bucket.put(objects).map(|()| piece_batch);
+            return responses.map(|response| response.and_then(store)).collect();
+        }
         let calls = gaps.into_iter().map(|(group, gaps)| {
             let address = bucket.address().to_owned();
             (group, UploadPiecesCall { address, packer: packer.clone(), gaps })

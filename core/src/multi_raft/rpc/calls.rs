@@ -202,7 +202,7 @@ impl GroupRouter {
             collection_lookup { GetAppliedIndexCall LocateCollectionCall AwaitAppliedIndexCall IsDroppedCall }
             erasure_confirmation { ConfirmRemovalCall }
             restore { MarkRestoredCall }
-            direct_backup { CompareLogsCall UploadPiecesCall UploadWithArchiveCopiesCall }
+            direct_backup { CompareLogsCall UploadPiecesCall UploadWithArchiveCopiesCall PackPiecesCall ReadGrowthCall }
             in_doubt { RequestDecisionCall ResolveTxnsCall }
             node_state_survey { ReportNodeStateCall TransferLeadershipCall }
             timestamps { RecordTimestampCall }

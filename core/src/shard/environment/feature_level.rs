@@ -30,8 +30,10 @@ impl FeatureLevel {
     pub const ONE_ORDER: FeatureLevel = FeatureLevel(6);
     /// The collection `_requests`, and the calls between groups that use it.
     pub const NAMES: FeatureLevel = FeatureLevel(7);
+    /// Backups with a tail, with waiting removals and with the checkpoints of live logs, also as pieces in a folder.
+    pub const FOLLOWING_BACKUPS: FeatureLevel = FeatureLevel(8);
     /// The level of this program.
-    pub const CURRENT: FeatureLevel = FeatureLevel::NAMES;
+    pub const CURRENT: FeatureLevel = FeatureLevel::FOLLOWING_BACKUPS;
 
     /// The number in records and messages. Those of later programs can be higher than all that this one knows.
     pub const fn number(self) -> u64 {

@@ -1,6 +1,7 @@
 //! The file with the last signed checkpoint of a collection. Its content is a *note*, in the C2SP signed-note format.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::disk::atomic_replace::{FileReplacement, ReplaceSync};
 use crate::disk::if_exists::read_if_exists;
@@ -12,6 +13,10 @@ use crate::proof::{Checkpoint, Note};
 use crate::shard::entry::signed::{SignedNote, TreeHead};
 use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
+use crate::shard::state::CollectionView;
+
+/// The file in which a restore leaves the last note of the log that it has continued.
+pub const EARLIER_NOTE_FILE: &str = "earlier_checkpoint";
 
 /// Returns the path of the file that contains the last note of a collection.
 pub fn checkpoint_note_path(collection: &OpenCollection) -> PathBuf {
@@ -38,10 +43,22 @@ pub(in crate::shard) fn load_note(
     vfs: &dyn Vfs,
     collection: &OpenCollection,
 ) -> Result<Option<SignedNote>> {
-    let path = checkpoint_note_path(collection);
-    let Some(bytes) = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
+    read_note(vfs, &checkpoint_note_path(collection))
+}
+
+/// Reads the last note from before the restore of a collection, if the restore has left one.
+pub fn load_earlier_note(vfs: &dyn Vfs, view: &CollectionView) -> Result<Option<Arc<SignedNote>>> {
+    if view.descriptor.log_generation() == 1 {
+        return Ok(None);
+    }
+    Ok(read_note(vfs, &view.collection.dir.join(EARLIER_NOTE_FILE))?.map(Arc::new))
+}
+
+/// Reads the note in the file `path`, without checking its signatures.
+pub fn read_note(vfs: &dyn Vfs, path: &Path) -> Result<Option<SignedNote>> {
+    let Some(bytes) = read_if_exists(vfs, path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
     let malformed_error =
-        |detail: String| Error::corrupt(&path, 0, format!("not a signed note: {detail}"));
+        |detail: String| Error::corrupt(path, 0, format!("not a signed note: {detail}"));
     let text = String::from_utf8(bytes).map_err(|error| malformed_error(error.to_string()))?;
     let parsed = Note::parse(&text).and_then(|note| Checkpoint::parse_text(note.text()));
     let checkpoint = parsed.map_err(|error| malformed_error(error.detail().to_owned()))?;

@@ -92,6 +92,10 @@ fn write_backups(writer: &mut MetricWriter<'_>, backups: &BackupScheduler) -> fm
     writer.write_gauge("backup_last_seconds", help, seconds(state.last_backup_us.unwrap_or(0)))?;
     let help = "Time at which the next backup is due, in seconds since 1970";
     writer.write_gauge("backup_due_seconds", help, seconds(state.due_us))?;
+    if let Some(lag) = state.following.lag() {
+        let help = "The backup has all writes that are older than this; only on the leader";
+        writer.write_gauge("backup_lag_seconds", help, lag.as_secs())?;
+    }
     writer.write_counter("backups", "Backups that this server has made", state.success_count)?;
     writer.write_counter(
         "backup_failures",

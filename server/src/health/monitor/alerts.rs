@@ -126,7 +126,7 @@ pub enum Alert {
     /// Check the destination. If the checkpoints there contradict the database, run `blockdb verify --against
     /// DESTINATION` for details. After a contradiction, the alert lasts until you restart the server.
     Publish,
-    /// The scheduled backup is late, refused or partial, or the master keys of the nodes differ. Or the stored backup
+    /// The backup lacks the writes of more than 10 seconds. Or it is late, refused or partial, or the master keys of the nodes differ. Or the stored backup
     /// is missing, unreadable or damaged, or the server has repaired it in the last 24 hours. Or the destination is on the
     /// disk of the database, or has failed its test.
     ///

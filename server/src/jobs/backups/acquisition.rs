@@ -8,7 +8,7 @@ use blockdb_storage::runtime::run_blocking;
 
 use super::BackupScheduler;
 use super::ownership::{self, OwnedDestination};
-use super::plan::{BackupPlan, LocalCopyCache};
+use super::plan::BackupPlan;
 
 /// The least time between two renewals of the owner's token.
 const RENEWAL_PAUSE_US: u64 = 600 * 1_000_000;
@@ -20,9 +20,8 @@ impl BackupScheduler {
         &self,
         plan: &Arc<BackupPlan>,
         database: &Arc<Database>,
-        copy_cache: &mut LocalCopyCache,
     ) -> Result<Arc<BackupPlan>> {
-        let plan = self.acquire_ownership(plan, database, copy_cache).await?;
+        let plan = self.acquire_ownership(plan, database).await?;
         let now_us = database.host().clock.monotonic_us();
         if now_us < self.lock_state().renewal_due_us {
             return Ok(plan);
@@ -68,7 +67,6 @@ impl BackupScheduler {
         &self,
         plan: &Arc<BackupPlan>,
         database: &Arc<Database>,
-        copy_cache: &mut LocalCopyCache,
     ) -> Result<Arc<BackupPlan>> {
         let (task_plan, task_database) = (plan.clone(), database.clone());
         let acquired = run_blocking(move || {
@@ -92,11 +90,11 @@ impl BackupScheduler {
             return Ok(plan.clone());
         }
         let moved_plan = Arc::new(plan.with_destination(destination));
-        *copy_cache = LocalCopyCache::default();
         if let Some(mut state) = state {
             state.successor = Some(address);
             state.last_backup_us = None;
             state.last_started_us = None;
+            state.following.forget_backup();
             state.due_us = database.wall_us();
             state.scrub_state.forget_backup();
             self.plan.store(Some(moved_plan.clone()));

@@ -11,7 +11,6 @@ use super::ownership;
 use super::plan::BackupPlan;
 use super::recovery_needs::RecoveryNeeds;
 use super::state_file::DestinationState;
-use crate::config::BackupSettings;
 
 /// Makes sure that a restore finds the backup of `time_us`, and adds the keys and settings to it. This blocks.
 pub fn complete_backup(plan: &BackupPlan, database: &Arc<Database>, time_us: i64) -> Result<()> {
@@ -57,8 +56,7 @@ fn mark_earlier_destination(
         return Ok(());
     }
     let own_backup_us = earlier.last_backup_us;
-    let settings = BackupSettings { place: earlier.destination, ..BackupSettings::default() };
-    let earlier = BackupDestination::with_options(&settings, options.clone())?;
+    let earlier = BackupDestination::open(&earlier.destination, options.clone())?;
     let Some(earlier) = ownership::owned_by(&earlier, database)? else { return Ok(()) };
     let address = earlier.to_string();
     let Some(needs) = RecoveryNeeds::read(&address, options)? else { return Ok(()) };

@@ -5,95 +5,74 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blockdb::unstable::Database;
-use blockdb::unstable::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice};
+use blockdb::unstable::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice, TAIL_FOLDER};
 use blockdb::unstable::system::{RealVfs, list_if_exists};
 use blockdb::{Code, Error, Result};
-use blockdb_storage::backup::{self, BlockingBucket};
+use blockdb_storage::backup::{self, BlockingBucket, BucketManifest};
 use blockdb_storage::runtime::{block_on, run_blocking};
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor, folder_from_file_url};
 
+use super::plan::CLAIM_OBJECT;
 use super::recovery_needs::NEEDS_FILE;
 use crate::config::BackupSettings;
 
-/// Where scheduled backups are stored.
+/// Where scheduled backups are stored: a folder or a bucket. Its methods block, except for the asynchronous ones.
 #[derive(Clone, Debug)]
-pub enum BackupDestination {
-    Folder(PathBuf),
-    /// A bucket with the files of a local copy.
-    BucketViaLocalCopy {
-        object_store: ObjectStorage,
-        options: ObjectStoreOptions,
-        local_copy: PathBuf,
-    },
-    /// A bucket that gets the blocks straight from the leaders of the groups, without a local copy.
-    DirectBucket {
-        object_store: ObjectStorage,
-        options: ObjectStoreOptions,
-    },
+pub struct BackupDestination {
+    pub storage: ObjectStorage,
+    options: ObjectStoreOptions,
+}
+
+/// The newest backup in a destination. Times are microseconds since 1970.
+#[derive(Clone, Debug, Default)]
+pub struct NewestBackup {
+    /// The time of its newest state.
+    pub time_us: i64,
+    /// The time of the newest state that later runs keep.
+    pub kept_us: i64,
+    /// When a run has to remove the next erased documents.
+    pub removal_us: Option<i64>,
+    /// The groups that it lacks.
+    pub missing_groups: Vec<u32>,
+    /// Whether it can follow the log.
+    pub has_tail: bool,
 }
 
 impl fmt::Display for BackupDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BackupDestination::Folder(dir) => dir.display().fmt(f),
-            BackupDestination::BucketViaLocalCopy { object_store, .. }
-            | BackupDestination::DirectBucket { object_store, .. } => object_store.fmt(f),
-        }
+        self.storage.fmt(f)
     }
 }
 
 impl BackupDestination {
     /// Reads the settings. This sends no request.
     pub fn new(settings: &BackupSettings) -> Result<BackupDestination> {
-        BackupDestination::with_options(settings, settings.place_options())
+        BackupDestination::open(&settings.place, settings.place_options())
     }
 
-    /// Like [`BackupDestination::new`], but reaches a bucket with `options`.
-    pub fn with_options(
-        settings: &BackupSettings,
-        options: ObjectStoreOptions,
-    ) -> Result<BackupDestination> {
-        let BackupSettings { place: object_store, copy, .. } = settings;
-        if object_store.starts_with("s3://") {
-            if !copy.is_empty() && !Path::new(copy).is_absolute() {
-                return Err(Error::invalid(format!(
-                    "backup.copy is invalid: use an absolute path instead of {copy:?}, or remove the setting"
-                )));
-            }
-            let object_store = ObjectStorage::open(object_store, &options)
+    /// The destination `place`. If it is a bucket, `options` reach it.
+    pub fn open(place: &str, options: ObjectStoreOptions) -> Result<BackupDestination> {
+        if place.starts_with("s3://") {
+            let storage = ObjectStorage::open(place, &options)
                 .map_err(|error| Error::invalid(format!("backup.place: {}", error.detail())))?;
-            return Ok(match copy.is_empty() {
-                true => BackupDestination::DirectBucket { object_store, options },
-                false => BackupDestination::BucketViaLocalCopy {
-                    object_store,
-                    options,
-                    local_copy: PathBuf::from(copy),
-                },
-            });
+            return Ok(BackupDestination { storage, options });
         }
-        let folder =
-            folder_from_file_url(object_store).unwrap_or_else(|| PathBuf::from(object_store));
-        match folder.is_absolute() {
-            true => Ok(BackupDestination::Folder(folder)),
-            false => Err(Error::invalid(
+        let folder = folder_from_file_url(place).unwrap_or_else(|| PathBuf::from(place));
+        if !folder.is_absolute() {
+            return Err(Error::invalid(
                 "backup.place is invalid: use the absolute path of a folder, or s3://bucket/prefix",
-            )),
+            ));
         }
+        let options = ObjectStoreOptions::default();
+        Ok(BackupDestination {
+            storage: ObjectStorage::open(&folder.to_string_lossy(), &options)?,
+            options,
+        })
     }
 
-    /// The destination of the same kind at `address`.
+    /// The destination at `address`, in the same service.
     pub fn with_address(&self, address: &str) -> Result<BackupDestination> {
-        let mut moved = self.clone();
-        match &mut moved {
-            BackupDestination::Folder(dir) => {
-                *dir = folder_from_file_url(address).unwrap_or_else(|| address.into());
-            }
-            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
-            | BackupDestination::DirectBucket { object_store, options } => {
-                *object_store = ObjectStorage::open(address, options)?;
-            }
-        }
-        Ok(moved)
+        BackupDestination::open(address, self.store_options())
     }
 
     /// Whether `address` names this destination.
@@ -104,72 +83,106 @@ impl BackupDestination {
 
     /// How its bucket is reached.
     pub fn store_options(&self) -> ObjectStoreOptions {
-        match self {
-            BackupDestination::Folder(_) => ObjectStoreOptions::default(),
-            BackupDestination::BucketViaLocalCopy { options, .. }
-            | BackupDestination::DirectBucket { options, .. } => options.clone(),
-        }
+        self.options.clone()
+    }
+
+    /// The service of its bucket. `None` for a folder.
+    pub fn endpoint(&self) -> Option<String> {
+        self.storage.folder().is_none().then(|| self.options.service())
+    }
+
+    /// Opens it for the engine.
+    pub fn bucket(&self) -> Result<BlockingBucket> {
+        BlockingBucket::open(&self.to_string(), &self.options)
+    }
+
+    /// Its folder, unless it is a bucket or has a backup with pieces. It is then unused, or has a backup to convert.
+    pub fn ledger_folder(&self) -> Result<Option<PathBuf>> {
+        backup::ledger_folder(Path::new(&self.to_string()))
     }
 
     /// The names of the folders or prefixes that have the data of its backup.
     pub fn data_folders(&self) -> &'static [&'static str] {
-        match self {
-            BackupDestination::Folder(_) => &["collections", "global_metadata", "log", "shard"],
-            _ => &["backups", "parts"],
+        match self.storage.folder().is_some_and(backup::has_ledgers) {
+            true => &backup::LEDGER_FOLDERS,
+            false => &backup::DATA_FOLDERS,
         }
     }
 
+    fn newest_manifest(&self, database: &Database) -> Result<Option<BucketManifest>> {
+        let id = database.status().id.to_string();
+        Ok(block_on(|| backup::newest_manifest_for(&self.storage, &id))?
+            .map(|(_, manifest)| manifest))
+    }
+
+    /// Returns `None` if it has no backup. Fails if it has the backups of another database.
+    pub fn newest_backup(&self, database: &Database) -> Result<Option<NewestBackup>> {
+        if let Some(dir) = self.ledger_folder()? {
+            let time_us = database.backups().backup_times(&dir)?.last().map(|time| time.micros());
+            let missing_groups = database.backups().missing_groups(&dir)?;
+            let backup = NewestBackup { missing_groups, ..NewestBackup::default() };
+            return Ok(time_us.map(|time_us| NewestBackup { time_us, kept_us: time_us, ..backup }));
+        }
+        Ok(self.newest_manifest(database)?.map(|manifest| NewestBackup {
+            time_us: manifest.time_us,
+            kept_us: manifest.kept_us.unwrap_or(manifest.time_us),
+            removal_us: manifest.removal_us,
+            has_tail: manifest.has_tail(),
+            missing_groups: manifest.skipped_groups,
+        }))
+    }
+
+    /// The name of its last increment, if it has one.
+    pub fn last_increment(&self) -> Result<Option<String>> {
+        Ok(block_on(|| self.storage.list(TAIL_FOLDER))?.pop().map(|object| object.name))
+    }
+
     /// The generation of the database that has made its backup. `None` if it has none. Fails if it has the backup of
-    /// another database. This blocks.
+    /// another database.
     pub fn backup_generation(&self, database: &Database) -> Result<Option<u64>> {
-        match self {
-            BackupDestination::Folder(dir) => {
-                let backups = database.backups();
-                if let Ok(Some(generation)) = backups.backup_generation(dir) {
-                    return Ok(Some(generation));
-                }
-                // Damage can hide it.
-                backups.repair_marked_damage(dir)?;
-                backups.backup_generation(dir)
-            }
-            BackupDestination::BucketViaLocalCopy { object_store, .. }
-            | BackupDestination::DirectBucket { object_store, .. } => {
-                let id = database.status().id.to_string();
-                let newest = block_on(|| backup::newest_manifest_for(object_store, &id))?;
-                // Any copy may continue a backup that is too old to have a generation.
-                let own_generation = database.restore_generation();
-                Ok(newest.map(|(_, manifest)| manifest.incarnation.unwrap_or(own_generation)))
-            }
+        let Some(dir) = self.ledger_folder()? else {
+            // Any copy may continue a backup that is too old to have a generation.
+            let own_generation = database.restore_generation();
+            return Ok(self
+                .newest_manifest(database)?
+                .map(|it| it.incarnation.unwrap_or(own_generation)));
+        };
+        let backups = database.backups();
+        if let Ok(Some(generation)) = backups.backup_generation(&dir) {
+            return Ok(Some(generation));
+        }
+        // Damage can hide it.
+        backups.repair_marked_damage(&dir)?;
+        backups.backup_generation(&dir)
+    }
+
+    /// Whether its backup is known to have records that `database` lacks.
+    pub fn is_ahead_of(&self, database: &Arc<Database>) -> Result<bool> {
+        match self.ledger_folder()? {
+            Some(dir) => database.backups().is_behind_folder_backup(&dir),
+            None => self.bucket()?.is_ahead_of(database),
         }
     }
 
     /// Whether it has neither a backup nor a link to one, like a folder below a lost mount.
     pub async fn is_empty(&self) -> Result<bool> {
-        match self.clone() {
-            BackupDestination::Folder(dir) => {
-                let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
-                let other_names = ["lost+found", OWNER_FILE, NEEDS_FILE];
-                Ok(entries.iter().all(|entry| other_names.contains(&entry.name.as_str())))
-            }
-            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
-            | BackupDestination::DirectBucket { object_store, options } => {
-                let address = object_store.to_string();
-                let read_link = move || backup_successor::last_successor(&address, &options);
-                Ok(!backup::has_backup(&object_store).await?
-                    && run_blocking(read_link).await?.is_none())
-            }
+        if let Some(dir) = self.storage.folder().map(Path::to_owned) {
+            let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
+            let other_names = ["lost+found", OWNER_FILE, NEEDS_FILE, CLAIM_OBJECT];
+            return Ok(entries.iter().all(|entry| other_names.contains(&entry.name.as_str())));
         }
+        let (address, options) = (self.to_string(), self.store_options());
+        let read_link = move || backup_successor::last_successor(&address, &options);
+        Ok(!backup::has_backup(&self.storage).await? && run_blocking(read_link).await?.is_none())
     }
 
     /// Tests whether a bucket works as backups need it. Fails if an unused one does not. One that has backups continues to
     /// get them, so the error of its test is returned instead.
     pub async fn test(&self) -> Result<Option<Error>> {
-        let (BackupDestination::BucketViaLocalCopy { object_store, .. }
-        | BackupDestination::DirectBucket { object_store, .. }) = self
-        else {
+        if self.storage.folder().is_some() {
             return Ok(None);
-        };
-        match backup::probe(object_store).await {
+        }
+        match backup::probe(&self.storage).await {
             Err(error) if error.code() != Code::Unavailable && !self.is_empty().await? => {
                 Ok(Some(error))
             }
@@ -177,48 +190,23 @@ impl BackupDestination {
         }
     }
 
-    /// The service of its bucket. `None` for a folder.
-    pub fn endpoint(&self) -> Option<String> {
-        let is_folder = matches!(self, BackupDestination::Folder(_));
-        (!is_folder).then(|| self.store_options().service())
-    }
-
     /// Whether its backup has marked damage.
     pub async fn has_damage_marks(&self, database: &Database) -> Result<bool> {
-        let scrubber = database.backups().scrubber();
-        match self.clone() {
-            BackupDestination::Folder(dir) => {
-                run_blocking(move || scrubber.has_damage_marks(&dir)).await
-            }
-            BackupDestination::BucketViaLocalCopy { object_store, .. }
-            | BackupDestination::DirectBucket { object_store, .. } => {
-                backup::has_damage_marks(&object_store).await
-            }
-        }
-    }
-
-    /// Reads a slice of its backup, and marks the damage.
-    pub async fn scrub(&self, database: &Database, slice: ScrubSlice) -> Result<ScrubOutcome> {
-        let scrubber = database.backups().scrubber();
-        let target = self.clone();
-        run_blocking(move || match target {
-            BackupDestination::Folder(dir) => scrubber.scrub_folder(&dir, &slice),
-            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
-            | BackupDestination::DirectBucket { object_store, options } => {
-                BlockingBucket::open(&object_store.to_string(), &options)?.scrub(&scrubber, &slice)
-            }
+        let (target, scrubber) = (self.clone(), database.backups().scrubber());
+        run_blocking(move || match target.ledger_folder()? {
+            Some(dir) => scrubber.has_damage_marks(&dir),
+            None => block_on(|| backup::has_damage_marks(&target.storage)),
         })
         .await
     }
 
-    /// Whether its backup is known to have records that `database` lacks. This blocks.
-    pub fn is_ahead_of(&self, database: &Arc<Database>) -> Result<bool> {
-        match self {
-            BackupDestination::Folder(dir) => database.backups().is_behind_folder_backup(dir),
-            BackupDestination::BucketViaLocalCopy { object_store, options, .. }
-            | BackupDestination::DirectBucket { object_store, options } => {
-                BlockingBucket::open(&object_store.to_string(), options)?.is_ahead_of(database)
-            }
-        }
+    /// Reads a slice of its backup, and marks the damage.
+    pub async fn scrub(&self, database: &Database, slice: ScrubSlice) -> Result<ScrubOutcome> {
+        let (target, scrubber) = (self.clone(), database.backups().scrubber());
+        run_blocking(move || match target.ledger_folder()? {
+            Some(dir) => scrubber.scrub_folder(&dir, &slice),
+            None => target.bucket()?.scrub(&scrubber, &slice),
+        })
+        .await
     }
 }

@@ -1,9 +1,8 @@
 //! Scheduled backups, and their state for the alert and the metrics.
 //!
 //! ```text
-//!   schedule ──┐
-//!              ├─▶ plan: backup into a folder ─▶ bucket: store its files ─▶ state ─▶ alert, metrics, health
-//!   a client ──┘
+//!   each second ─▶ following: append the new writes ──┐ asks for a run when the tail is long
+//!   the schedule, a client ───────────────────────────┴─▶ plan: a run ─▶ status ─▶ alert, metrics, health
 //! ```
 //!
 //! Each node of a cluster reads the destination when a backup is due, and makes the backup if it is missing. The
@@ -14,6 +13,7 @@
 mod acquisition;
 mod completion;
 pub(crate) mod destination;
+mod following;
 pub(crate) mod ownership;
 mod plan;
 pub(crate) mod recovery_key;
@@ -31,19 +31,21 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::BackupSchedule;
-use blockdb::{BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
+use blockdb::{BackupDelivery, BackupReport, Code, Error, Result, ScheduledBackups, Timestamp};
 use blockdb_proto::cluster::StatusResponse;
 use blockdb_storage::runtime::run_blocking;
 use serde::Serialize;
-use tokio::sync::{Mutex as TurnMutex, mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::sync::{Mutex as TurnMutex, Notify, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep};
 
 use crate::config::BackupSettings;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, is_on_same_device};
 use crate::context::ServerContext;
 use crate::tasks::spawn_blocking;
 use completion::complete_backup;
-use plan::{BackupPlan, LocalCopyCache};
+use following::TailFollower;
+pub use following::follow_log;
+use plan::BackupPlan;
 use recovery_needs::RecoveryNeeds;
 use scrubbing::BackupScrubState;
 pub use status::BackupStatus;
@@ -62,8 +64,14 @@ pub struct BackupScheduler {
     /// `state`. A running backup compares the pointer to detect this.
     plan: ArcSwapOption<BackupPlan>,
     /// Held while a backup is made or read.
-    run_lock: TurnMutex<LocalCopyCache>,
-    /// It is locked after `run_lock`, and never across an `await`. So health checks can read it during
+    run_lock: TurnMutex<()>,
+    /// Held while new writes are appended to the backup.
+    follower: TurnMutex<Option<TailFollower>>,
+    /// Asks for the next of these steps at once.
+    step_request: Notify,
+    /// Changes after each step.
+    progress: watch::Sender<()>,
+    /// It is locked after these two locks, and never across an `await`. So health checks can read it during
     /// a backup.
     state: Mutex<BackupStatus>,
     /// Set at shutdown. It cancels the running backup.
@@ -198,13 +206,13 @@ impl BackupScheduler {
     /// Makes a backup now. Waits for one that is being made. A partial backup is stored, and then reported as
     /// `precondition_failed`, so that no caller takes it for a complete one.
     pub async fn back_up_now(&self, database: &Arc<Database>) -> Result<BackupReport> {
-        let mut copy_cache = self.run_lock.lock().await;
+        let _turn = self.run_lock.lock().await;
         let plan = self.plan()?;
         let plan = self
-            .acquire_destination(&plan, database, &mut copy_cache)
+            .acquire_destination(&plan, database)
             .await
             .inspect_err(|error| self.record_failure(&plan, error, database.wall_us()))?;
-        let report = self.run_locked(&plan, database, &mut copy_cache).await?;
+        let report = self.run_locked(&plan, database, true).await?;
         let Some(partial_message) = partial_warning(&plan.skipped_groups) else {
             return Ok(report);
         };
@@ -224,6 +232,7 @@ impl BackupScheduler {
         if Some(time_us) > state.peer_backup_us.max(state.last_backup_us) {
             state.peer_backup_us = Some(time_us);
             state.must_reread_destination = true;
+            state.following.forget_backup();
         }
     }
 
@@ -231,10 +240,11 @@ impl BackupScheduler {
         &self,
         plan: &Arc<BackupPlan>,
         database: &Arc<Database>,
-        copy_cache: &mut LocalCopyCache,
+        keeps_state: bool,
     ) -> Result<BackupReport> {
         let clock = &database.host().clock;
-        let began_us = clock.wall_us();
+        let (began_us, began) = (clock.wall_us(), Instant::now());
+        let may_follow = database.backups().may_follow();
         self.lock_state().is_running = true;
         let mut is_stopping = self.is_stopping.subscribe();
         let stopping = async {
@@ -251,10 +261,10 @@ impl BackupScheduler {
                 RecoveryNeeds::add_new_keys(&task_database, &destination.to_string(), &options)
             })
             .await?;
-            let (report, time_us) = plan.run(database, copy_cache).await?;
-            let (plan, database) = (plan.clone(), database.clone());
+            let (report, newest) = plan.run(database, keeps_state).await?;
+            let (plan, database, time_us) = (plan.clone(), database.clone(), newest.time_us);
             run_blocking(move || complete_backup(&plan, &database, time_us)).await?;
-            Ok((report, time_us))
+            Ok((report, newest))
         };
         let result = tokio::select! {
             result = work => result,
@@ -263,15 +273,31 @@ impl BackupScheduler {
         if let Some(warning) = result.as_ref().ok().and_then(|(report, _)| report.warning()) {
             tracing::warn!("{warning}");
         }
+        // In a cluster, the node that has stored the last kept state verifies the backup.
+        let own_backup = result.as_ref().ok().filter(|_| keeps_state || !database.is_replica());
         scrub_state
-            .record_attempt(plan, database, result.as_ref().ok().map(|(_, time_us)| *time_us))
+            .record_attempt(plan, database, own_backup.map(|(_, newest)| newest.time_us))
             .await;
-        self.set_scrub_state(plan, scrub_state);
-        let now_us = clock.wall_us();
-        match self.lock_if_current(plan) {
-            Some(mut state) => state.record_result(plan, result, began_us, now_us),
-            None => result.map(|(report, _)| report),
+        if let Some(mut state) = self.lock_if_current(plan) {
+            state.scrub_state = scrub_state;
+            state.is_running = false;
+            state.following.forget_backup();
+            match &result {
+                Ok((_, newest)) => {
+                    state.following.record_covered(began);
+                    state.following.is_run_useless = may_follow && !newest.has_tail;
+                    state.record_success(
+                        plan,
+                        newest.clone(),
+                        keeps_state.then_some(began_us),
+                        clock.wall_us(),
+                    );
+                }
+                Err(error) => state.record_failure(error, clock.wall_us()),
+            }
         }
+        self.step_request.notify_one();
+        result.map(|(report, _)| report)
     }
 
     /// Locks the state. Returns `None` if new settings have replaced `plan`, because the state then describes another
@@ -291,12 +317,12 @@ impl BackupScheduler {
     /// Inspects the destination and reads a slice of its backup, if this is due.
     async fn scrub_if_due(&self, database: &Arc<Database>) {
         let Some(plan) = self.plan.load_full() else { return };
-        let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
+        let Ok(_turn) = self.run_lock.try_lock() else { return };
         if !self.lock_state().scrub_state.is_due(database) {
             return;
         }
         // This also raises the alert between two backups, if another copy has taken the destination.
-        let plan = match self.acquire_destination(&plan, database, &mut copy_cache).await {
+        let plan = match self.acquire_destination(&plan, database).await {
             Ok(plan) => plan,
             Err(error) if error.code() == Code::PreconditionFailed => {
                 return self.lock_state().scrub_state.postpone(database);
@@ -327,14 +353,14 @@ impl BackupScheduler {
     /// Makes a backup if it is due for this node. `rank` is the number of nodes that try before this one.
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
-        let Ok(mut copy_cache) = self.run_lock.try_lock() else { return };
+        let Ok(_turn) = self.run_lock.try_lock() else { return };
         let now_us = database.wall_us();
         let must_reread_destination =
             std::mem::take(&mut self.lock_state().must_reread_destination);
         if !must_reread_destination && !self.lock_state().is_due(now_us, rank) {
             return;
         }
-        let plan = match self.acquire_destination(&plan, database, &mut copy_cache).await {
+        let plan = match self.acquire_destination(&plan, database).await {
             Ok(plan) => plan,
             Err(error) => {
                 tracing::warn!(%error, "the destination of the backups cannot be used");
@@ -351,25 +377,27 @@ impl BackupScheduler {
                     self.set_scrub_state(&plan, scrub_state);
                 }
                 let Some(mut state) = self.lock_if_current(&plan) else { return };
-                let (last_us, missing_groups) = newest.unzip();
-                state.record_newest_backup(&plan, last_us, now_us);
-                state.missing_groups = missing_groups.unwrap_or_default();
+                state.record_newest_backup(&plan, newest, now_us);
+                self.step_request.notify_one();
             }
             Err(error) => {
                 tracing::warn!(%error, "the destination of the backups cannot be read");
                 return self.record_failure(&plan, &error, now_us);
             }
         }
-        if self.lock_state().is_due(now_us, rank) {
-            match self.run_locked(&plan, database, &mut copy_cache).await {
-                Ok(BackupReport { blocks, bytes, .. }) => {
-                    match partial_warning(&plan.skipped_groups) {
-                        None => tracing::info!(blocks, bytes, "a backup was made"),
-                        Some(partial) => tracing::warn!(blocks, bytes, "{partial}"),
-                    }
+        if !self.lock_state().is_due(now_us, rank) {
+            return;
+        }
+        let keeps_state = now_us >= self.lock_state().state_due_us();
+        match self.run_locked(&plan, database, keeps_state).await {
+            Ok(BackupReport { blocks, bytes, .. }) => match partial_warning(&plan.skipped_groups) {
+                _ if !keeps_state => {
+                    tracing::debug!(blocks, bytes, "the increments of the backup were merged")
                 }
-                Err(error) => tracing::warn!(%error, "a backup failed"),
-            }
+                None => tracing::info!(blocks, bytes, "a backup was made"),
+                Some(partial) => tracing::warn!(blocks, bytes, "{partial}"),
+            },
+            Err(error) => tracing::warn!(%error, "a backup failed"),
         }
     }
 }
@@ -385,6 +413,7 @@ impl BackupSchedule for BackupScheduler {
             true => format!("{LOCAL_BACKUPS_WARNING}. {PER_NODE_WARNING}"),
             false => LOCAL_BACKUPS_WARNING.to_owned(),
         });
+        let following = self.lock_state().following.clone();
         Some(ScheduledBackups {
             last_at: last,
             next_at: due,
@@ -392,7 +421,13 @@ impl BackupSchedule for BackupScheduler {
             failure,
             place: destination,
             warning,
+            lag_ms: following.lag().map(|lag| lag.as_millis() as u64),
+            lag_cause: following.cause().map(str::to_owned),
         })
+    }
+
+    fn wait_for_delivery(&self) -> Option<BackupDelivery> {
+        self.wait_until_covered()
     }
 }
 

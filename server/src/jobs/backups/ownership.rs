@@ -180,10 +180,11 @@ impl Replacement {
         self.full_backup.as_ref().is_some_and(|backup| destination.is_at(backup))
     }
 
-    /// Whether a backup was made since the restore. Then the original is still in use, or was so for longer.
+    /// Whether the backup has grown since the restore. Then the original is still in use, or was so for longer.
     fn is_overtaken(&self, destination: &BackupDestination) -> Result<bool> {
         let Some(seen_us) = self.newest_backup_us else { return Ok(false) };
-        Ok(newest_backup_us(destination)?.is_some_and(|newest_us| newest_us > seen_us))
+        Ok(newest_backup_us(destination)? > Some(seen_us)
+            || destination.last_increment()? > self.last_increment)
     }
 
     /// Notes the newest backup, and says where the next ones will go. This only reads the destination, and blocks.
@@ -193,6 +194,7 @@ impl Replacement {
             Some((address, _)) => first.with_address(&address)?,
             None => first.clone(),
         };
+        self.last_increment = last.last_increment()?;
         self.newest_backup_us = newest_backup_us(&last)?;
         if self.has_all_of(&last) || !backup_successor::has_backup(&last.to_string(), &options)? {
             return Ok(format!("New backups go to {}.", options.describe(&last.to_string())));
@@ -389,8 +391,10 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(unix)]
     fn each_successor_is_a_new_subfolder_of_the_first_destination() {
-        let folder = |path: &str| BackupDestination::Folder(path.into());
+        let folder =
+            |path: &str| BackupDestination::open(path, ObjectStoreOptions::default()).unwrap();
         for (last, generation, next) in [
             ("/b/shop", 7, "/b/shop/restore-7"),
             ("/b/shop/restore-5", 7, "/b/shop/restore-7"),

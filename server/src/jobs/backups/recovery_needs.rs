@@ -13,6 +13,7 @@ use blockdb_storage::runtime::block_on;
 use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor};
 use serde::{Deserialize, Serialize};
 
+use super::destination::BackupDestination;
 use super::recovery_key::{PublicRecoveryKey, RecoveryKey};
 use super::schedule::BackupCadence;
 use super::server_files::{Content, ServerFiles};
@@ -48,14 +49,14 @@ pub struct SealedFiles {
 }
 
 /// The keys that a database uses.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct KeyIds {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct KeyIds {
     master: Option<String>,
     signing: Option<u32>,
 }
 
 impl KeyIds {
-    fn of(database: &Database) -> Result<KeyIds> {
+    pub fn of(database: &Database) -> Result<KeyIds> {
         let signing = database.keys().recorded_key_pairs()?.last().map(|pair| pair.log.id());
         Ok(KeyIds { master: database.master_key_id()?, signing })
     }
@@ -111,9 +112,9 @@ impl RecoveryNeeds {
         if server_folder(database).is_none() {
             return Ok(());
         }
-        let backup_us = database.backups().backup_times(dir)?.last().map_or(0, |it| it.micros());
-        let options = ObjectStoreOptions::default();
-        RecoveryNeeds::record(database, &dir.to_string_lossy(), &options, backup_us, None)
+        let (address, options) = (dir.to_string_lossy(), ObjectStoreOptions::default());
+        let newest = BackupDestination::open(&address, options.clone())?.newest_backup(database)?;
+        RecoveryNeeds::record(database, &address, &options, newest.map_or(0, |it| it.time_us), None)
     }
 
     /// Seals the files of the server in `root`. Returns `None` without a recovery key. A failure also gives `None` while the
@@ -123,6 +124,13 @@ impl RecoveryNeeds {
         let seal = || {
             let Some(key) = PublicRecoveryKey::in_force(database, root)? else { return Ok(None) };
             let files = ServerFiles::of_server(database, root, &key, time_us)?;
+            // The server still runs with the key in its memory.
+            if keys.master.is_some() && files.has_lost_master_key()? {
+                return Err(Error::new(
+                    Code::NotFound,
+                    "the file in encryption.master_key is missing; put it back",
+                ));
+            }
             let age =
                 key.encrypt(&serde_json::to_vec(&files).expect("texts have a form in JSON"))?;
             let signature = database.keys().sign_content(&age)?;

@@ -36,7 +36,7 @@ pub struct BackupScrubState {
     /// The content of the file. `None` until it is read.
     persisted: Option<DestinationState>,
     /// Why this node must not write there.
-    write_refusal_reason: Option<String>,
+    pub write_refusal_reason: Option<String>,
     /// Why the last failed check has failed.
     last_error: Option<String>,
     consecutive_failures: u32,

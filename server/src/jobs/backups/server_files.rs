@@ -176,6 +176,12 @@ impl ServerFiles {
         self.get(MASTER_KEY_FILE).map(|text| MasterKey::new(&String::from_utf8_lossy(text)))
     }
 
+    /// Whether its settings name a file of master keys that it lacks.
+    pub fn has_lost_master_key(&self) -> Result<bool> {
+        let names_file = self.settings()?.is_some_and(|it| !it.encryption.master_key.is_empty());
+        Ok(names_file && self.get(MASTER_KEY_FILE).is_none())
+    }
+
     /// Adds the master keys of `earlier` files, which the backup needs until a run has replaced them.
     pub fn keep_master_keys_of(&mut self, earlier: &ServerFiles) {
         if let Some(earlier_keys) = earlier.get(MASTER_KEY_FILE) {

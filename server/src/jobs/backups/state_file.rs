@@ -56,6 +56,9 @@ pub struct Replacement {
     pub restored_time: Option<String>,
     /// The time of the newest backup in the destination, if the restore could read it.
     pub newest_backup_us: Option<i64>,
+    /// The name of its last increment.
+    #[serde(default)]
+    pub last_increment: Option<String>,
 }
 
 impl DestinationState {

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use blockdb::unstable::backups::format_group_names;
 use blockdb::unstable::system::Backoff;
-use blockdb::{BackupReport, Code, Error, Result, Timestamp};
+use blockdb::{Code, Error, Timestamp};
 
+use super::destination::NewestBackup;
+use super::following::FollowingStatus;
 use super::plan::BackupPlan;
 use super::scrubbing::BackupScrubState;
 use crate::config::BackupSettings;
@@ -13,6 +15,10 @@ use crate::config::paths::LOCAL_BACKUPS_WARNING;
 
 /// The pauses after failures.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
+/// The longest pause until the destination was read. The backup cannot follow the log before.
+const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A longer lag raises the alert.
+const LAG_MAX: Duration = Duration::from_secs(10);
 /// How much longer each node of a cluster waits than the node with the rank before it.
 pub(super) const NODE_STAGGER_US: i64 = 120 * 1_000_000;
 /// A state that is later than now by more than this was dated by a wrong clock.
@@ -46,7 +52,7 @@ pub struct BackupStatus {
     pub(super) is_on_database_disk: Option<bool>,
     /// Whether the server is a node of a cluster.
     pub(super) is_cluster_node: bool,
-    /// The time of the newest backup in the destination, by the clock of the log. Any node may have stored it.
+    /// The time of the newest state that the destination keeps, by the clock of the log. Any node may have stored it.
     pub last_backup_us: Option<i64>,
     /// The groups that this backup lacks.
     pub(super) missing_groups: Vec<u32>,
@@ -54,6 +60,10 @@ pub struct BackupStatus {
     pub(super) last_started_us: Option<i64>,
     /// When the next one is due.
     pub due_us: i64,
+    /// When a run has to remove the next erased documents.
+    pub(super) removal_us: Option<i64>,
+    /// How far the backup follows the log.
+    pub following: FollowingStatus,
     /// Whether a backup is being made.
     pub is_running: bool,
     /// Why the last attempt failed. `None` after a good backup.
@@ -76,11 +86,30 @@ impl BackupStatus {
         self.successor.as_ref().unwrap_or(&self.settings.place)
     }
 
+    /// Whether this node should begin a run. `rank` is the number of nodes that try before this one.
     pub(super) fn is_due(&self, now_us: i64, rank: i64) -> bool {
         // The first check after a start has to find the last backup, so it does not wait.
         let delay_us = if self.has_read_destination { rank * NODE_STAGGER_US } else { 0 };
-        let due_us = self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX));
-        now_us >= due_us.saturating_add(delay_us).max(self.retry_at_us)
+        let due_us = self.state_due_us().min(self.removal_us.unwrap_or(i64::MAX));
+        let is_wanted = self.following.wants_run || now_us >= due_us.saturating_add(delay_us);
+        is_wanted && now_us >= self.retry_at_us
+    }
+
+    /// When a run is due that keeps its state.
+    pub(super) fn state_due_us(&self) -> i64 {
+        self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX))
+    }
+
+    /// Why this database must not write to the destination.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.ownership_refusal.clone().or_else(|| self.scrub_state.write_refusal_reason.clone())
+    }
+
+    /// The backup has all writes until this time.
+    pub fn covered_us(&self, now_us: i64) -> Option<i64> {
+        let lag = self.following.lag().filter(|_| self.following.cause().is_none());
+        self.last_backup_us
+            .map(|last_us| lag.map_or(last_us, |lag| last_us.max(now_us - lag.as_micros() as i64)))
     }
 
     /// Records the newest backup in the destination, and when the next one is due. After the clock of the machine was
@@ -89,9 +118,12 @@ impl BackupStatus {
     pub(super) fn record_newest_backup(
         &mut self,
         plan: &BackupPlan,
-        last_us: Option<i64>,
+        newest: Option<NewestBackup>,
         now_us: i64,
     ) {
+        let last_us = newest.as_ref().map(|it| it.kept_us);
+        NewestBackup { removal_us: self.removal_us, missing_groups: self.missing_groups, .. } =
+            newest.unwrap_or_default();
         self.has_read_destination = true;
         if last_us > self.last_backup_us && self.last_backup_us.is_some() {
             // Another node has succeeded since the last attempt of this one.
@@ -104,30 +136,20 @@ impl BackupStatus {
         }
     }
 
-    pub(super) fn record_result(
+    /// Records a good run. `began_us` is its beginning, if it has kept its state.
+    pub(super) fn record_success(
         &mut self,
         plan: &BackupPlan,
-        result: Result<(BackupReport, i64)>,
-        began_us: i64,
+        newest: NewestBackup,
+        began_us: Option<i64>,
         now_us: i64,
-    ) -> Result<BackupReport> {
-        self.is_running = false;
-        match result {
-            Ok((report, time_us)) => {
-                self.last_started_us = Some(began_us);
-                self.missing_groups.clone_from(&plan.skipped_groups);
-                self.record_newest_backup(plan, Some(time_us), now_us);
-                self.failure = None;
-                self.retry_at_us = 0;
-                self.backoff = None;
-                self.success_count += 1;
-                Ok(report)
-            }
-            Err(error) => {
-                self.record_failure(&error, now_us);
-                Err(error)
-            }
-        }
+    ) {
+        self.last_started_us = began_us.or(self.last_started_us);
+        self.success_count += u64::from(began_us.is_some());
+        self.record_newest_backup(plan, Some(newest), now_us);
+        self.failure = None;
+        self.retry_at_us = 0;
+        self.backoff = None;
     }
 
     pub(super) fn record_failure(&mut self, error: &Error, now_us: i64) {
@@ -144,6 +166,7 @@ impl BackupStatus {
         self.failure = Some(error.to_string());
         let pause = RETRY_BACKOFF.next_delay(self.backoff);
         self.backoff = Some(pause);
+        let pause = if self.has_read_destination { pause } else { pause.min(OUTAGE_PAUSE_MAX) };
         self.retry_at_us = now_us.saturating_add(pause.as_micros() as i64);
     }
 
@@ -152,7 +175,7 @@ impl BackupStatus {
         self.failure.clone().or_else(|| partial_warning(&self.missing_groups))
     }
 
-    /// A message for operators if the backups are gone, damaged, partial, late by more than `minutes_max`, or on the
+    /// A message for operators if the backups are gone, damaged, partial, behind the log, late by more than `minutes_max`, or on the
     /// disk of the database.
     pub fn alert_message(&self, now_us: i64, minutes_max: u32) -> Option<String> {
         if self.ownership_refusal.is_some() {
@@ -162,11 +185,13 @@ impl BackupStatus {
         let unreached = self.failure.as_ref().filter(|_| !self.has_read_destination);
         let unreached =
             unreached.map(|failure| format!("the destination cannot be read: {failure}"));
+        let is_lag_unexplained = unreached.is_none() && self.refusal().is_none();
         let scrub_message = self.scrub_state.alert_message(now_us, self.failure.as_deref());
         let messages = self
             .overdue_message(now_us, minutes_max)
             .or(unreached)
             .into_iter()
+            .chain(self.lag_message(LAG_MAX).filter(|_| is_lag_unexplained))
             .chain(self.defect.clone())
             .chain(scrub_message)
             .chain(
@@ -183,6 +208,15 @@ impl BackupStatus {
             .or_else(|| self.scrub_state.damage_or_failure_message(self.failure.as_deref()))
             .or_else(|| self.overdue_message(now_us, minutes_max))
             .or_else(|| self.defect.clone())
+            .or_else(|| self.lag_message(Duration::from_mins(minutes_max.into()).max(LAG_MAX)))
+    }
+
+    fn lag_message(&self, lag_max: Duration) -> Option<String> {
+        let seconds = self.following.lag().filter(|lag| *lag > lag_max)?.as_secs();
+        Some(format!(
+            "the backup lacks the writes of the last {seconds} seconds: {}",
+            self.following.cause()?
+        ))
     }
 
     /// The message if the next backup is late by more than `minutes_max`, or if the last one is partial.

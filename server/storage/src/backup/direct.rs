@@ -1,6 +1,5 @@
-//! A direct backup in a bucket: one that is sent without a local copy. The engine makes its objects
-//! (`core/src/backup/direct`). This file gives it the bucket, and completes each backup with a manifest, by
-//! the same rules as a backup of files.
+//! A run of a backup. The engine makes its objects (`core/src/backup/direct`). This file gives it the destination, and
+//! completes each backup with a manifest.
 //!
 //! The object `begun` names the progress of an interrupted run. Its parts remain until a run has stored this number.
 
@@ -10,18 +9,20 @@ use std::time::Duration;
 
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::{
-    self, BackupAttempt, BackupBucket, BackupHead, UploadedBackup, behind_original_error,
+    self, BackupAttempt, BackupBucket, BackupHead, BackupRequest, UploadedBackup,
+    behind_original_error,
 };
-use blockdb::{BackupReport, BackupRetention, Code, Error, Reason, Result};
+use blockdb::{BackupReport, Code, Error, Reason, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
+use super::conversion::{EarlierStates, remove_ledgers};
 use super::fetch::fetch_states_to_temp_dir;
 use super::{
-    BucketManifest, CONCURRENT_PARTS, FORMAT_ARCHIVE_COPIES, FORMAT_DIRECT, commit_backup,
-    damage_marks, list_parts, may_keep_deleted_parts, newest_manifest, newest_manifest_for,
-    random_id, to_json_bytes, upload_part,
+    BucketManifest, CONCURRENT_PARTS, CONCURRENT_REQUESTS, FORMAT_ARCHIVE_COPIES, FORMAT_DIRECT,
+    FORMAT_TAIL, commit_backup, damage_marks, list_parts, may_keep_deleted_parts, newest_manifest,
+    newest_manifest_for, random_id, to_json_bytes, upload_part,
 };
 use crate::runtime::BlockingRuntime;
 use crate::{ObjectStorage, ObjectStoreOptions};
@@ -75,28 +76,31 @@ impl BlockingBucket {
         })
     }
 
-    /// Stores the next direct backup of `database`, without the groups in `skipped_groups`. Returns its time too, in
-    /// microseconds since 1970. Damaged parts are sent again if they are marked. The errors are those of
-    /// `BackupManager::upload_direct_backup`.
+    /// Stores the next backup of `database`. Damaged parts are sent again if they are marked, and a backup with the files of
+    /// ledgers is converted. The errors are those of `BackupManager::upload_direct_backup`.
     pub fn upload_direct_backup(
         &self,
         database: &Database,
-        retention: &BackupRetention,
-        skipped_groups: &[u32],
-    ) -> Result<(BackupReport, i64)> {
+        request: BackupRequest<'_>,
+    ) -> Result<BackupReport> {
+        if let Some(folder) = self.storage.folder() {
+            database.backups().check_may_back_up_into(folder)?;
+        }
+        if request.keeps_state {
+            database.backups().sign_logs()?;
+        }
         let damaged =
             self.runtime.block_on(|| damage_marks::confirmed_damaged_objects(&self.storage))?;
         let is_source_data_lost = |error: &Error| {
             error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
         };
-        let repair_error =
-            match self.store_excluding_damaged(database, retention, skipped_groups, &damaged) {
-                Err(error) if !damaged.is_empty() && is_source_data_lost(&error) => error,
-                result => return result,
-            };
+        let repair_error = match self.store_excluding_damaged(database, request, &damaged) {
+            Err(error) if !damaged.is_empty() && is_source_data_lost(&error) => error,
+            result => return result,
+        };
         // Damage that the database cannot repair must not keep new records out of the backup.
         self.runtime.block_on(|| self.storage.delete(PROGRESS_OBJECT))?;
-        self.store_excluding_damaged(database, retention, skipped_groups, &BTreeSet::new())?;
+        self.store_excluding_damaged(database, request, &BTreeSet::new())?;
         let storage = &self.storage;
         Err(repair_error.note(format!(
             "the new state is stored, but the damaged backup in {storage} is not repaired"
@@ -115,17 +119,14 @@ impl BlockingBucket {
     fn store_excluding_damaged(
         &self,
         database: &Database,
-        retention: &BackupRetention,
-        skipped_groups: &[u32],
+        request: BackupRequest<'_>,
         damaged: &BTreeSet<String>,
-    ) -> Result<(BackupReport, i64)> {
+    ) -> Result<BackupReport> {
+        let skipped_groups = request.skipped_groups;
         // Find the state to continue: that of an interrupted run, or else the last backup.
         let storage = &self.storage;
         let database_id = database.status().id.to_string();
         let last_manifest = self.runtime.block_on(|| newest_manifest_for(storage, &database_id))?;
-        last_manifest
-            .iter()
-            .try_for_each(|(_, manifest)| manifest.check_same_backup_kind(storage, true))?;
         let number = last_manifest.as_ref().map_or(1, |it| it.0 + 1);
         let generation = database.restore_generation();
         let is_new_generation = last_manifest
@@ -145,6 +146,8 @@ impl BlockingBucket {
         let previous_head = progress
             .map(|it| it.direct)
             .or(last_manifest.and_then(|(_, manifest)| manifest.direct));
+        let earlier_states =
+            previous_head.is_none().then(|| self.earlier_states(database)).transpose()?.flatten();
         // Let the engine send the parts that the bucket lacks.
         let save_progress = |head| {
             let text = to_json_bytes(&SavedProgress {
@@ -163,17 +166,24 @@ impl BlockingBucket {
             prefix: &prefix,
             existing_objects: &intact_parts,
             previous_head: previous_head.as_ref(),
-            retention,
-            skipped_groups,
+            converted_folder: earlier_states.as_ref().map(EarlierStates::path),
+            request,
             save_progress: &save_progress,
         });
-        let UploadedBackup { head, objects, has_archived_copies, time_us, report } =
-            match send_result {
-                Ok(uploaded) => uploaded,
-                Err(error) => {
-                    return Err(self.handle_failure(error, is_resumed, is_new_generation));
-                }
-            };
+        let UploadedBackup {
+            head,
+            objects,
+            has_archived_copies,
+            time_us,
+            kept_us,
+            removal_us,
+            report,
+        } = match send_result {
+            Ok(uploaded) => uploaded,
+            Err(error) => {
+                return Err(self.handle_failure(error, is_resumed, is_new_generation));
+            }
+        };
 
         // Check that the bucket has each new part with its full size.
         let stored_parts: HashMap<String, u64> = self.runtime.block_on(|| list_parts(storage))?;
@@ -190,9 +200,15 @@ impl BlockingBucket {
         // Store the manifest, which completes the backup. Then remove the marks of damage and the saved
         // progress.
         let manifest = BucketManifest {
-            format: if has_archived_copies { FORMAT_ARCHIVE_COPIES } else { FORMAT_DIRECT },
+            format: match (head.has_tail(), has_archived_copies) {
+                (true, _) => FORMAT_TAIL,
+                (false, true) => FORMAT_ARCHIVE_COPIES,
+                (false, false) => FORMAT_DIRECT,
+            },
             time_us,
-            local_copy_id: String::new(),
+            kept_us: (kept_us != time_us).then_some(kept_us),
+            removal_us,
+            copy: String::new(),
             database: database_id,
             incarnation: Some(generation),
             skipped_groups: skipped_groups.to_vec(),
@@ -209,9 +225,14 @@ impl BlockingBucket {
                 .await
                 .map_err(|error| error.note("the new backup is stored"))
         })?;
-        let may_keep_erased =
-            self.runtime.block_on(|| async { Ok(may_keep_deleted_parts(storage).await) })?;
-        Ok((BackupReport { may_keep_erased, ..report }, time_us))
+        storage
+            .folder()
+            .map(remove_ledgers)
+            .transpose()
+            .map_err(|error| error.note("the new backup is stored"))?;
+        let may_keep_erased = request.keeps_state
+            && self.runtime.block_on(|| async { Ok(may_keep_deleted_parts(storage).await) })?;
+        Ok(BackupReport { may_keep_erased, ..report })
     }
 
     /// Explains the error of a run. Deletes the saved progress from which it resumed, if this can be the cause.
@@ -247,20 +268,28 @@ impl BackupBucket for BlockingBucket {
         })
     }
 
+    fn list(&self, folder: &str) -> Result<Vec<String>> {
+        let objects = self.runtime.block_on(|| self.storage.list(folder))?;
+        Ok(objects.into_iter().map(|object| object.name).collect())
+    }
+
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>> {
         self.runtime.block_on(|| {
             let downloads = names.iter().map(|name| self.storage.get(name));
-            stream::iter(downloads).buffered(CONCURRENT_PARTS).try_collect()
+            stream::iter(downloads).buffered(CONCURRENT_REQUESTS).try_collect()
         })
     }
 
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {
         self.runtime.block_on(|| {
-            let uploads = objects
-                .into_iter()
-                .map(|(name, bytes)| upload_part(&self.storage, None, name, bytes));
-            stream::iter(uploads).buffer_unordered(CONCURRENT_PARTS).map_ok(drop).try_collect()
+            let uploads =
+                objects.into_iter().map(|(name, bytes)| upload_part(&self.storage, name, bytes));
+            stream::iter(uploads).buffer_unordered(CONCURRENT_PARTS).try_collect()
         })
+    }
+
+    fn put_if_absent(&self, name: &str, content: Bytes) -> Result<bool> {
+        self.runtime.block_on(|| self.storage.put_if_absent(name, content))
     }
 
     fn copy_from_archive(

@@ -1,4 +1,4 @@
-//! Fetches the newest backup into a folder. If a server stores the next backup meanwhile, or if the storage fails for
+//! Fetches the newest backup of files (format 1) into a folder. If a server stores the next backup meanwhile, or if the storage fails for
 //! some time, this continues with the newest backup. Parts that the files already have are not received again.
 
 use std::collections::{BTreeSet, HashMap};
@@ -13,10 +13,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::hashes::{self, PartHash};
 use super::{
-    BucketManifest, CONCURRENT_PARTS, FilePart, StoredFile, backup_replaced_error, corrupt_error,
-    manifest_numbers, newest_manifest, sha256_hex,
+    CONCURRENT_PARTS, FilePart, StoredFile, backup_replaced_error, corrupt_error, manifest_numbers,
+    newest_manifest, sha256_hex,
 };
 use crate::ObjectStorage;
 use crate::runtime::run_blocking;
@@ -44,8 +43,7 @@ pub async fn fetch(storage: &ObjectStorage, folder: &Path) -> Result<()> {
         .await
 }
 
-/// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local
-/// copy.
+/// Returns a temporary folder with the keys and states of the newest backup. `None` unless it is one of files.
 pub(super) async fn fetch_states_to_temp_dir(storage: &ObjectStorage) -> Result<Option<TempDir>> {
     if newest_manifest(storage).await?.is_none_or(|(_, manifest)| manifest.is_direct()) {
         return Ok(None);
@@ -57,38 +55,6 @@ pub(super) async fn fetch_states_to_temp_dir(storage: &ObjectStorage) -> Result<
         .run(storage)
         .await?;
     Ok(Some(temporary))
-}
-
-/// Changes the local copy in `folder` into the newest backup, whose manifest is `manifest`. Only the parts from the
-/// first difference of each file on are received.
-pub async fn reset_local_copy(
-    storage: &ObjectStorage,
-    manifest: BucketManifest,
-    folder: &Path,
-) -> Result<()> {
-    let root = folder.to_owned();
-    let files = run_blocking(move || truncate_to_matching(&root, manifest)).await?;
-    Downloader { folder, files, last_progress: None, omits_ledgers: false }.run(storage).await
-}
-
-/// Cuts each file in `folder` at the first part that differs from `manifest`. Returns the parts that remain.
-fn truncate_to_matching(
-    folder: &Path,
-    manifest: BucketManifest,
-) -> Result<HashMap<String, Vec<FilePart>>> {
-    let mut parts_by_path: HashMap<_, _> =
-        manifest.files.into_iter().map(|it| (it.path, it.parts)).collect();
-    let retained_files = hashes::list_files(folder)?.into_iter().map(|file| {
-        let mut parts = parts_by_path.remove(&file.name).unwrap_or_default();
-        parts.truncate(
-            file.count_matching_parts(&parts.iter().map(PartHash::from).collect::<Vec<_>>())?,
-        );
-        let truncated =
-            open_for_append(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
-        truncated.sync_all().map_err(|error| Error::storage("sync", &file.path, error))?;
-        Ok((file.name, parts))
-    });
-    retained_files.collect()
 }
 
 impl Downloader<'_> {
@@ -111,8 +77,12 @@ impl Downloader<'_> {
         let Some((number, manifest)) = newest_manifest(storage).await? else {
             return Err(Error::new(Code::NotFound, format!("there is no backup in {storage}")));
         };
-        // A direct backup, which was sent without a local copy, has no files to fetch.
-        manifest.check_same_backup_kind(storage, false)?;
+        if manifest.is_direct() {
+            return Err(Error::new(
+                Code::Conflict,
+                format!("a server has just converted the backup in {storage}; try again"),
+            ));
+        }
         let mut files = manifest.files;
         files.retain(|file| !(self.omits_ledgers && file.path.starts_with("collections/")));
         self.last_progress.get_or_insert_with(Instant::now);

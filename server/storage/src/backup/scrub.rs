@@ -1,6 +1,5 @@
-//! Scrubs a backup in a bucket: reads its objects, and marks the damaged ones. A slice is the share of them
-//! that one call reads. A direct backup is one that was sent without a local copy. `core/src/backup/scrub`
-//! has the other terms.
+//! Scrubs the backup of a server: reads its objects, and marks the damaged ones. A slice is the share of them
+//! that one call reads. `core/src/backup/scrub` has the other terms.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,11 +10,11 @@ use blockdb::{Code, Error, Options, Result, VerifiedBackup};
 use super::fetch::{download_part, fetch_states_to_temp_dir};
 use super::{
     BlockingBucket, BucketManifest, backup_replaced_error, corrupt_error, damage_marks,
-    manifest_name, manifest_numbers, newest_manifest,
+    ledger_folder, manifest_name, manifest_numbers, newest_manifest,
 };
 use crate::backup_successor::locate_backup;
 use crate::restore::replace_temp_path_in_error;
-use crate::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
+use crate::{ObjectStorage, ObjectStoreOptions};
 
 /// How often a verification continues with a newer backup.
 const BACKUP_SWITCHES_MAX: usize = 1000;
@@ -42,15 +41,13 @@ pub fn verify_backup(
     storage_options: &ObjectStoreOptions,
 ) -> Result<VerifiedBackup> {
     let backup = &locate_backup(backup.as_ref(), None, storage_options)?.address;
-    let Some(address) = backup.to_str().filter(|address| address.contains("://")) else {
-        return database_options.verify_backup(backup);
-    };
-    let mut report = match folder_from_file_url(address) {
+    let address = backup.to_string_lossy();
+    let mut report = match ledger_folder(backup)? {
         Some(folder) => database_options.verify_backup(folder)?,
-        None => BlockingBucket::open(address, storage_options)?
+        None => BlockingBucket::open(&address, storage_options)?
             .verify(&Scrubber::new(database_options, backup)?)?,
     };
-    address.clone_into(&mut report.place);
+    report.place = address.into_owned();
     Ok(report)
 }
 
@@ -111,7 +108,7 @@ impl BlockingBucket {
         Err(backup_replaced_error(&self.storage))
     }
 
-    /// Opens the keys and states of a backup that was sent from a local copy. Empty for a direct backup.
+    /// Opens the keys and states of a backup of files. Empty for one with a catalog.
     fn read_states(&self, scrubber: &Scrubber) -> Result<VerifiedBackup> {
         let folder = match self.runtime.block_on(|| fetch_states_to_temp_dir(&self.storage)) {
             Ok(Some(folder)) => folder,

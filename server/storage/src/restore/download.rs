@@ -1,4 +1,4 @@
-//! The folder into which a backup is fetched from a bucket. It is next to the new database, because it needs as much
+//! The folder into which a backup of a server is fetched. It is next to the new database, because it needs as much
 //! space.
 //!
 //! Its files contain documents, and no erasure reaches them. So each restore removes the folders that interrupted ones

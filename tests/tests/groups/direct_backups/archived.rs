@@ -62,6 +62,13 @@ impl ArchiveFixture {
             .map(|uploaded| uploaded.report)
     }
 
+    /// Makes the backup that notes the removals, and the one that carries them out.
+    fn back_up_until_removed(&self, db: &Db) {
+        self.back_up(db).unwrap();
+        self.machine.clock.advance_us(super::REMOVAL_DELAY_US);
+        self.back_up(db).unwrap();
+    }
+
     /// The options of another machine, which reaches `stores`.
     fn other_machine_options(&self, stores: &MemoryStores) -> Options {
         let master_keys = self.machine.master_keys.clone();
@@ -128,7 +135,7 @@ fn a_backup_copies_each_object_once_and_is_restored_without_the_archive() {
         );
 
         erase(&db, "k17");
-        fixture.back_up(&db).unwrap();
+        fixture.back_up_until_removed(&db);
         assert_eq!(
             fixture.bucket.lock_state().server_side_copy_count,
             initial_copy_count.and(Some(archive_object_count + 1))
@@ -219,11 +226,11 @@ fn an_erasure_and_a_purge_reach_the_copy_of_a_lost_object() {
             EraseOptions { reason: "asked".into(), in_background: true, ..Default::default() };
         db.collection("things").erase(&["k3"], &options).unwrap();
         fixture.stores.state().first_failing_request = is_archive_unreachable.then_some(0);
-        fixture.back_up(&db).unwrap();
+        fixture.back_up_until_removed(&db);
         assert_eq!(fixture.restored_records(&MemoryStores::default()).len(), 99);
 
         assert_eq!(db.drop_collection("things", true).is_err(), is_archive_unreachable);
-        fixture.back_up(&db).unwrap();
+        fixture.back_up_until_removed(&db);
         let restored_db = restore_with_options(
             &fixture.other_machine_options(&MemoryStores::default()),
             &fixture.bucket,

@@ -17,21 +17,28 @@ use blockdb::{
 };
 use bytes::Bytes;
 
-use super::{collection_names, restore_from_bucket, restore_machine_options, restore_with_options};
+use super::{
+    REMOVAL_DELAY_US, collection_names, restore_from_bucket, restore_machine_options,
+    restore_with_options,
+};
 use crate::bucket::SimBucket;
 use crate::cluster_bootstrap::bootstrapped_image;
 
 /// Texts that compression leaves as they are.
-const INCOMPRESSIBLE_MARKERS: [&str; 3] =
+pub const INCOMPRESSIBLE_MARKERS: [&str; 3] =
     ["QZ7WXK-JVY9-HPLM", "GB3NRD-TCF8-USAE", "OI5KZM-WQH2-YXJB"];
 
 fn options(disk: &SimDisk) -> Options {
+    options_and_clock(disk).0
+}
+
+pub fn options_and_clock(disk: &SimDisk) -> (Options, SimClock) {
     let clock = SimClock::new(bootstrapped_image().wall_us);
-    Options::new().host(Host::simulated(Arc::new(disk.clone()), clock, 3))
+    (Options::new().host(Host::simulated(Arc::new(disk.clone()), clock.clone(), 3)), clock)
 }
 
 /// Opens a database whose collections `a`, `b` and `c` have one of the markers each, in the record `ada`.
-fn open_with_markers(options: &Options) -> Db {
+pub fn open_with_markers(options: &Options) -> Db {
     let db = options.open("/data").unwrap();
     for (name, marker) in ["a", "b", "c"].into_iter().zip(INCOMPRESSIBLE_MARKERS) {
         let settings = CollectionOptions::new().personal_keys(name == "a");
@@ -42,18 +49,18 @@ fn open_with_markers(options: &Options) -> Db {
     db
 }
 
-fn back_up(bucket: &SimBucket, db: &Db) -> Result<UploadedBackup> {
+pub fn back_up(bucket: &SimBucket, db: &Db) -> Result<UploadedBackup> {
     bucket.back_up(db.database(), &BackupRetention::default(), &[])
 }
 
 /// Adds a record that cannot be compressed.
-fn add_incompressible_record(db: &Db, name: &str, bytes: usize) {
+pub fn add_incompressible_record(db: &Db, name: &str, bytes: usize) {
     let mut rng = SeededRng::new(db.collection(name).count().unwrap());
     let text: String = (0..bytes).map(|_| char::from(b'0' + rng.next_below(64) as u8)).collect();
     db.collection(name).insert(doc! { "text": text }).unwrap();
 }
 
-fn erase(db: &Db, name: &str, key: &str) {
+pub fn erase(db: &Db, name: &str, key: &str) {
     let options = EraseOptions { reason: "a request".into(), ..EraseOptions::default() };
     db.collection(name).erase(&[key], &options).unwrap();
 }
@@ -61,7 +68,8 @@ fn erase(db: &Db, name: &str, key: &str) {
 #[test]
 fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
     let bucket = SimBucket::default();
-    let db = open_with_markers(&options(&SimDisk::new()));
+    let (options, clock) = options_and_clock(&SimDisk::new());
+    let db = open_with_markers(&options);
     // More than one chunk.
     (0..13).for_each(|_| add_incompressible_record(&db, "b", 1 << 20));
     let first = back_up(&bucket, &db).unwrap();
@@ -78,6 +86,8 @@ fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
 
     // The chunks after the first one stay.
     erase(&db, "b", "ada");
+    assert!(back_up(&bucket, &db).unwrap().report.bytes < 1 << 20);
+    clock.advance_us(REMOVAL_DELAY_US);
     let next = back_up(&bucket, &db).unwrap().report;
     assert!((8 << 20..13 << 20).contains(&next.bytes), "{next:?}");
     assert_eq!(restore_from_bucket(&bucket, None).unwrap().collection("b").count().unwrap(), 15);
@@ -86,21 +96,27 @@ fn later_backups_send_what_is_new_and_the_pieces_with_erased_documents() {
 #[test]
 fn erased_and_purged_documents_leave_all_states_and_dropped_ones_stay() {
     let bucket = SimBucket::default();
-    let db = open_with_markers(&options(&SimDisk::new()));
+    let (options, clock) = options_and_clock(&SimDisk::new());
+    let db = open_with_markers(&options);
+    let back_up_now_and_a_day_later = || {
+        back_up(&bucket, &db).unwrap();
+        clock.advance_us(REMOVAL_DELAY_US);
+        back_up(&bucket, &db).unwrap();
+    };
     // The chunks are too long to be sent again for another reason.
     ["a", "b"].into_iter().for_each(|name| add_incompressible_record(&db, name, 300 << 10));
     let first_us = back_up(&bucket, &db).unwrap().time_us;
     assert_eq!(INCOMPRESSIBLE_MARKERS.map(|marker| bucket.contains_text(marker)), [true; 3]);
     erase(&db, "a", "ada");
     db.drop_collection("b", false).unwrap();
-    back_up(&bucket, &db).unwrap();
+    back_up_now_and_a_day_later();
     assert_eq!(
         INCOMPRESSIBLE_MARKERS.map(|marker| bucket.contains_text(marker)),
         [false, true, true]
     );
     db.drop_collection("b", true).unwrap();
     db.drop_collection("c", false).unwrap();
-    back_up(&bucket, &db).unwrap();
+    back_up_now_and_a_day_later();
     assert_eq!(
         INCOMPRESSIBLE_MARKERS.map(|marker| bucket.contains_text(marker)),
         [false, false, true]
@@ -199,6 +215,14 @@ impl BackupBucket for ConcurrentBackupBucket<'_> {
             _ => {}
         }
         self.bucket.get(names)
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<String>> {
+        self.bucket.list(folder)
+    }
+
+    fn put_if_absent(&self, name: &str, content: Bytes) -> Result<bool> {
+        self.bucket.put_if_absent(name, content)
     }
 
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()> {

@@ -1,7 +1,7 @@
 //! `restore --recovery`: restores with the keys that the recovery key opens in the backup. The result is a trial copy that
 //! signs nothing, or with `--replace` a new server, which [`blockdb_server::setup`] builds.
 
-use blockdb::{Code, Error, RestoreReport};
+use blockdb::{Code, Error, RestoreReport, Timestamp};
 use blockdb_command::server_folder::check_folder_owner;
 use blockdb_server::setup::{
     DATA_FOLDER, DrillFindings, RecoveryFolder, RestoreSources, ServerReplacement,
@@ -140,7 +140,8 @@ fn print_doubts(
     cli: &Cli,
 ) -> CommandResult {
     if let Some(report) = report {
-        findings.compare_with_newest_state(&report.time)?;
+        let stored_time = report.stored_state_us.map(|it| Timestamp::from_micros(it).to_string());
+        findings.compare_with_newest_state(stored_time.as_ref().unwrap_or(&report.time))?;
     }
     for doubt in &findings.doubts {
         print_note(cli.output, &format!("warning: {doubt}"));
