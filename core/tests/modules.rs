@@ -115,6 +115,10 @@ const ENGINE_EXCEPTIONS: &[LayerException] = &[
         importer: "database/stats.rs",
         allowed_path: "backup::schedule::ScheduledBackups",
     },
+    LayerException {
+        importer: "database/options.rs",
+        allowed_path: "backup::schedule::BackupStarter",
+    },
     LayerException { importer: "database/other_groups.rs", allowed_path: "backup" },
     LayerException {
         importer: "erasure/subjects/report.rs",

@@ -46,6 +46,13 @@ export interface OpenOptions {
    * this option. The first one serves the others, and another one takes over when it ends.
    */
   shared?: boolean
+  /**
+   * A folder or `s3://bucket/prefix` that gets each write within seconds. Opening fails if another database or copy uses it,
+   * and `close` fails if the backup lacks writes.
+   */
+  backup?: string
+  /** Lets a restored database continue the backup of its original. The error of `open` names the value. */
+  backupTakeOver?: string
 }
 
 /** Options for connecting to a server. */
@@ -85,14 +92,16 @@ export function openOn<M extends Mode>(
       'waitMs',
       'masterKey',
       'shared',
+      'backup',
+      'backupTakeOver',
     )
     if (typeof path !== 'string') {
       throw invalid(`the folder of a database must be a string, found ${typeof path}`)
     }
     const { create, readOnly, durability, memoryMb, verifierKey, state } = options
-    const { waitMs, masterKey, shared } = options
+    const { waitMs, masterKey, shared, backup, backupTakeOver } = options
     const keys = [verifierKey, state, waitMs, masterKey]
-    return [path, create, readOnly, durability, memoryMb, ...keys, shared]
+    return [path, create, readOnly, durability, memoryMb, ...keys, shared, backup, backupTakeOver]
   }
   const request = { handle: root, operation: 'open', with: args, options }
   return line.hold(request, handle => {
@@ -127,6 +136,8 @@ export interface RestoreOptions {
   blocks?: { [collection: string]: number }
   /** The text that `db.erasures()` has returned. These records are erased again. */
   erasures?: string
+  /** Bring back what was erased or purged after `at`. A backup that follows the log has it for a day. */
+  undoRemovals?: boolean
 }
 
 /** @internal */
@@ -137,13 +148,14 @@ export function restoreOn<M extends Mode>(
   options: RestoreOptions & Waiting,
 ): Answer<M, RestoreReport> {
   const args = () => {
-    checkOptions(options, 'blocks', 'at', 'erasures')
+    checkOptions(options, 'blocks', 'at', 'erasures', 'undoRemovals')
     const blocks = Object.entries(options.blocks ?? {})
     return [
       textOf('backup', backup),
       textOf('folder', folder),
       placeOf(options.at),
       options.erasures,
+      options.undoRemovals,
       ...blocks.flatMap(([name, block]) => [name, wholeOf(`blocks.${name}`, block)]),
     ]
   }

@@ -66,3 +66,22 @@ test('a bucket is restored with the options of a folder', { skip }, async t => {
   const refused = { code: 'invalid_argument', message: /no credentials/ }
   await assert.rejects(restore(PLACE, join(home, 'none')), refused)
 })
+
+test('an open database keeps its backup, and a restore can undo an erasure', async t => {
+  const home = await folder(t)
+  const backup = join(home, 'backup')
+  const first = sync.open(join(home, 'data'), { backup })
+  const inserted = first.createCollection('events').insert({ n: 1 }, { key: 'e-1' })
+  first.close()
+  const second = sync.open(join(home, 'data'), { backup })
+  second.collection('events').erase(['e-1'], { reason: 'a mistake' })
+  second.close()
+
+  for (const undoRemovals of [false, true]) {
+    const path = join(home, `restored-${undoRemovals}`)
+    await restore(backup, path, { at: inserted.timestamp, undoRemovals })
+    const restored = sync.open(path)
+    after(t, () => restored.close())
+    assert.equal(restored.collection('events').count(), Number(undoRemovals))
+  }
+})

@@ -70,3 +70,20 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     with pytest.raises(blockdb.InvalidArgument, match="no credentials"):
         blockdb.restore(PLACE, folder / "none")
+
+
+@pytest.mark.usefixtures("bucket")
+@pytest.mark.parametrize("shared", [False, True])
+def test_an_open_database_keeps_its_backup_and_a_restore_can_undo_an_erasure(
+    folder: Path, shared: bool
+) -> None:
+    with blockdb.open(folder / "data", backup=PLACE, shared=shared) as db:
+        events = db.create_collection("events")
+        inserted = events.insert({"n": 1}, key="e-1")
+    with blockdb.open(folder / "data", backup=PLACE, shared=shared) as db:
+        db["events"].erase(["e-1"], reason="a mistake")
+
+    for name, undo, count in [("erased", False, 0), ("undone", True, 1)]:
+        blockdb.restore(PLACE, folder / name, at=inserted.timestamp, undo_removals=undo)
+        with blockdb.open(folder / name) as db:
+            assert db["events"].count() == count

@@ -42,6 +42,7 @@ use blockdb::{Options, Result};
 pub use app::App;
 pub use config::{Config, ConfigSources};
 pub use health::readiness::check_ready;
+pub use jobs::backups::in_program::with_backup;
 pub use jobs::protections::requires_tokens;
 pub use process::serve::Server;
 #[cfg(windows)]

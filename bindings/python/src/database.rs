@@ -126,6 +126,8 @@ pub fn open(
     wait_ms: Arg<u64>,
     master_key: Arg<Option<&str>>,
     shared: Arg<bool>,
+    backup: Arg<Option<PathBuf>>,
+    backup_take_over: Arg<Option<String>>,
     awaited: Arg<bool>,
 ) -> CallResult {
     let durability = Durability::parse(durability.0).or_raise(py)?;
@@ -133,6 +135,13 @@ pub fn open(
     let master_key = master_key.0.map(absolute_if_file);
     state.0.as_deref().map(check_output_path).transpose().or_raise(py)?;
     let checkpoint_state_file = state.0.map(absolute_path);
+    // A forked process can have another working directory.
+    let is_address = |place: &PathBuf| {
+        ["s3:", "file:", ""]
+            .contains(&place.iter().next().unwrap_or_default().to_string_lossy().as_ref())
+    };
+    let backup_place =
+        backup.0.map(|place| if is_address(&place) { place } else { absolute_path(place) });
     let build_options = move || {
         let mut options = blockdb_storage::options().create(create.0).read_only(read_only.0);
         options = options.durability(durability).memory_mb(memory_mb.0).wait_ms(wait_ms.0);
@@ -144,6 +153,13 @@ pub fn open(
         }
         if let Some(key) = &master_key {
             options = options.master_key(MasterKey::new(key));
+        }
+        if let Some(place) = &backup_place {
+            options = blockdb_server::with_backup(
+                options,
+                &place.to_string_lossy(),
+                backup_take_over.0.as_deref().unwrap_or_default(),
+            )?;
         }
         if shared.0 { blockdb_server::shared(options) } else { Ok(options) }
     };
@@ -221,6 +237,7 @@ pub fn connect(
 
 /// `blockdb.restore`
 #[pyfunction]
+#[allow(clippy::too_many_arguments, reason = "one per Python argument")]
 pub fn restore(
     py: Python<'_>,
     backup: Arg<PathBuf>,
@@ -228,13 +245,15 @@ pub fn restore(
     blocks: Arg<Vec<(String, u64)>>,
     at: Option<&Bound<'_, PyAny>>,
     erasures: Arg<Option<String>>,
+    undo_removals: Arg<bool>,
     awaited: Arg<bool>,
 ) -> CallResult {
     let time = parse_time("at", at)?;
     CallMode::from_awaited(awaited.0).call(py, None, move || {
         check_output_path(&path.0)?;
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
-        let options = Options::new().apply_erasures(erasures.0.as_deref());
+        let options =
+            Options::new().apply_erasures(erasures.0.as_deref()).undo_removals(undo_removals.0);
         let restore_options =
             blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
         to_json(&blockdb_storage::restore(&options, &backup.0, &path.0, &restore_options)?)

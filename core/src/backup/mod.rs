@@ -115,6 +115,8 @@ impl BackupReport {
 pub(crate) struct BackupActivity {
     /// The scheduled backups of a server.
     schedule: Mutex<Option<Weak<dyn schedule::BackupSchedule>>>,
+    /// The scheduled backups of a program, and their settings as text.
+    own_backups: Mutex<Option<(String, Box<dyn schedule::RunningBackups>)>>,
     /// A mutex for each folder that a backup is written to.
     folder_locks: Mutex<BTreeMap<PathBuf, Arc<Mutex<()>>>>,
 }

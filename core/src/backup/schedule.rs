@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::BackupManager;
 use crate::backup::direct::removals::removal_time_us;
+use crate::database::{Database, Options};
 use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
 use crate::host::supervision;
 
 /// The scheduled backups of a server.
@@ -83,6 +85,58 @@ pub trait BackupSchedule: Debug + Send + Sync {
     /// Waits some seconds at most until the backup has all writes so far. The result has no time. `None` if no backups are
     /// configured.
     fn wait_for_delivery(&self) -> Option<BackupDelivery>;
+}
+
+/// Starts the scheduled backups of a program that has opened a folder itself.
+pub trait BackupStarter: Debug + Send + Sync {
+    /// Fails if `database` must not use the destination.
+    fn start(&self, database: Arc<Database>) -> Result<Box<dyn RunningBackups>>;
+}
+
+/// The result of [`BackupStarter::start`].
+pub trait RunningBackups: Debug + Send {
+    /// Sends the last writes, and ends. Fails if the backup lacks some.
+    fn finish(self: Box<Self>) -> Result<()>;
+}
+
+impl Options {
+    /// Lets `starter` back up the database until it is closed. Use `blockdb_server::with_backup`.
+    #[doc(hidden)]
+    pub fn backed_up_by(mut self, starter: Arc<dyn BackupStarter>) -> Self {
+        self.backup_starter = Some(starter);
+        self
+    }
+}
+
+impl Database {
+    /// Starts the backups of `options`, unless another handle has done so.
+    pub(crate) fn start_own_backups(&self, options: &Options) -> Result<()> {
+        let Some(starter) = &options.backup_starter else { return Ok(()) };
+        if options.read_only {
+            return Err(Error::invalid(
+                "a database that is open for reading makes no backups; leave out the option `backup`",
+            ));
+        }
+        let settings = format!("{starter:?}");
+        let mut own_backups = self.backup_activity.own_backups.lock();
+        match &*own_backups {
+            // A full disk has made it read-only, and the next opening sends what is missing.
+            None if self.shard.env.read_only => {}
+            None => *own_backups = Some((settings, starter.start(self.new_handle(true))?)),
+            Some((running_settings, _)) if *running_settings == settings => {}
+            Some(_) => {
+                let detail = "the database is open in this process with another backup: use the same options, or close it first";
+                return Err(Error::new(Code::Locked, detail));
+            }
+        }
+        Ok(())
+    }
+
+    /// Must be called before the last handle is closed.
+    pub(crate) fn finish_own_backups(&self) -> Result<()> {
+        let own_backups = self.backup_activity.own_backups.lock().take();
+        own_backups.map_or(Ok(()), |(_, running)| running.finish())
+    }
 }
 
 impl BackupManager<'_> {

@@ -207,7 +207,7 @@ impl Database {
     }
 
     /// With `is_server_handle`, the handle is for the server that is stopped before the folder is closed.
-    fn new_handle(&self, is_server_handle: bool) -> Arc<Database> {
+    pub(crate) fn new_handle(&self, is_server_handle: bool) -> Arc<Database> {
         Arc::new(Database {
             shard: self.shard.clone(),
             locks: self.locks.clone(),
@@ -384,6 +384,7 @@ impl Database {
         let local_server = self.local_server.lock().take();
         drop(local_server);
         self.cancel_waits();
+        let backup_result = self.finish_own_backups();
         let groups_result = self.groups.close(should_sync_all_ledgers);
         // A short run would otherwise end before the background thread has looked for expired records. In a cluster,
         // the next leader continues the expiry.
@@ -405,7 +406,7 @@ impl Database {
         self.shard.env.file_pool.close_unused();
         self.folder_reader.iter().for_each(|reader| reader.close());
         *self.folder_lock.lock() = None;
-        result.and(groups_result).and(expiry_result)
+        result.and(groups_result).and(expiry_result).and(backup_result)
     }
 
     /// Whether the files are as a complete close has left them. Otherwise a crash may have left older

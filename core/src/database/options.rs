@@ -50,6 +50,8 @@ pub struct Options {
     pub(crate) retention_after_restore: PostRestoreRetention,
     /// Whether a restore may use a state that lacks some groups.
     pub(crate) accepts_partial_restore: bool,
+    /// See [`Options::backed_up_by`].
+    pub(crate) backup_starter: Option<Arc<dyn crate::backup::schedule::BackupStarter>>,
     /// See [`Options::undo_removals`].
     pub(crate) undoes_removals: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
@@ -98,6 +100,7 @@ impl Default for Options {
             erasure_file: None,
             retention_after_restore: PostRestoreRetention::default(),
             accepts_partial_restore: false,
+            backup_starter: None,
             undoes_removals: false,
             restore_cluster_node_count: None,
             archive: None,

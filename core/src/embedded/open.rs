@@ -45,7 +45,13 @@ impl Options {
                     "only its own process can use a database in memory; open it without `shared`";
                 return Err(Error::invalid(detail));
             }
-            return SharedFolder::open(self, path);
+            let db = SharedFolder::open(self, path)?;
+            if self.backup_starter.is_some() && db.stats()?.backup.is_none() {
+                return Err(Error::invalid(
+                    "the process that shares this folder makes no backups; give all processes the option `backup`",
+                ));
+            }
+            return Ok(db);
         }
         let mut trust = self.load_trust()?;
         let database = open_folders::open(self, path)?;

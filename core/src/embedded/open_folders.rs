@@ -60,6 +60,11 @@ impl FolderRegistry {
 
 /// Opens the database in `path`, or returns another handle if this process has it open for writing.
 pub fn open(options: &Options, path: &Path) -> Result<Arc<Database>> {
+    let database = open_handle(options, path)?;
+    database.start_own_backups(options).map(|()| database)
+}
+
+fn open_handle(options: &Options, path: &Path) -> Result<Arc<Database>> {
     // A read-only handle opens its folder again and again, and a program can change its working directory meanwhile.
     if options.read_only
         && options.process_kind == ProcessKind::LibraryUser

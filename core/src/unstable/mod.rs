@@ -60,7 +60,7 @@ pub mod backups {
     pub use crate::backup::lineage::{OWNER_FILE, SUCCESSOR_LINK_FILE, behind_original_error};
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
     pub use crate::backup::partial::format_group_names;
-    pub use crate::backup::schedule::BackupSchedule;
+    pub use crate::backup::schedule::{BackupSchedule, BackupStarter, RunningBackups};
     pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
     pub use crate::database::proofs::keyring::content_signature::ContentSignature;
     pub use crate::maps::audit::MapAuditResult;

@@ -84,6 +84,8 @@ def open(
     wait_ms: int,
     master_key: str | None,
     shared: bool,
+    backup: _Path | None,
+    backup_take_over: str | None,
     awaited: bool,
 ) -> Database: ...
 def connect(
@@ -102,6 +104,7 @@ def restore(
     blocks: list[tuple[str, int]],
     at: datetime | str | None,
     erasures: str | None,
+    undo_removals: bool,
     awaited: bool,
 ) -> str: ...
 def check_period(

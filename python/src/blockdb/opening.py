@@ -39,6 +39,8 @@ def open(
     wait_ms: int = 0,
     master_key: str | None = None,
     shared: bool = False,
+    backup: str | os.PathLike[str] | None = None,
+    backup_take_over: str | None = None,
 ) -> Database:
     """Opens the database in a folder. With `create`, a missing database is created.
 
@@ -57,6 +59,10 @@ def open(
     workers of a web server. The first one serves the others, and another one takes over when it
     ends. Its handles also work in a forked process.
 
+    `backup` is a folder or `"s3://bucket/prefix"` that gets each write within seconds. Opening
+    fails if another database or copy uses it. The error then names the value of `backup_take_over`
+    with which a restored database continues it. `close` fails if the backup lacks writes.
+
     A `RecoveryWarning` reports that a damaged write was removed, or that the system clock may be
     wrong. `Database.recovery` has the details.
 
@@ -67,7 +73,8 @@ def open(
     trust = (verifier_key, state)
     options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
     with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-        return opened(_native.open(path, *options, awaited=False), path, folder)
+        native = _native.open(path, *options, backup, backup_take_over, awaited=False)
+        return opened(native, path, folder)
 
 
 def connect(
@@ -104,12 +111,14 @@ def restore(
     *,
     at: datetime | str | None = None,
     erasures: str | None = None,
+    undo_removals: bool = False,
 ) -> results.RestoreReport:
     """Creates a database in the folder `path` from a backup: a folder, or `"s3://bucket/prefix"`.
 
     `blocks` maps collections to the last block to restore. With `at`, the whole database is
     restored as it was at this time. `erasures` is a text that
-    `Database.erasures` has returned: these records are erased again.
+    `Database.erasures` has returned: these records are erased again. `undo_removals` brings back
+    what was erased or purged after `at`, which a backup that follows the log has for a day.
 
     If records in the backup are damaged, it creates the database with all that is intact. Then it
     raises `Corrupt`, which lists what is missing.
@@ -119,7 +128,7 @@ def restore(
     2
     """
     chosen = list((blocks or {}).items())
-    told = _native.restore(backup, path, chosen, at, erasures, awaited=False)
+    told = _native.restore(backup, path, chosen, at, erasures, undo_removals, awaited=False)
     return results.read(results.RestoreReport, told)
 
 

@@ -147,7 +147,7 @@ impl Server {
             spawn(monitor::roll_back_abandoned_transactions(context.clone())),
             spawn(context.attestation_jobs.clone().run()),
             spawn(backups::run_schedule(context.clone())),
-            spawn(backups::follow_log(context.clone())),
+            spawn(backups::follow_log(context.app.backups.clone(), context.database().clone())),
             spawn(protections::run(context.clone())),
             spawn(missing_add_ons::run(context.clone(), all_groups_db)),
         ];

@@ -84,6 +84,10 @@ fn open(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     if request.read_flag()? {
         options = blockdb_server::shared(options)?;
     }
+    if let Some(place) = request.read_optional(RequestDecoder::read_text)? {
+        let take_over = request.read_optional(RequestDecoder::read_text)?;
+        options = blockdb_server::with_backup(options, place, take_over.unwrap_or_default())?;
+    }
     Ok(NativeResponse::Resource(NativeObject::Database(options.open(path)?)))
 }
 
@@ -153,6 +157,7 @@ fn restore(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let time =
         request.read_optional(RequestDecoder::read_text)?.map(Timestamp::parse).transpose()?;
     let options = Options::new().apply_erasures(request.read_optional(RequestDecoder::read_text)?);
+    let options = options.undo_removals(request.read_flag()?);
     let mut blocks = Vec::new();
     while request.has_more() {
         blocks.push((request.read_text()?, request.read_number()?));

@@ -61,6 +61,8 @@ def open(
     wait_ms: int = 0,
     master_key: str | None = None,
     shared: bool = False,
+    backup: str | os.PathLike[str] | None = None,
+    backup_take_over: str | None = None,
 ) -> Opening:
     """Like `blockdb.open`. The result can be awaited or used with `async with`."""
 
@@ -68,7 +70,8 @@ def open(
         trust = (verifier_key, state)
         options = (create, read_only, durability, memory_mb, *trust, wait_ms, master_key, shared)
         with _folders.opening(path, read_only, durability, memory_mb, master_key) as folder:
-            return opened(await start(_native.open, path, *options, awaited=True), path, folder)
+            native = start(_native.open, path, *options, backup, backup_take_over, awaited=True)
+            return opened(await native, path, folder)
 
     return Opening(begin)
 
@@ -100,10 +103,12 @@ async def restore(
     *,
     at: datetime | str | None = None,
     erasures: str | None = None,
+    undo_removals: bool = False,
 ) -> results.RestoreReport:
     """`blockdb.restore`"""
     chosen = list((blocks or {}).items())
-    told = await whole(start(_native.restore, backup, path, chosen, at, erasures, awaited=True))
+    options = (chosen, at, erasures, undo_removals)
+    told = await whole(start(_native.restore, backup, path, *options, awaited=True))
     return results.read(results.RestoreReport, told)
 
 

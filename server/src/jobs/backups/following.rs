@@ -17,16 +17,17 @@ use tokio::time::{Instant, timeout};
 use super::plan::BackupPlan;
 use super::recovery_needs::{KeyIds, RecoveryNeeds};
 use super::{BackupScheduler, ownership};
-use crate::context::ServerContext;
 use crate::timer_alignment::wait_for_next_tick;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a call or the end of the server waits for the backup.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(5);
 /// While there are writes, the owner of the destination is checked at this interval.
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 const RUN_CAUSE: &str = "they wait for a full run of the backup";
+const UNCONVERTED_CAUSE: &str =
+    "it is converted, and follows the log, when backup.without_groups is empty";
 const SLOW_CAUSE: &str = "the destination or a group responds slowly, or not at all";
 
 /// How far the backup follows the log.
@@ -60,6 +61,16 @@ impl FollowingStatus {
     pub fn cause(&self) -> Option<&str> {
         let is_slow = self.lag().is_some_and(|lag| lag > WAIT_MAX);
         self.cause.as_deref().or(is_slow.then_some(SLOW_CAUSE))
+    }
+
+    /// Why the backup may lack writes from before `time`. `None` if it has them.
+    pub(super) fn cause_if_behind(&self, time: Instant) -> Option<String> {
+        (self.covered_until < Some(time)).then(|| self.cause().unwrap_or(SLOW_CAUSE).to_owned())
+    }
+
+    /// Whether a step that began after `time` has failed.
+    pub(super) fn has_failed_since(&self, time: Instant) -> bool {
+        self.failed_at >= Some(time)
     }
 
     /// Must be called when a run of any node has ended.
@@ -172,13 +183,9 @@ impl BackupScheduler {
             Ok(TailStep::NeedsRun) if !database.backups().may_follow() => {
                 (Some("it follows the log when all nodes are upgraded".to_owned()), true)
             }
-            Ok(TailStep::NeedsRun) if status.is_run_useless => (
-                Some(
-                    "it is converted, and follows the log, when backup.without_groups is empty"
-                        .to_owned(),
-                ),
-                true,
-            ),
+            Ok(TailStep::NeedsRun) if status.is_run_useless => {
+                (Some(UNCONVERTED_CAUSE.to_owned()), true)
+            }
             Ok(TailStep::NeedsRun) => {
                 wants_run |= has_backup;
                 (
@@ -200,12 +207,14 @@ impl BackupScheduler {
     /// Waits until the backup has all writes so far, or a step has failed. This blocks.
     pub(super) fn wait_until_covered(&self) -> Option<BackupDelivery> {
         self.plan.load_full()?;
-        let asked_at = Some(Instant::now());
+        let asked_at = Instant::now();
         let has_ended = || {
             let status = &self.lock_state().following;
             // A call must not wait for a destination that is known to be away.
             let is_far_behind = status.lag().is_some_and(|lag| lag > WAIT_MAX);
-            status.covered_until >= asked_at || status.failed_at >= asked_at || is_far_behind
+            status.cause_if_behind(asked_at).is_none()
+                || status.has_failed_since(asked_at)
+                || is_far_behind
         };
         let mut progress = self.progress.subscribe();
         self.step_request.notify_one();
@@ -213,40 +222,40 @@ impl BackupScheduler {
         // The caller's thread may belong to any runtime.
         let failure = block_on(|| async { Ok(timeout(WAIT_MAX, wait).await) }).err();
         let status = &self.lock_state().following;
-        let cause = failure
-            .map_or_else(|| status.cause().unwrap_or(SLOW_CAUSE).to_owned(), |it| it.to_string());
         Some(BackupDelivery {
-            pending: (status.covered_until < asked_at).then_some(cause),
+            pending: status
+                .cause_if_behind(asked_at)
+                .map(|cause| failure.map_or(cause, |it| it.to_string())),
             removed_at: None,
             may_keep_versions: status.may_keep_versions,
         })
     }
 
-    /// Sends the last writes of a server that stops, with their signatures.
+    /// Sends all writes with their signatures.
+    pub(super) async fn sign_and_follow(&self, database: &Arc<Database>) {
+        let signing_database = database.clone();
+        if let Err(error) = run_blocking(move || signing_database.backups().sign_logs()).await {
+            tracing::warn!(%error, "the last writes are not signed");
+        }
+        self.follow_once(database).await;
+    }
+
+    /// Must be called when a server stops, after its last call.
     pub async fn send_last_writes(&self, database: &Arc<Database>) {
         if self.plan.load().is_none() || !database.is_leader() {
             return;
         }
-        let asked_at = Some(Instant::now());
-        let signing_database = database.clone();
-        let send = async {
-            let signing_result = run_blocking(move || signing_database.backups().sign_logs()).await;
-            signing_result
-                .unwrap_or_else(|error| tracing::warn!(%error, "the last writes are not signed"));
-            self.follow_once(database).await;
-        };
-        let has_ended = timeout(WAIT_MAX, send).await.is_ok();
-        let status = &self.lock_state().following;
-        if !has_ended || status.covered_until < asked_at {
-            let cause = status.cause().unwrap_or(SLOW_CAUSE);
+        let asked_at = Instant::now();
+        // After a timeout, the backup is behind.
+        let _ = timeout(WAIT_MAX, self.sign_and_follow(database)).await;
+        if let Some(cause) = self.lock_state().following.cause_if_behind(asked_at) {
             tracing::warn!(cause, "the backup may lack the last writes until a server runs again");
         }
     }
 }
 
 /// Lets the backup follow the log, until the future is dropped.
-pub async fn follow_log(server: Arc<ServerContext>) {
-    let (backups, database) = (&server.app.backups, server.database());
+pub async fn follow_log(backups: Arc<BackupScheduler>, database: Arc<Database>) {
     loop {
         let is_requested = tokio::select! {
             () = wait_for_next_tick(STEP_INTERVAL) => false,
@@ -259,7 +268,7 @@ pub async fn follow_log(server: Arc<ServerContext>) {
                 status.leading_since.or(Some(Instant::now())).filter(|_| is_leader);
         }
         if is_leader || is_requested {
-            backups.follow_once(database).await;
+            backups.follow_once(&database).await;
         } else {
             // What it knows about the tail would soon be outdated.
             *backups.follower.lock().await = None;

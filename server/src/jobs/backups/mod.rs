@@ -14,6 +14,7 @@ mod acquisition;
 mod completion;
 pub(crate) mod destination;
 mod following;
+pub(crate) mod in_program;
 pub(crate) mod ownership;
 mod plan;
 pub(crate) mod recovery_key;
@@ -350,6 +351,15 @@ impl BackupScheduler {
         state.is_on_database_disk = is_local.filter(|_| state.settings == settings);
     }
 
+    /// Does the checks and the run that are due.
+    async fn run_round(&self, database: &Arc<Database>, rank: i64) {
+        if self.lock_state().is_on_database_disk.is_none() {
+            self.warn_if_local(database).await;
+        }
+        self.scrub_if_due(database).await;
+        self.run_if_due(database, rank).await;
+    }
+
     /// Makes a backup if it is due for this node. `rank` is the number of nodes that try before this one.
     async fn run_if_due(&self, database: &Arc<Database>, rank: i64) {
         let Some(plan) = self.plan.load_full() else { return };
@@ -444,11 +454,7 @@ pub async fn run_schedule(server: Arc<ServerContext>) {
         sleep(POLL_INTERVAL).await;
         let database = server.database();
         let rank = server.cluster.as_ref().map_or(0, |cluster| node_rank(&cluster.status()));
-        if server.app.backups.lock_state().is_on_database_disk.is_none() {
-            server.app.backups.warn_if_local(database).await;
-        }
-        server.app.backups.scrub_if_due(database).await;
-        server.app.backups.run_if_due(database, rank).await;
+        server.app.backups.run_round(database, rank).await;
     }
 }
 

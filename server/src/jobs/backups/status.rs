@@ -68,6 +68,8 @@ pub struct BackupStatus {
     pub is_running: bool,
     /// Why the last attempt failed. `None` after a good backup.
     pub failure: Option<String>,
+    /// The code of `failure`.
+    pub(super) failure_code: Option<Code>,
     /// Backups that this server has made.
     pub success_count: u64,
     /// Attempts that failed.
@@ -103,6 +105,23 @@ impl BackupStatus {
     /// Why this database must not write to the destination.
     pub(super) fn refusal(&self) -> Option<String> {
         self.ownership_refusal.clone().or_else(|| self.scrub_state.write_refusal_reason.clone())
+    }
+
+    /// The reason why no backup is made, if it lasts until the user acts.
+    pub(super) fn lasting_failure(&self) -> Option<Error> {
+        let is_lasting = |code: &Code| {
+            matches!(
+                code,
+                Code::InvalidArgument
+                    | Code::PermissionDenied
+                    | Code::Unsupported
+                    | Code::PreconditionFailed
+                    | Code::IntegrityViolation
+            )
+        };
+        let failure = self.failure_code.filter(is_lasting).zip(self.failure.clone());
+        let (code, detail) = self.refusal().map(|it| (Code::PreconditionFailed, it)).or(failure)?;
+        Some(Error::new(code, format!("the backup cannot be used: {detail}")))
     }
 
     /// The backup has all writes until this time.
@@ -164,6 +183,7 @@ impl BackupStatus {
         }
         self.failure_count += 1;
         self.failure = Some(error.to_string());
+        self.failure_code = Some(error.code());
         let pause = RETRY_BACKOFF.next_delay(self.backoff);
         self.backoff = Some(pause);
         let pause = if self.has_read_destination { pause } else { pause.min(OUTAGE_PAUSE_MAX) };

@@ -280,6 +280,41 @@ async fn a_backup_does_not_count_for_a_place_that_was_set_meanwhile() {
 }
 
 #[test]
+fn a_program_that_has_closed_its_database_has_a_whole_backup_or_an_error() {
+    let fixture = BackupFixture::new();
+    let place = fixture.settings("place").place;
+    let open = |folder: &str, take_over: &str| {
+        crate::with_backup(Options::new(), &place, take_over)?.open(fixture.path(folder))
+    };
+    let insert_and_close = |db: Db, key: &str| {
+        db.collection("default").insert((key, doc! {})).and_then(|_| db.close())
+    };
+    for key in ["a", "b"] {
+        insert_and_close(open("own", "").unwrap(), key).unwrap();
+    }
+    assert_eq!(fixture.restore_keys(None), key_set(&["a", "b"]));
+
+    let db = open("own", "").unwrap();
+    std::fs::rename(&place, fixture.path("away")).unwrap();
+    assert_eq!(insert_and_close(db, "c").unwrap_err().code(), Code::Unavailable);
+    std::fs::rename(fixture.path("away"), &place).unwrap();
+    open("own", "").unwrap().close().unwrap();
+    assert_eq!(fixture.restore_keys(None), key_set(&["a", "b", "c"]));
+
+    blockdb_storage::restore(
+        &Options::new(),
+        &place,
+        fixture.path("again"),
+        &RestoreOptions::default(),
+    )
+    .unwrap();
+    let refusal = open("again", "").and_then(|db| db.close()).unwrap_err();
+    insert_and_close(open("again", refusal.detail().rsplit('"').nth(1).unwrap()).unwrap(), "d")
+        .unwrap();
+    assert_eq!(fixture.restore_keys(None).len(), 4);
+}
+
+#[test]
 fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_at_once() {
     let hour_us = 3_600_000_000;
     let plan = BackupFixture::new().backups.plan().unwrap();
