@@ -3,7 +3,10 @@
 //! Mark each field that the servers of the last release do not send as [`ReportRule::AddedAfterRelease`].
 
 use super::model::BindingLanguage::{self, Kotlin, Python, Swift, TypeScript};
-use ReportRule::{AppendDoc, ContainsTime, DeclaredOnlyIn, Doc, NameIn, ReadByHandwritten, TypeIn};
+use ReportRule::{
+    AddedAfterRelease, AppendDoc, ContainsTime, DeclaredOnlyIn, Doc, NameIn, ReadByHandwritten,
+    TypeIn,
+};
 
 /// The name of a type, the location of its schema, and its exceptions.
 ///
@@ -21,10 +24,6 @@ pub enum ReportRule {
     /// The type has hand-written members that read this field.
     ReadByHandwritten(&'static str),
     /// The field was added after a release. It gets a default and follows the other fields, in the order of the rules.
-    #[cfg_attr(
-        not(test),
-        expect(dead_code, reason = "no report has gained a field since the last release")
-    )]
     AddedAfterRelease(&'static str),
     /// The field contains a time, although its schema lacks the format `date-time`.
     ContainsTime(&'static str),
@@ -103,10 +102,12 @@ pub const REPORTS: &[ReportSpec] = &[
     ]),
 
     // Erasure
-    ("EraseResult", "eraseRecords", &[Doc("The result of an erasure.")]),
+    ("EraseResult", "eraseRecords", &[Doc("The result of an erasure."), AddedAfterRelease("backup")]),
+    ("BackupDelivery", "eraseRecords.backup", &[INLINE_IN_TYPESCRIPT, Doc("What the scheduled backup has of an erasure.")]),
     ("SubjectReport", "eraseSubject", &[
         ReadByHandwritten("collections"),
         ContainsTime("made_at"),
+        AddedAfterRelease("backup"),
     ]),
     ("ErasedFrom", "eraseSubject.collections", &[
         INLINE_IN_TYPESCRIPT,
@@ -157,5 +158,10 @@ pub const REPORTS: &[ReportSpec] = &[
     ]),
     ("EffortStats", "DatabaseStats.flushes", &[PYTHON_ONLY, Doc("Background work of the engine.")]),
     ("TransactionStats", "DatabaseStats.transactions", &[PYTHON_ONLY]),
-    ("ScheduledBackups", "DatabaseStats.backup", &[PYTHON_ONLY, Doc("The scheduled backups of a server."), ]),
+    ("ScheduledBackups", "DatabaseStats.backup", &[
+        PYTHON_ONLY,
+        Doc("The scheduled backups of a server."),
+        AddedAfterRelease("lag_ms"),
+        AddedAfterRelease("lag_cause"),
+    ]),
 ];

@@ -152,12 +152,15 @@ impl EraseCommand {
             ),
             None => {}
         }
-        Ok(output.write_object(&json!({
+        let mut fields = json!({
             "collection": name,
             "records": report.records,
             "seq": report.seq,
             "is_removed": report.is_removed,
-            "backup": report.backup,
-        }))?)
+        });
+        if let Some(backup) = report.backup.filter(|_| output.is_json()) {
+            fields["backup"] = json!(backup);
+        }
+        Ok(output.write_object(&fields)?)
     }
 }

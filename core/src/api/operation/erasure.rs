@@ -64,8 +64,8 @@ pub struct Erased {
     pub seq: Option<u64>,
     /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the background.
     pub is_removed: bool,
-    /// What the backup has of the erasure. Null without a server that makes backups.
-    #[serde(default)]
+    /// What the backup has of the erasure. Missing without scheduled backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupDelivery>,
 }
 

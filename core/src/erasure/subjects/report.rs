@@ -48,8 +48,8 @@ pub struct SubjectReport {
     /// The collections with damaged leaves, which could not be searched.
     #[serde(default)]
     pub damaged_collections: Vec<String>,
-    /// What the backup has of the erasures. Missing without a server that makes backups, or if nothing was erased.
-    #[serde(default)]
+    /// What the backup has of the erasures. Missing without scheduled backups, or if nothing was erased.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupDelivery>,
 }
 

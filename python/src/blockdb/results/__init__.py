@@ -20,6 +20,7 @@ from blockdb.results.collections import (
     ViolationInfo,
 )
 from blockdb.results.erasure import (
+    BackupDelivery,
     DueRecords,
     ErasedFrom,
     EraseResult,
@@ -97,6 +98,7 @@ __all__ = [
     "ArchiveInfo",
     "ArchiveReport",
     "Assessment",
+    "BackupDelivery",
     "BackupReport",
     "BackupState",
     "BlockInfo",

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from blockdb.results.generated import (
+    BackupDelivery,
     DueRecords,
     ErasedFrom,
     EraseResult,
@@ -15,6 +16,7 @@ from blockdb.results.generated import (
 )
 
 __all__ = [
+    "BackupDelivery",
     "DueRecords",
     "EraseResult",
     "ErasedFrom",
