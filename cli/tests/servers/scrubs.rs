@@ -313,7 +313,11 @@ fn a_moved_database_continues_its_backups_and_a_copy_next_to_it_does_not() {
     shell.run_ok("cp -a data copy");
     let original = serve(&shell, "data");
     let refusal = back_up(&serve(&shell, "copy")).unwrap_err();
-    assert!(refusal.detail().contains("is a copy of"), "{refusal}");
+    // The original may have renewed its token already.
+    assert!(
+        ["is a copy of", "a clone"].iter().any(|it| refusal.detail().contains(it)),
+        "{refusal}"
+    );
     back_up(&original).unwrap();
     original.terminate();
     back_up(&serve(&shell, "copy")).unwrap_err();

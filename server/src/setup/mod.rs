@@ -133,9 +133,10 @@ pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<
 /// that of a server, the backup gets its keys and settings.
 pub fn back_up_by_hand(db: &Db, dir: &Path) -> Result<BackupReport> {
     let absolute_dir = files::absolute(dir)?;
-    let report = match ledger_folder(dir)? {
-        Some(_) => db.backup(dir)?,
-        None => {
+    let has_pieces = dir.is_dir() && ledger_folder(dir)?.is_none();
+    let report = match has_pieces {
+        false => db.backup(dir)?,
+        true => {
             let request = BackupRequest {
                 retention: &BackupRetention::default(),
                 skipped_groups: &[],

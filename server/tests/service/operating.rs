@@ -574,6 +574,12 @@ fn scheduled_backups_are_made_shown_to_operators_and_started_by_clients() {
     );
     assert!(server.http_get("/metrics").contains("blockdb_backups_total 2"));
     let restore_dir = dir.path().join("again");
-    blockdb::restore(&backup_dir, &restore_dir, &[]).unwrap();
+    blockdb_storage::restore(
+        &blockdb::Options::new(),
+        &backup_dir,
+        &restore_dir,
+        &Default::default(),
+    )
+    .unwrap();
     assert_eq!(Db::open(&restore_dir).unwrap().collection("default").count().unwrap(), 1);
 }

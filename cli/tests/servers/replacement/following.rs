@@ -9,7 +9,6 @@ const ERASE: &str = "erase orders ada --reason request --yes --output json";
 /// A site whose token `safe/tokens/clerk.token` may write and erase.
 fn with_clerk(site: Site) -> Site {
     site.run_ok("blockdb --db shop token create clerk --role writer --role eraser > safe/tokens/clerk.token");
-    site.run_ok("cp safe/admin.token safe/tokens");
     site
 }
 
@@ -43,7 +42,7 @@ fn an_erasure_a_revocation_and_a_hold_survive_the_loss_of_the_machine_right_afte
         wait::until("the erasure is not pending", || {
             run_as(&site, "clerk", ERASE).contains(r#""pending":null"#)
         });
-        run_as(&site, "admin", "hold set orders lawsuit --key bob");
+        run_as(&site, "operator", "hold set orders lawsuit --key bob");
         wait::until("the revocation is not pending", || {
             !run_as(&site, "admin", "token revoke app").contains("not have")
         });
@@ -67,7 +66,7 @@ fn only_the_option_undoes_the_purge_of_an_intruder() {
     site.run_ok(BACK_UP_NOW);
     let good_time = commit_time(&run_as(&site, "app", "insert orders --key ada '{}'"));
     wait::until("the backup has the record", || site.restored_keys().contains("ada"));
-    run_as(&site, "admin", "drop orders --purge --yes");
+    run_as(&site, "clerk", "drop orders --purge --yes");
     site.run_ok(BACK_UP_NOW);
     server.kill();
 

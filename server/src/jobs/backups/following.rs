@@ -41,6 +41,8 @@ pub struct FollowingStatus {
     cause: Option<String>,
     /// When that step began, if waiting longer is unlikely to help.
     failed_at: Option<Instant>,
+    /// Whether the last step has ended with an error.
+    is_interrupted: bool,
     may_keep_versions: bool,
     /// Grows when the manifest may have changed.
     backup_number: u64,
@@ -173,6 +175,11 @@ impl BackupScheduler {
         };
 
         let Some(mut state) = self.lock_if_current(&plan) else { return };
+        // A run that has failed during an outage need not wait any longer.
+        if std::mem::replace(&mut state.following.is_interrupted, result.is_err()) && result.is_ok()
+        {
+            state.retry_at_us = 0;
+        }
         let run_failure = state.failure.clone();
         let status = &mut state.following;
         let tail = follower.as_ref().map(|it| &it.tail);

@@ -23,6 +23,8 @@ const SLICE_PAUSE_US: i64 = MINUTE_US;
 const SLICE_BYTES: u64 = 64 << 20;
 /// The pause between two checks of the destination while no pass runs, and after a failure.
 const IDLE_PAUSE_US: i64 = 15 * MINUTE_US;
+/// The same while the backups are gone, because the backup follows the log again only after a check.
+const REFUSAL_PAUSE_US: i64 = MINUTE_US / 12;
 /// So many failed checks in sequence raise the alert. Fewer can be a short outage.
 const ALERT_FAILURES_MIN: u32 = 4;
 /// The alert stays for this time after a repair, because the storage may be failing.
@@ -69,9 +71,14 @@ impl BackupScrubState {
             // Another node is making a backup.
             Err(error) if error.code() == Code::Locked => {}
             Err(error) => {
-                tracing::warn!(%error, "the backup cannot be verified");
-                self.last_error = Some(error.to_string());
+                let earlier_error = self.last_error.replace(error.to_string());
+                if earlier_error != self.last_error || self.consecutive_failures == 0 {
+                    tracing::warn!(%error, "the backup cannot be verified");
+                }
                 self.consecutive_failures += 1;
+                if self.write_refusal_reason.is_some() {
+                    pause_us = REFUSAL_PAUSE_US;
+                }
             }
         }
         self.next_check_us = database.host().clock.monotonic_us() + pause_us.unsigned_abs();
@@ -139,6 +146,7 @@ impl BackupScrubState {
             None
         };
         if let Some(refusal) = &self.write_refusal_reason {
+            self.next_check_us = 0;
             return Err(Error::new(Code::PreconditionFailed, refusal.clone()));
         }
         if self.state.had_backups {

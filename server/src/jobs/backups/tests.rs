@@ -167,8 +167,7 @@ async fn a_step_writes_nothing_below_a_lost_mount_and_continues_when_it_returns(
     assert!(!fixture.path("place").exists());
 
     std::fs::rename(fixture.path("away"), fixture.path("place")).unwrap();
-    fixture.backups.lock_state().retry_at_us = 0;
-    fixture.follow().await;
+    fixture.backups.scrub_if_due(fixture.db.database()).await;
     assert_eq!(fixture.follow().await, None);
     assert_eq!(fixture.restore_keys(None), key_set(&["a"]));
 }
