@@ -143,6 +143,9 @@ pub struct TokenInfo {
     pub expires_at: Option<String>,
     /// `valid`, `expired` or `revoked`.
     pub state: String,
+    /// After its revocation: why the scheduled backup does not have this yet, so that a restore would undo it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_pending: Option<String>,
 }
 
 /// A new token with its secret. The secret is not stored.
@@ -226,6 +229,7 @@ impl TokenInfo {
             created_at: token.created_at.to_string(),
             expires_at: token.expires_at.map(|end| end.to_string()),
             state: state.to_owned(),
+            backup_pending: None,
         }
     }
 }

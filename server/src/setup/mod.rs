@@ -34,7 +34,7 @@ use blockdb::unstable::system::{Host, RealVfs, list_if_exists};
 use blockdb::{
     BackupReport, BackupRetention, Code, Db, Error, MasterKey, Options, Result, Timestamp,
 };
-use blockdb_storage::backup::{BlockingBucket, ledger_folder};
+use blockdb_storage::backup::ledger_folder;
 use serde::Serialize;
 
 pub use self::drill::DrillFindings;
@@ -48,6 +48,7 @@ pub use self::server_folder::ServerFolder;
 use crate::config::Config;
 pub use crate::config::paths::DATA_FOLDER;
 use crate::config::paths::{LOCAL_BACKUPS_WARNING, SETTINGS_FILE, is_on_same_device};
+use crate::jobs::backups::destination::BackupDestination;
 use crate::jobs::backups::recovery_needs::RecoveryNeeds;
 use crate::jobs::backups::server_files::{SIGNING_KEYS_FOLDER, named_file};
 use crate::jobs::protections::record_initial_protections;
@@ -142,8 +143,18 @@ pub fn back_up_by_hand(db: &Db, dir: &Path) -> Result<BackupReport> {
                 skipped_groups: &[],
                 keeps_state: true,
             };
-            BlockingBucket::open(&absolute_dir.to_string_lossy(), &Default::default())?
-                .upload_direct_backup(db.database(), request)?
+            let destination =
+                BackupDestination::open(&absolute_dir.to_string_lossy(), Default::default())?;
+            if destination.backup_generation(db.database())?
+                != Some(db.database().restore_generation())
+            {
+                let detail = format!(
+                    "{destination} has the backups of another copy of this database, which may still run; name a new folder, or let a server \
+                     take this one"
+                );
+                return Err(Error::new(Code::PreconditionFailed, detail));
+            }
+            destination.bucket()?.upload_direct_backup(db.database(), request)?
         }
     };
     RecoveryNeeds::record_in_folder(db.database(), &absolute_dir).map(|()| report)

@@ -104,6 +104,18 @@ pub fn last_successor(
     Ok(last_link.map(|link| (link.destination, Timestamp::from_micros(link.time_us))))
 }
 
+/// The destinations from `first_address` on that another one follows.
+pub fn abandoned_addresses(
+    first_address: &str,
+    options: &ObjectStoreOptions,
+) -> Result<Vec<String>> {
+    let successors =
+        read_links(first_address, None, options)?.into_iter().map(|link| link.destination);
+    let mut addresses = Vec::from_iter([first_address.to_owned()].into_iter().chain(successors));
+    addresses.pop();
+    Ok(addresses)
+}
+
 /// Reads the small file `name` in the folder or bucket at `address`. The folder may be missing.
 pub fn read_file(address: &str, name: &str, options: &ObjectStoreOptions) -> Result<Option<Bytes>> {
     if as_folder(address).is_some_and(|folder| !folder.join(name).exists()) {

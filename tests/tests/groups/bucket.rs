@@ -91,13 +91,18 @@ impl SimBucket {
                 Ok(())
             },
         })?;
+        self.commit(&uploaded);
+        Ok(uploaded)
+    }
+
+    /// Makes `uploaded` the backup.
+    pub fn commit(&self, uploaded: &UploadedBackup) {
         let mut state = self.lock_state();
         state.head = Some(uploaded.head.clone());
         state.interrupted_attempt = None;
         let is_in_tail =
             |name: &str| name.starts_with(TAIL_FOLDER) && !uploaded.head.supersedes(name);
         state.objects.retain(|name, _| uploaded.objects.contains_key(name) || is_in_tail(name));
-        Ok(uploaded)
     }
 }
 

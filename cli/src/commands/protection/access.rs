@@ -8,6 +8,7 @@ use blockdb::unstable::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::{Code, Error, Result};
 use clap::{Args, Subcommand};
 
+use super::backup_note::{print_pending_note, warn_if_server_stopped};
 use crate::args::Cli;
 use crate::exit::CommandResult;
 use crate::output::{Output, print_note};
@@ -197,7 +198,12 @@ impl Cli {
         self.run_with_write_access(|db| {
             let result = db.manage_access(request)?;
             if matches!(request, AccessRequest::RevokeToken { .. }) {
-                super::backup_note::warn_if_backup_lags(db, self);
+                warn_if_server_stopped(db, self);
+            }
+            if let AccessResult::Tokens(tokens) = &result
+                && let Some(cause) = tokens.iter().find_map(|token| token.backup_pending.as_ref())
+            {
+                print_pending_note(cause, self);
             }
             Ok(result)
         })

@@ -5,16 +5,18 @@ use blockdb::{Code, Db};
 use crate::args::Cli;
 use crate::output::print_note;
 
-const PENDING_NOTE: &str = "the backup does not have this change yet, so a restore would undo it";
+/// Prints why the backup does not have a change.
+pub fn print_pending_note(cause: &str, cli: &Cli) {
+    print_note(
+        cli.output,
+        &format!("the backup does not have this change yet, so a restore would undo it: {cause}"),
+    );
+}
 
-/// For a change of a database whose server is stopped.
+/// For a change of a database that has scheduled backups, which no process makes now.
 pub fn warn_if_server_stopped(db: &Db, cli: &Cli) {
-    #[cfg(feature = "server")]
-    let has_server = cli.server_folder.is_some();
-    #[cfg(not(feature = "server"))]
-    let has_server = false;
-    if has_server && db.is_embedded() {
-        print_note(cli.output, &format!("{PENDING_NOTE}. Start the server, which sends it"));
+    if db.is_embedded() && db.database().dir().join("global_metadata/backups").exists() {
+        print_pending_note("start the server or the program that makes the backups", cli);
     }
 }
 
@@ -25,7 +27,7 @@ pub fn warn_if_backup_lags(db: &Db, cli: &Cli) {
     }
     match db.stats().map(|stats| stats.backup.and_then(|backup| backup.lag_cause)) {
         Ok(None) => {}
-        Ok(Some(cause)) => print_note(cli.output, &format!("{PENDING_NOTE}: {cause}")),
+        Ok(Some(cause)) => print_pending_note(&cause, cli),
         // The operator gets the alert.
         Err(error) if matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) => {}
         Err(error) => print_note(

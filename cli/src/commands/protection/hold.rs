@@ -88,7 +88,7 @@ impl HoldCommand {
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
                 let held_count = cli.run_with_write_access(|db| {
                     db.collection(name).hold(hold, &keys, filter.as_ref())?;
-                    super::backup_note::warn_if_server_stopped(db, cli);
+                    super::backup_note::warn_if_backup_lags(db, cli);
                     let holds = db.collection(name).holds()?;
                     let held_count =
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);

@@ -195,7 +195,7 @@ impl RestoreCommand {
         let replaces_server = self.replace;
         #[cfg(not(feature = "server"))]
         let replaces_server = false;
-        if replaces_server || self.erasures.is_some() {
+        if (replaces_server || self.erasures.is_some()) && self.at.is_none() {
             let text = "legal holds and retention rules that were set after this time are lost; set them again";
             print_note(cli.output, text);
         }

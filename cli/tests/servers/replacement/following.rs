@@ -94,6 +94,7 @@ fn while_the_destination_is_away_an_erasure_is_pending_and_the_alert_is_raised()
         report.contains("a restore would undo it") && report.contains(r#""records":1"#),
         "{report}"
     );
+    assert!(run_as(&site, "admin", "token revoke app").contains("a restore would undo it"));
     wait::until("the alert is raised", || {
         server.log().contains("the backup lacks the writes of the last")
     });
@@ -121,4 +122,16 @@ fn a_missing_file_of_master_keys_never_takes_the_key_out_of_the_backup() {
     site.run_ok(&format!("{BACK_UP_NOW} && rm shop/master.key safe/master.key"));
     site.run(&site.protected.client_command(site.protected.port, "operator", "backup --now"));
     assert_eq!(site.restored_keys(), Keys::from(["ada".to_owned()]));
+}
+
+#[test]
+fn a_trial_cannot_continue_the_backup_of_its_original_by_hand() {
+    let site = Site::with_folder();
+    site.serve_and_back_up();
+    site.restored_keys();
+    site.run_refused(
+        "BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial backup share",
+        "another copy of this database",
+    );
+    site.run_ok("blockdb --db shop backup share");
 }

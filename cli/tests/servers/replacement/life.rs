@@ -52,8 +52,6 @@ pub struct Life {
     last_number: u32,
     keys: Keys,
     setup: Setup,
-    /// The setup at the last backup.
-    recorded_setup: Setup,
 }
 
 impl Life {
@@ -69,7 +67,6 @@ impl Life {
             last_number: 0,
             keys: Keys::new(),
             setup: Setup::default(),
-            recorded_setup: Setup::default(),
         };
         life.write();
         life.back_up("shop");
@@ -134,7 +131,6 @@ impl Life {
 
     fn back_up(&mut self, folder: &str) {
         self.site.run_ok(&format!("blockdb --db {folder} backup --now"));
-        self.recorded_setup = self.setup;
     }
 
     fn replace_recovery_key(&mut self) {
@@ -158,6 +154,11 @@ impl Life {
     fn rotate_master_key(&mut self) {
         let line = "blockdb key master >> shop/master.key && blockdb --db shop key rotate --master";
         self.site.run_ok(line);
+        let verify = format!(
+            "tail -n 1 shop/master.key > newest.key && BLOCKDB_MASTER_KEY=newest.key blockdb backup --verify {}",
+            self.site.address
+        );
+        wait::until("the backup has the new key", || self.site.run(&verify).status == 0);
     }
 
     fn change_authority(&mut self) {
@@ -165,12 +166,23 @@ impl Life {
         self.setup.authority = self.next_number();
         self.site.change_authority(&format!("ca-{}", self.setup.authority));
         self.start("shop");
+        self.await_in_backup(&format!("cmp ca-{}/ca.crt probe/certs/ca.crt", self.setup.authority));
+    }
+
+    /// Waits until a replacement in the folder `probe` passes `check`.
+    fn await_in_backup(&self, check: &str) {
+        let line = format!(
+            "rm -rf probe && {} && {check}",
+            self.site.restore_command("probe", "--replace")
+        );
+        wait::until("the backup has the change", || self.site.run(&line).status == 0);
     }
 
     fn edit_setting(&mut self) {
         self.setup.setting = self.next_number();
         let settings = format!("[auth]\naudited_reads = [\"payroll-{}\"]\n", self.setup.setting);
         self.site.protected.append_settings("shop", &settings);
+        self.await_in_backup(&format!("grep payroll-{} probe/blockdb.toml", self.setup.setting));
     }
 
     /// A trial from the first address soon has all writes, without a further step. It needs only the recovery key.
@@ -219,16 +231,10 @@ impl Life {
         self.back_up(folder);
     }
 
-    /// Like [`Life::start_replacement`], with nothing but the recovery folder and the backup.
-    fn start_on_new_machine(&mut self, folder: &str, options: &str, keys: Keys) {
-        self.setup = self.recorded_setup;
-        self.start_replacement(folder, options, keys);
-    }
-
     /// Runs a replacement on another machine while the original is stopped, and then discards it.
     fn run_second_machine(&mut self, options: &str, keys: Keys) {
         let original = (self.keys.clone(), self.setup, self.is_node);
-        self.start_on_new_machine("other", options, keys);
+        self.start_replacement("other", options, keys);
         self.stop();
         self.check_trial();
         self.site.run_ok("rm -r other");
@@ -259,7 +265,7 @@ impl Life {
         let (options, keys) = self.prepare_restore(RestoredState::Newest);
         self.server.take().unwrap().kill();
         self.site.run_ok("rm -r shop");
-        self.start_on_new_machine("shop", &options, keys);
+        self.start_replacement("shop", &options, keys);
     }
 
     fn abandon_replacement(&mut self, state: RestoredState, has_run: bool) {

@@ -92,11 +92,17 @@ impl Operation for ManageAccess {
             None => Arc::new(AccessRegistry::new(context.database)),
         };
         let execute = || {
-            let result =
+            let mut result =
                 access::execute_request(context.database, &registry, &self.act, context.actor)?;
             // A change of a role or a tenant can take rights away too.
             if self.act.is_change() && !matches!(self.act, AccessRequest::CreateToken(_)) {
-                context.database.backups().wait_for_delivery();
+                let pending =
+                    context.database.backups().wait_for_delivery().and_then(|it| it.pending);
+                if let access::AccessResult::Tokens(tokens) = &mut result {
+                    let revoked =
+                        tokens.iter_mut().filter(|token| Some(token.name.as_str()) == object);
+                    revoked.for_each(|token| token.backup_pending.clone_from(&pending));
+                }
             }
             Ok(result)
         };

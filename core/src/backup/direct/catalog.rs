@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use super::objects::{ObjectUnpacker, StoredObject, sha256_hex};
 use super::removals::WaitingRemovals;
+use super::{BackupHead, UploadedBackup};
+use crate::backup::BackupReport;
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::collection::CollectionId;
@@ -257,9 +259,26 @@ impl BackupCatalog {
         }
     }
 
-    /// The time of the newest state that later runs keep.
-    pub fn last_kept_us(&self) -> Option<i64> {
-        self.states.keys().copied().rfind(|time_us| Some(*time_us) != self.interim_us)
+    /// The backup with this catalog, whose newest state has the time `time_us`.
+    pub fn describe_upload(
+        &self,
+        head: BackupHead,
+        time_us: i64,
+        report: BackupReport,
+    ) -> UploadedBackup {
+        let objects = self.objects().chain([&head.catalog]);
+        let last_kept_us = self.states.keys().copied().rfind(|it| Some(*it) != self.interim_us);
+        UploadedBackup {
+            objects: objects.map(|object| (object.name.clone(), object.bytes)).collect(),
+            head,
+            has_archived_copies: self
+                .pieces()
+                .any(|it| matches!(it.format, PieceFormat::ArchiveObjectCopy(..))),
+            time_us,
+            kept_us: last_kept_us.unwrap_or(time_us),
+            removal_us: self.removals.next_us(),
+            report,
+        }
     }
 
     pub fn read_newest_state(&self, unpacker: &ObjectUnpacker<'_>) -> Result<StateObject> {

@@ -7,9 +7,7 @@ mod outdated_pieces;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::catalog::{
-    BackupCatalog, CatalogLog, CatalogStateEntry, LogPiece, PieceFormat, StateObject,
-};
+use super::catalog::{BackupCatalog, CatalogLog, CatalogStateEntry, LogPiece, StateObject};
 use super::catalog_salvage::salvage_catalog;
 use super::group_upload::{LogEnd, MissingBlockRange, PieceBatch};
 use super::leaders::BackupLeaders;
@@ -321,24 +319,7 @@ impl<'a> BackupRun<'a> {
         let keeps_state = request.keeps_state || self.tail.is_none();
         self.catalog.add_state(time_us, entry, keeps_state.then_some(request.retention));
 
-        let head = self.store_catalog()?;
-        let objects = self.catalog.objects().chain([&head.catalog]);
-        let objects = objects.map(|object| (object.name.clone(), object.bytes)).collect();
-        let has_archived_copies = self
-            .catalog
-            .pieces()
-            .any(|piece| matches!(piece.format, PieceFormat::ArchiveObjectCopy(..)));
-        let kept_us = self.catalog.last_kept_us().unwrap_or(time_us);
-        let removal_us = self.catalog.removals.next_us();
-        Ok(UploadedBackup {
-            head,
-            objects,
-            has_archived_copies,
-            time_us,
-            kept_us,
-            removal_us,
-            report,
-        })
+        Ok(self.catalog.describe_upload(self.store_catalog()?, time_us, report))
     }
 
     fn store_catalog(&self) -> Result<BackupHead> {
@@ -350,9 +331,7 @@ impl<'a> BackupRun<'a> {
     }
 
     fn upload_object(&self, value: &impl BinaryField) -> Result<StoredObject> {
-        let (object, content) = self.packer.pack(&*self.env.host.random, value);
-        self.attempt.bucket.put(vec![(object.name.clone(), content)])?;
-        Ok(object)
+        self.packer.store(&self.env.host, self.attempt.bucket, value)
     }
 }
 

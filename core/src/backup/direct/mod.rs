@@ -20,6 +20,7 @@
 //! Objects never change. So a run has no effect until its caller stores the new head, and deletes the objects that are
 //! not used any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
 
+mod abandoned;
 pub(crate) mod catalog;
 mod catalog_salvage;
 mod conversion;

@@ -53,6 +53,17 @@ impl ObjectPacker {
         (StoredObject { name, bytes: content.len() as u64 }, content.into())
     }
 
+    /// Stores the object for `value`.
+    pub fn store(
+        &self,
+        host: &Host,
+        bucket: &dyn BackupBucket,
+        value: &impl BinaryField,
+    ) -> Result<StoredObject> {
+        let (object, content) = self.pack(&*host.random, value);
+        bucket.put(vec![(object.name.clone(), content)]).map(|()| object)
+    }
+
     /// Compresses and encrypts `value`.
     pub fn encode(&self, random: &dyn Random, value: &impl BinaryField) -> Vec<u8> {
         let mut raw = Vec::new();

@@ -130,8 +130,7 @@ impl PreviousPieces<'_> {
         for leaf in &leaves {
             record_count += u64::from(leaf.decode()?.kind == LeafKind::Record);
         }
-        let (object, content) = packer.pack(&*host.random, &leaves);
-        self.unpacker.bucket.put(vec![(object.name.clone(), content)])?;
+        let object = packer.store(host, self.unpacker.bucket, &leaves)?;
         let piece =
             LogPiece { end_seq: seqs.end, record_count, format: PieceFormat::Leaves, object };
         log.pieces.insert(seqs.start, piece);

@@ -72,7 +72,7 @@ impl Options {
     /// A sentence about the removals that wait in the backup, the first of them until `removal_us`.
     fn describe_removals(&self, removal_us: i64) -> String {
         if self.undoes_removals {
-            return "warning: the erasures and purges after this time are undone. Repeat those that were wanted".to_owned();
+            return "warning: the erasures and purges after this time are undone, unless their documents have left the backup. Repeat those that were wanted".to_owned();
         }
         format!(
             "the backup keeps recently erased and purged documents at least until {}. If they were removed by mistake after this \

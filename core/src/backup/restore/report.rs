@@ -45,7 +45,7 @@ impl RestoreReport {
             let outcome = match (restored_descriptors.get(id).map(|earlier| earlier.status), status)
             {
                 (Some(CollectionStatus::Live), CollectionStatus::Purged) if is_missing => {
-                    "was purged since, so the backup no longer has its documents"
+                    "was purged since, so it is left out"
                 }
                 (Some(CollectionStatus::Live), CollectionStatus::Dropped) if !is_missing => {
                     "was dropped since, and is back"

@@ -5,7 +5,7 @@
 //! found, and asks for the runs that it needs.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::TailStep;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::plan::BackupPlan;
 use super::recovery_needs::{KeyIds, RecoveryNeeds};
-use super::{BackupScheduler, ownership};
+use super::{BackupScheduler, ownership, server_files};
 use crate::timer_alignment::wait_for_next_tick;
 
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,6 +88,9 @@ impl FollowingStatus {
     }
 }
 
+/// The keys of a database, and when the files of its server were last changed.
+type ServerSetup = (KeyIds, Option<SystemTime>);
+
 /// What the steps remember about the destination of one plan.
 #[derive(Debug)]
 pub(super) struct TailFollower {
@@ -95,10 +98,14 @@ pub(super) struct TailFollower {
     tail: BackupTail,
     /// The [`FollowingStatus::backup_number`] that `tail` knows.
     backup_number: u64,
-    /// The keys that the destination has, and when its owner was checked.
-    last_check: Option<(KeyIds, Instant)>,
+    /// When the owner and the keys of the destination were checked.
+    last_check: Option<Instant>,
     /// Whether it has appended since this check.
     has_appended: bool,
+    /// The keys and the files of the server at the last step.
+    setup: Option<ServerSetup>,
+    /// Whether they are new, and no run was asked for since.
+    has_new_setup: bool,
 }
 
 impl TailFollower {
@@ -109,7 +116,15 @@ impl TailFollower {
             &destination.store_options(),
             &plan.skipped_groups,
         )?;
-        Ok(TailFollower { plan, tail, backup_number: 0, last_check: None, has_appended: false })
+        Ok(TailFollower {
+            plan,
+            tail,
+            backup_number: 0,
+            last_check: None,
+            has_appended: false,
+            setup: None,
+            has_new_setup: false,
+        })
     }
 
     /// Appends the new writes. This blocks.
@@ -126,11 +141,16 @@ impl TailFollower {
 
     /// Makes sure that a restore finds the destination, and that it has the current keys.
     fn check_destination(&mut self, database: &Database) -> Result<()> {
-        let keys = KeyIds::of(database)?;
-        let is_valid = |(checked_keys, time): &(KeyIds, Instant)| {
-            *checked_keys == keys && !(self.has_appended && time.elapsed() > OWNER_CHECK_INTERVAL)
-        };
-        if self.last_check.as_ref().is_some_and(is_valid) {
+        let setup = (KeyIds::of(database)?, server_files::last_change(database)?);
+        if self.setup.as_ref() != Some(&setup) {
+            // A run stores the settings, and puts the backup under the current master key.
+            self.has_new_setup = setup.0.master.is_some() || setup.1.is_some();
+            (self.setup, self.last_check) = (Some(setup), None);
+        }
+        if self
+            .last_check
+            .is_some_and(|time| !self.has_appended || time.elapsed() < OWNER_CHECK_INTERVAL)
+        {
             return Ok(());
         }
         let BackupPlan { first_destination, destination, .. } = &*self.plan;
@@ -144,7 +164,7 @@ impl TailFollower {
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         RecoveryNeeds::add_new_keys(database, &address, &destination.store_options())?;
-        (self.last_check, self.has_appended) = (Some((keys, Instant::now())), false);
+        (self.last_check, self.has_appended) = (Some(Instant::now()), false);
         Ok(())
     }
 }
@@ -181,10 +201,16 @@ impl BackupScheduler {
             state.retry_at_us = 0;
         }
         let run_failure = state.failure.clone();
+        // A run that has begun already may have the earlier setup.
+        let may_ask =
+            !state.is_running && state.following.backup_number == backup_number && result.is_ok();
+        let has_new_setup =
+            may_ask && follower.as_mut().is_some_and(|it| std::mem::take(&mut it.has_new_setup));
         let status = &mut state.following;
         let tail = follower.as_ref().map(|it| &it.tail);
         status.may_keep_versions = tail.is_some_and(BackupTail::may_keep_versions);
-        let mut wants_run = tail.is_some_and(|it| it.is_run_due(database.wall_us()));
+        let mut wants_run = has_new_setup && database.is_leader()
+            || tail.is_some_and(|it| it.is_run_due(database.wall_us()));
         let (cause, is_failure) = match result {
             Ok(TailStep::Unchanged | TailStep::Appended) => (None, false),
             Ok(TailStep::NeedsRun) if !database.backups().may_follow() => {

@@ -54,6 +54,8 @@ use status::partial_warning;
 
 /// How often the schedule is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a client waits for the run of another node.
+const CLAIM_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const PER_NODE_WARNING: &str = "Until then, each node has its own backup: the named path is that of the leader, and `blockdb backup --now` \
                            renews only the backup of the node that gets the call";
@@ -213,7 +215,15 @@ impl BackupScheduler {
             .acquire_destination(&plan, database)
             .await
             .inspect_err(|error| self.record_failure(&plan, error, database.wall_us()))?;
-        let report = self.run_locked(&plan, database, true).await?;
+        let give_up_at = Instant::now() + CLAIM_WAIT_MAX;
+        let report = loop {
+            match self.run_locked(&plan, database, true).await {
+                Err(error) if error.code() == Code::Locked && Instant::now() < give_up_at => {
+                    sleep(POLL_INTERVAL).await
+                }
+                result => break result?,
+            }
+        };
         let Some(partial_message) = partial_warning(&plan.skipped_groups) else {
             return Ok(report);
         };

@@ -10,7 +10,7 @@ use blockdb::unstable::Database;
 use blockdb::unstable::backups::BackupRequest;
 use blockdb::{BackupReport, BackupRetention, Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::run_blocking;
-use blockdb_storage::{ObjectStorage, backup};
+use blockdb_storage::{ObjectStorage, backup, backup_successor};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -99,6 +99,28 @@ impl BackupPlan {
     pub async fn newest_backup(&self, database: &Arc<Database>) -> Result<Option<NewestBackup>> {
         let (destination, database) = (self.destination.clone(), database.clone());
         run_blocking(move || destination.newest_backup(&database)).await
+    }
+
+    /// Lets the erased documents leave the backups that this destination has replaced, when they are due.
+    pub async fn remove_from_abandoned_backups(&self, database: &Arc<Database>) -> Result<()> {
+        let (first, database) = (self.first_destination.clone(), database.clone());
+        if first.to_string() == self.destination.to_string() {
+            return Ok(());
+        }
+        run_blocking(move || {
+            for address in
+                backup_successor::abandoned_addresses(&first.to_string(), &first.store_options())?
+            {
+                let context = format!(
+                    "erased documents stay in the earlier backup {address}, unless you delete it"
+                );
+                let result =
+                    first.with_address(&address)?.bucket()?.remove_due_documents(&database);
+                result.map_err(|error| error.with_context(context))?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Makes a backup now. Unless it `keeps_state`, the next run replaces its state.

@@ -51,7 +51,7 @@ pub struct SealedFiles {
 /// The keys that a database uses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct KeyIds {
-    master: Option<String>,
+    pub master: Option<String>,
     signing: Option<u32>,
 }
 
@@ -202,6 +202,6 @@ impl SealedFiles {
     }
 }
 
-fn server_folder(database: &Database) -> Option<PathBuf> {
+pub(super) fn server_folder(database: &Database) -> Option<PathBuf> {
     server_folder_of(database.dir(), &Config::default())
 }

@@ -63,7 +63,15 @@ impl BackupScrubState {
         newest_backup_us: Option<i64>,
     ) {
         let mut pause_us = IDLE_PAUSE_US;
-        match self.scrub_next_slice(plan, database, newest_backup_us).await {
+        let step = async {
+            let has_more = self.scrub_next_slice(plan, database, newest_backup_us).await?;
+            // Until a restored cluster has made a backup, its groups may still need a state of the earlier one.
+            if self.state.last_backup_us.is_some() {
+                plan.remove_from_abandoned_backups(database).await?;
+            }
+            Result::Ok(has_more)
+        };
+        match step.await {
             Ok(has_more) => {
                 self.consecutive_failures = 0;
                 pause_us = if has_more { SLICE_PAUSE_US } else { IDLE_PAUSE_US };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::SystemTime;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,6 +15,7 @@ use blockdb::{Error, MasterKey, Result};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::recovery_key::{PUBLIC_KEY_FILE, PublicRecoveryKey};
+use super::recovery_needs::server_folder;
 use crate::config::paths::{SETTINGS_FILE, server_folder_from_config};
 use crate::config::{Config, ConfigSources, read_file};
 use crate::jobs::protections::with_recorded_settings;
@@ -232,6 +234,20 @@ impl ServerFiles {
             self.add_file(&format!("{folder}/{}", it.name), &path.join(&it.name))
         })
     }
+}
+
+/// When the settings, the recovery key, a certificate or a token of the server of `database` was last saved. `None` if it has no
+/// such folder.
+pub(super) fn last_change(database: &Database) -> Result<Option<SystemTime>> {
+    let Some(root) = server_folder(database) else { return Ok(None) };
+    let mut paths = vec![root.join(SETTINGS_FILE), root.join(PUBLIC_KEY_FILE)];
+    for folder in ["certs", "tokens", "auditor"].map(|name| root.join(name)) {
+        paths.extend(
+            list_if_exists(&RealVfs, &folder)?.iter().map(|entry| folder.join(&entry.name)),
+        );
+    }
+    // The run reports a file that cannot be read.
+    Ok(paths.iter().filter_map(|path| path.metadata().ok()?.modified().ok()).max())
 }
 
 /// The name of the copy of the file that `setting` names.

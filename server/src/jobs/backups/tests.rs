@@ -205,6 +205,28 @@ async fn a_backup_with_ledgers_is_restored_and_is_converted_with_its_states() {
     }
 }
 
+#[test]
+fn a_database_that_has_begun_another_history_merges_the_tail_of_the_abandoned_backup() {
+    let fixture = BackupFixture::new();
+    let place = fixture.settings("place").place;
+    let open = |folder: &str, take_over: &str| {
+        crate::with_backup(Options::new(), &place, take_over)?.open(fixture.path(folder))
+    };
+    let db = open("own", "").unwrap();
+    let [good_time, bad_time] = ["good", "bad"]
+        .map(|key| db.collection("default").insert((key, doc! {})).unwrap().timestamp);
+    db.close().unwrap();
+    let options = RestoreOptions { at: Some(good_time), ..Default::default() };
+    blockdb_storage::restore(&Options::new(), &place, fixture.path("again"), &options).unwrap();
+    let refusal = open("again", "").and_then(|db| db.close()).unwrap_err();
+    open("again", refusal.detail().rsplit('"').nth(1).unwrap()).unwrap().close().unwrap();
+    open("again", "").unwrap().close().unwrap();
+
+    assert_eq!(list_files_recursively(&fixture.path("place/tail")), [] as [PathBuf; 0]);
+    assert_eq!(fixture.restore_keys(Some(bad_time.micros())), key_set(&["good", "bad"]));
+    assert_eq!(fixture.restore_keys(None), key_set(&["good"]));
+}
+
 #[tokio::test]
 async fn parts_that_the_destination_has_lost_are_stored_again() {
     let fixture = BackupFixture::new();

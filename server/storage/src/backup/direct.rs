@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::{
-    self, BackupAttempt, BackupBucket, BackupHead, BackupRequest, UploadedBackup,
+    self, BackupAttempt, BackupBucket, BackupHead, BackupRequest, TAIL_FOLDER, UploadedBackup,
     behind_original_error,
 };
 use blockdb::{BackupReport, Code, Error, Reason, Result};
@@ -60,6 +60,38 @@ struct SavedProgress {
     direct: BackupHead,
 }
 
+/// The beginning of the names of the parts that a run for the backup `number` stores.
+fn run_prefix(number: u64) -> Result<String> {
+    Ok(format!("parts/{number:012}-{}", random_id()?))
+}
+
+impl BucketManifest {
+    /// The manifest of `uploaded`, for the database with this id and generation.
+    fn new(
+        uploaded: &UploadedBackup,
+        (database, incarnation): (String, Option<u64>),
+        skipped_groups: Vec<u32>,
+    ) -> BucketManifest {
+        BucketManifest {
+            format: match (uploaded.head.has_tail(), uploaded.has_archived_copies) {
+                (true, _) => FORMAT_TAIL,
+                (false, true) => FORMAT_ARCHIVE_COPIES,
+                (false, false) => FORMAT_DIRECT,
+            },
+            time_us: uploaded.time_us,
+            kept_us: (uploaded.kept_us != uploaded.time_us).then_some(uploaded.kept_us),
+            removal_us: uploaded.removal_us,
+            copy: String::new(),
+            database,
+            incarnation,
+            skipped_groups,
+            files: Vec::new(),
+            direct: Some(uploaded.head.clone()),
+            differs_from_checksum: false,
+        }
+    }
+}
+
 impl BlockingBucket {
     /// Opens the storage at `address`. See [`ObjectStorage::open`].
     pub fn open(address: &str, options: &ObjectStoreOptions) -> Result<BlockingBucket> {
@@ -86,9 +118,7 @@ impl BlockingBucket {
         if let Some(folder) = self.storage.folder() {
             database.backups().check_may_back_up_into(folder)?;
         }
-        if request.keeps_state {
-            database.backups().sign_logs()?;
-        }
+        database.backups().sign_logs()?;
         let damaged =
             self.runtime.block_on(|| damage_marks::confirmed_damaged_objects(&self.storage))?;
         let is_source_data_lost = |error: &Error| {
@@ -105,6 +135,28 @@ impl BlockingBucket {
         Err(repair_error.note(format!(
             "the new state is stored, but the damaged backup in {storage} is not repaired"
         )))
+    }
+
+    /// Removes the erased documents that are due from a backup that `database` does not continue. Merges its tail first, so that
+    /// later calls only read the manifest.
+    pub fn remove_due_documents(&self, database: &Database) -> Result<()> {
+        let Some((last_number, manifest)) =
+            self.runtime.block_on(|| newest_manifest(&self.storage))?
+        else {
+            return Ok(());
+        };
+        let Some(head) = manifest.direct.as_ref().filter(|it| it.has_tail()) else { return Ok(()) };
+        let is_due = manifest.removal_us.is_some_and(|due_us| due_us <= database.wall_us());
+        if !is_due && self.list(TAIL_FOLDER)?.is_empty() {
+            return Ok(());
+        }
+        let prefix = run_prefix(last_number + 1)?;
+        let uploaded = database.backups().remove_due_documents(self, head, &prefix)?;
+        let owner = (manifest.database, manifest.incarnation);
+        let manifest = BucketManifest::new(&uploaded, owner, manifest.skipped_groups);
+        let used_parts = uploaded.objects.keys().map(String::as_str).collect();
+        self.runtime
+            .block_on(|| commit_backup(&self.storage, last_number + 1, &manifest, &used_parts))
     }
 
     /// Whether the backup has blocks that `database` lacks, so that it cannot continue this backup.
@@ -158,7 +210,7 @@ impl BlockingBucket {
             })?;
             self.runtime.block_on(|| storage.put(PROGRESS_OBJECT, text))
         };
-        let prefix = format!("parts/{number:012}-{}", random_id()?);
+        let prefix = run_prefix(number)?;
         let mut intact_parts = self.runtime.block_on(|| list_parts(storage))?;
         intact_parts.retain(|name, _| !damaged.contains(name));
         let send_result = database.backups().upload_direct_backup(&BackupAttempt {
@@ -170,24 +222,12 @@ impl BlockingBucket {
             request,
             save_progress: &save_progress,
         });
-        let UploadedBackup {
-            head,
-            objects,
-            has_archived_copies,
-            time_us,
-            kept_us,
-            removal_us,
-            report,
-        } = match send_result {
-            Ok(uploaded) => uploaded,
-            Err(error) => {
-                return Err(self.handle_failure(error, is_resumed, is_new_generation));
-            }
-        };
+        let uploaded = send_result
+            .map_err(|error| self.handle_failure(error, is_resumed, is_new_generation))?;
 
         // Check that the bucket has each new part with its full size.
         let stored_parts: HashMap<String, u64> = self.runtime.block_on(|| list_parts(storage))?;
-        let mut new_objects = objects.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let mut new_objects = uploaded.objects.iter().filter(|(name, _)| name.starts_with(&prefix));
         if let Some((name, _)) =
             new_objects.find(|(name, bytes)| stored_parts.get(*name) != Some(*bytes))
         {
@@ -199,24 +239,12 @@ impl BlockingBucket {
         }
         // Store the manifest, which completes the backup. Then remove the marks of damage and the saved
         // progress.
-        let manifest = BucketManifest {
-            format: match (head.has_tail(), has_archived_copies) {
-                (true, _) => FORMAT_TAIL,
-                (false, true) => FORMAT_ARCHIVE_COPIES,
-                (false, false) => FORMAT_DIRECT,
-            },
-            time_us,
-            kept_us: (kept_us != time_us).then_some(kept_us),
-            removal_us,
-            copy: String::new(),
-            database: database_id,
-            incarnation: Some(generation),
-            skipped_groups: skipped_groups.to_vec(),
-            files: Vec::new(),
-            direct: Some(head),
-            differs_from_checksum: false,
-        };
-        let used_parts = objects.keys().map(String::as_str).collect();
+        let manifest = BucketManifest::new(
+            &uploaded,
+            (database_id, Some(generation)),
+            skipped_groups.to_vec(),
+        );
+        let used_parts = uploaded.objects.keys().map(String::as_str).collect();
         self.runtime.block_on(|| async {
             commit_backup(storage, number, &manifest, &used_parts).await?;
             damage_marks::remove_for_replaced_objects(storage, damaged, &used_parts).await?;
@@ -232,7 +260,7 @@ impl BlockingBucket {
             .map_err(|error| error.note("the new backup is stored"))?;
         let may_keep_erased = request.keeps_state
             && self.runtime.block_on(|| async { Ok(may_keep_deleted_parts(storage).await) })?;
-        Ok(BackupReport { may_keep_erased, ..report })
+        Ok(BackupReport { may_keep_erased, ..uploaded.report })
     }
 
     /// Explains the error of a run. Deletes the saved progress from which it resumed, if this can be the cause.

@@ -1,7 +1,7 @@
 //! A direct backup that follows the log. After each step, a restore has all earlier writes, and nothing that was taken away.
 
 use blockdb::internals::backup::direct::tail_writer::{TailStep, TailWriter};
-use blockdb::internals::backup::direct::{BackupRequest, UploadedBackup};
+use blockdb::internals::backup::direct::{BackupBucket, BackupRequest, UploadedBackup};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::proof::VerifierKeys;
@@ -181,6 +181,26 @@ fn removed_documents_stay_for_a_day_and_only_the_option_brings_them_back() {
         assert_eq!(followed.merge().removal_us, None);
         assert_eq!(followed.markers(), [false, false, true]);
         assert_eq!(undone(&followed.bucket), (["a", "c"].map(String::from).to_vec(), 1, None));
+    }
+}
+
+#[test]
+fn removed_documents_leave_an_abandoned_backup_on_time() {
+    let mut followed = Followed::new();
+    followed.insert("b", "late");
+    erase(&followed.db, "b", "ada");
+    followed.step();
+    let expected = records(&followed.db, "b");
+    for (delay_us, has_document) in [(0, true), (REMOVAL_DELAY_US, false)] {
+        followed.clock.advance_us(delay_us);
+        let (bucket, backups) = (&followed.bucket, followed.db.database().backups());
+        bucket.commit(
+            &backups
+                .remove_due_documents(bucket, &bucket.head().unwrap(), &format!("parts/{delay_us}"))
+                .unwrap(),
+        );
+        assert_eq!(followed.markers(), [true, has_document, true]);
+        assert_eq!(records(&restore_from_bucket(bucket, None).unwrap(), "b"), expected);
     }
 }
 
