@@ -69,7 +69,7 @@ impl BackupScrubState {
             if self.state.last_backup_us.is_some() {
                 plan.remove_from_abandoned_backups(database).await?;
             }
-            Result::Ok(has_more)
+            Ok::<_, Error>(has_more)
         };
         match step.await {
             Ok(has_more) => {
