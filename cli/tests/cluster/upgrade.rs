@@ -2,6 +2,7 @@
 //! `BLOCKDB_OLDER` is the path of that *earlier build*.
 
 mod archive;
+mod backups;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,13 +72,14 @@ impl MixedVersionCluster {
         cluster
     }
 
-    /// Lets `program` serve the folder of a node. All nodes share one archive.
+    /// Lets `program` serve the folder of a node. All nodes share one archive, and one folder for backups.
     fn serve_command(&self, program: Command, node_index: usize) -> Command {
         let mut command = self.shell.with_folder_and_env(program);
         command.args(["--db", &format!("node-{node_index}"), "serve"]);
         command.envs([ElectionTimeout::Long.env_variable()]);
         command.env("BLOCKDB_ARCHIVE_PLACE", self.shell.path("archive"));
         command.env("BLOCKDB_ARCHIVE_AFTER", "0s");
+        command.env("BLOCKDB_BACKUP_PLACE", self.shell.path("backup"));
         command
     }
 
