@@ -269,6 +269,8 @@ impl Options {
         self.check_one_group(backup)?;
         let vfs = &*self.host.vfs;
         check_has_no_pieces(vfs, backup)?;
+        let (database_id, latest) = load_backup(vfs, backup)
+            .map_err(|error| explain_encrypted_backup_error(vfs, backup, error))?;
         if self.undoes_removals {
             return Err(Error::invalid(format!(
                 "the backup in {} keeps no removed documents for a day, because it does not follow the log of a server; restore it \
@@ -276,8 +278,6 @@ impl Options {
                 backup.display()
             )));
         }
-        let (database_id, latest) = load_backup(vfs, backup)
-            .map_err(|error| explain_encrypted_backup_error(vfs, backup, error))?;
         let mut source = RestoreSource {
             dir: backup,
             database_id,

@@ -242,6 +242,16 @@ async fn put_manifest(
         let detail = format!("{storage}: another node has stored a backup at the same time");
         Error::new(Code::Unavailable, detail)
     };
+    match manifest_numbers(storage).await?.pop_last().unwrap_or(0) + 1 {
+        next if next > number => return Err(concurrent_backup_error()),
+        next if next < number => {
+            return Err(Error::new(
+                Code::Unavailable,
+                format!("{storage}: the earlier backup has disappeared during this one"),
+            ));
+        }
+        _ => {}
+    }
     let name = manifest_name(number);
     let text = checksum::with_checksum(&to_json_bytes(manifest)?);
     // A repeated request finds the object of the first one.

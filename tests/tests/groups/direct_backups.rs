@@ -12,12 +12,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use blockdb::internals::backup::direct::tail_writer::TailStep;
-use blockdb::internals::backup::direct::{BackupBucket, UploadedBackup};
+use blockdb::internals::backup::direct::{BackupBucket, BackupRequest, UploadedBackup};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::supervision;
 use blockdb::internals::shard::placement::move_steps::{MoveTarget, MoveToken};
-use blockdb::{BackupRetention, Code, Db, Options, Record, Result, Timestamp, VerifyOptions, doc};
+use blockdb::{
+    BackupRetention, Code, Db, EraseOptions, Options, Record, Result, Timestamp, VerifyOptions, doc,
+};
 
 use crate::backups::ErasingSupervisor;
 use crate::clients::none_if_transient;
@@ -193,6 +195,52 @@ fn check_partial_backups(
     assert_eq!(collection_names(&restore(false, None).unwrap()), COLLECTIONS);
     assert_eq!(restore(false, Some(complete_us)).unwrap_err().code(), Code::NotFound);
     Ok(())
+}
+
+#[test]
+fn a_merge_keeps_the_state_before_a_removal_and_the_last_one_with_a_lost_group() {
+    let run = SimCluster::run(bootstrapped_image(), 1, |world| {
+        world.start_background_tasks()?;
+        let group_db = |group| world.leader(group).unwrap().db;
+        let follow = || {
+            assert_eq!(append_to_tail(world).unwrap(), TailStep::Appended);
+            let options = restore_machine_options(&SimDisk::new());
+            let report = options.restore_direct(
+                &world.bucket,
+                "/fetched".as_ref(),
+                "/restored".as_ref(),
+                &[],
+                None,
+            );
+            Timestamp::parse(&report.unwrap().time).unwrap().micros()
+        };
+        let merge = |skipped_groups: &[u32]| {
+            let request =
+                BackupRequest { retention: &ONLY_LAST, skipped_groups, keeps_state: false };
+            world.request_any_node(|db| world.bucket.run(db.database(), request)).unwrap();
+        };
+        back_up(world, &ONLY_LAST, &[]).unwrap();
+        group_db(1).collection("b").insert(("new", doc! {})).unwrap();
+        let good_us = follow();
+        let erase_options = EraseOptions { reason: "a mistake".into(), ..EraseOptions::default() };
+        group_db(1).collection("b").erase(&["new"], &erase_options).unwrap();
+        follow();
+        merge(&[]);
+        back_up(world, &ONLY_LAST, &[]).unwrap();
+        let options = restore_machine_options(&SimDisk::new()).undo_removals(true);
+        let undone = restore_with_options(&options, &world.bucket, Some(good_us)).unwrap();
+        assert!(undone.collection("b").get("new").unwrap().is_some());
+
+        group_db(2).collection("c").insert(("last", doc! {})).unwrap();
+        let last_us = follow();
+        for _ in 0..2 {
+            merge(&[2]);
+        }
+        let complete = restore_from_bucket(&world.bucket, Some(last_us)).unwrap();
+        assert!(complete.collection("c").get("last").unwrap().is_some());
+        Ok(())
+    });
+    run.map(drop).unwrap();
 }
 
 const ONLY_LAST: BackupRetention = BackupRetention { last: 1, daily: 0, weekly: 0, monthly: 0 };

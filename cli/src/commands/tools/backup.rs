@@ -134,6 +134,9 @@ impl BackupCommand {
         let mut findings = read_sources()?.findings;
         if let Some(state) = report.states.last() {
             findings.compare_with_newest_state(&state.time)?;
+            if state.is_partial {
+                findings.doubts.push("the newest state lacks some groups; clear backup.without_groups when they work".to_owned());
+            }
         }
         findings.check_drill()?;
         let text = format!("this backup and {} can rebuild the server", recovery_path.display());

@@ -25,6 +25,8 @@ use crate::shard::placement::transfer::TransferLeaf;
 
 /// A shorter piece is sent again together with its neighbours. Otherwise each run would add a small object.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
+/// The removals after a state of this age are carried out.
+const UNDO_STATE_AGE_US_MAX: i64 = 26 * 3600 * 1_000_000;
 
 /// All pieces and states of a backup.
 #[derive(Clone, Debug)]
@@ -37,9 +39,11 @@ pub struct BackupCatalog {
     pub interim_us: Option<i64>,
     /// The erased and purged documents that the pieces still have.
     pub removals: WaitingRemovals,
+    /// The times of the states that stay only so that these removals can be undone.
+    pub undo_times_us: Vec<i64>,
 }
 
-/// The last two fields are left out if they are empty. Version 0.3 does not know them.
+/// The last three fields are left out if they are empty. Version 0.3 does not know them.
 impl BinaryField for BackupCatalog {
     fn encode_to(&self, out: &mut Vec<u8>) {
         self.database_id.encode_to(out);
@@ -48,14 +52,15 @@ impl BinaryField for BackupCatalog {
         if self.interim_us.or(self.removals.next_us()).is_some() {
             self.interim_us.encode_to(out);
             self.removals.encode_to(out);
+            self.undo_times_us.encode_to(out);
         }
     }
 
     fn decode_from(from: &mut &[u8]) -> Option<Self> {
         let (database_id, logs, states) = BinaryField::decode_from(from)?;
-        let (interim_us, removals) =
+        let (interim_us, removals, undo_times_us) =
             if from.is_empty() { Default::default() } else { BinaryField::decode_from(from)? };
-        Some(BackupCatalog { database_id, logs, states, interim_us, removals })
+        Some(BackupCatalog { database_id, logs, states, interim_us, removals, undo_times_us })
     }
 }
 
@@ -208,13 +213,18 @@ impl CatalogLog {
 
 impl BackupCatalog {
     pub fn new(database_id: CollectionId) -> BackupCatalog {
-        let (logs, states, interim_us, removals) = Default::default();
-        BackupCatalog { database_id, logs, states, interim_us, removals }
+        let (logs, states, interim_us, removals, undo_times_us) = Default::default();
+        BackupCatalog { database_id, logs, states, interim_us, removals, undo_times_us }
     }
 
     /// Continues a log with the collection of a later snapshot, whose new leaves erase the records `erased`. These documents, or
-    /// all of a purged collection, are to be removed at `due_us`.
-    pub fn advance_log(&mut self, source: &SourceCollection, erased: &Positions, due_us: i64) {
+    /// all of a purged collection, are to be removed at `due_us`. Returns whether there are any.
+    pub fn advance_log(
+        &mut self,
+        source: &SourceCollection,
+        erased: &Positions,
+        due_us: i64,
+    ) -> bool {
         let id = source.descriptor.id;
         let new_log = || CatalogLog { source: source.clone(), pieces: BTreeMap::new() };
         let log = self.logs.entry(id).or_insert_with(new_log);
@@ -223,6 +233,7 @@ impl BackupCatalog {
         self.removals.add(due_us, id, removed);
         let earlier_source = std::mem::replace(&mut log.source, source.clone());
         log.source.keep_checkpoint_of(&earlier_source);
+        !removed.is_empty()
     }
 
     /// Lists the stored state `snapshot`, whose blocks have to be sent again. States must be added in their order.
@@ -250,6 +261,12 @@ impl BackupCatalog {
         {
             self.states.remove(&interim_us);
         }
+        let has_removals = self.removals.next_us().is_some();
+        let is_outdated =
+            |undo_us: &mut i64| !has_removals || time_us - *undo_us > UNDO_STATE_AGE_US_MAX;
+        for undo_us in self.undo_times_us.extract_if(.., is_outdated) {
+            self.states.remove(&undo_us);
+        }
         let is_only_state = self.states.is_empty();
         let has_replaced_kept_state = self.states.insert(time_us, entry).is_some();
         match retention {
@@ -257,6 +274,13 @@ impl BackupCatalog {
             None if is_only_state || has_replaced_kept_state => {}
             None => self.interim_us = Some(time_us),
         }
+    }
+
+    /// Whether the state of this time stays by the rules of retention.
+    pub fn is_kept(&self, time_us: i64) -> bool {
+        self.states.contains_key(&time_us)
+            && Some(time_us) != self.interim_us
+            && !self.undo_times_us.contains(&time_us)
     }
 
     /// The backup with this catalog, whose newest state has the time `time_us`.
@@ -267,7 +291,7 @@ impl BackupCatalog {
         report: BackupReport,
     ) -> UploadedBackup {
         let objects = self.objects().chain([&head.catalog]);
-        let last_kept_us = self.states.keys().copied().rfind(|it| Some(*it) != self.interim_us);
+        let last_kept_us = self.states.keys().copied().rfind(|it| self.is_kept(*it));
         UploadedBackup {
             objects: objects.map(|object| (object.name.clone(), object.bytes)).collect(),
             head,
@@ -301,12 +325,16 @@ impl BackupCatalog {
     /// Removes the states that `retention` does not include.
     fn apply_retention(&mut self, retention: &BackupRetention) {
         let state_times = |is_partial: bool| -> BTreeSet<i64> {
-            let states = self.states.iter().filter(|(_, state)| state.is_partial == is_partial);
+            let states = self.states.iter().filter(|(time_us, state)| {
+                state.is_partial == is_partial && self.is_kept(**time_us)
+            });
             states.map(|(time_us, _)| *time_us).collect()
         };
         let retained_times =
             retention.retained_times_with_partial(&state_times(false), &state_times(true));
-        self.states.retain(|time_us, _| retained_times.contains(time_us));
+        self.states.retain(|time_us, _| {
+            retained_times.contains(time_us) || self.undo_times_us.contains(time_us)
+        });
     }
 
     /// The time of the last complete state until `time_us`.

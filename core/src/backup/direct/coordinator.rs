@@ -3,6 +3,7 @@
 //! a *gap* is a range of leaves without a piece, and a *state* is a restorable snapshot.
 
 mod outdated_pieces;
+mod tail_states;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -73,6 +74,10 @@ struct BackupRun<'a> {
     tail: Option<TailStart>,
     /// Whether the increments that arrive during this run become unreadable, because it changes the key.
     abandons_tail: bool,
+    /// The last state before the first of the new removals, if there are any.
+    state_before_removals: Option<StateObject>,
+    /// Whether documents were erased or purged since the last run.
+    has_new_removals: bool,
     report: BackupReport,
     /// Whether this backup replaces its copies of archived segments by references.
     uses_references: bool,
@@ -95,7 +100,9 @@ impl<'a> BackupRun<'a> {
         let address = attempt.bucket.address();
         let is_new = attempt.previous_head.is_none() && attempt.converted_folder.is_none();
         env.archive.check_may_continue_backup(address, is_new)?;
-        let (previous_pieces, mut catalog, tail_end) = read_previous_backup(env, attempt)?;
+        let PreviousBackup { pieces: previous_pieces, mut catalog, tail, start_of_tail } =
+            read_previous_backup(env, attempt)?;
+        let tail_end = tail.end.clone();
         for log in catalog.logs.values_mut() {
             log.pieces.retain(|_, piece| !piece.is_in_tail());
         }
@@ -119,6 +126,8 @@ impl<'a> BackupRun<'a> {
             wrapped_key: attempt.previous_head.and_then(|head| head.key.clone()),
             tail: tail_end.filter(|it| it.generation == generation).or(new_tail),
             abandons_tail: false,
+            state_before_removals: None,
+            has_new_removals: false,
             report: BackupReport::default(),
             uses_references: env.archive.settings().should_back_up_references(has_references),
             has_used_previous: false,
@@ -126,6 +135,7 @@ impl<'a> BackupRun<'a> {
             next_save_us: env.host.clock.monotonic_us() + PROGRESS_INTERVAL_US,
         };
         run.adopt_master_key()?;
+        start_of_tail.map(|start| run.choose_states_of_tail(&tail, start)).transpose()?;
         if let Some(dir) = attempt.converted_folder {
             for state in conversion::read_states(root_shard, dir, address)? {
                 let object = run.upload_object(&state)?;
@@ -311,12 +321,13 @@ impl<'a> BackupRun<'a> {
                     if piece.is_archive_reference() { piece.record_count.max(1) } else { 0 };
             }
         }
+        self.keep_state_before_removals(&snapshot)?;
         snapshot.time_us = self.catalog.time_us_for_new_state(&snapshot);
         let time_us = snapshot.time_us;
         let state = StateObject { snapshot, clock: self.env.clock_record(time_us) };
         let entry = CatalogStateEntry::new(&state.snapshot, self.upload_object(&state)?);
         let request = &self.attempt.request;
-        let keeps_state = request.keeps_state || self.tail.is_none();
+        let keeps_state = request.keeps_state || self.tail.is_none() || entry.is_partial;
         self.catalog.add_state(time_us, entry, keeps_state.then_some(request.retention));
 
         Ok(self.catalog.describe_upload(self.store_catalog()?, time_us, report))
@@ -335,23 +346,34 @@ impl<'a> BackupRun<'a> {
     }
 }
 
-/// Returns the pieces and the catalog of the backup that `attempt` continues, both with its tail, and the end of this tail.
+/// The backup that an attempt continues. The pieces and the catalog include its tail.
+struct PreviousBackup<'a> {
+    pieces: PreviousPieces<'a>,
+    catalog: BackupCatalog,
+    tail: Tail,
+    /// The state that the tail continues, if the run may need one of its states.
+    start_of_tail: Option<StateObject>,
+}
+
 fn read_previous_backup<'a>(
     env: &ShardEnv,
     attempt: &'a BackupAttempt<'a>,
-) -> Result<(PreviousPieces<'a>, BackupCatalog, Option<TailStart>)> {
+) -> Result<PreviousBackup<'a>> {
     let database_id = env.system_collection_id;
     let mut unpacker = ObjectUnpacker::with_key(attempt.bucket, None);
     let mut catalog = BackupCatalog::new(database_id);
-    let mut tail_end = None;
+    let (mut tail, mut start_of_tail) = (Tail::default(), None);
     if let Some(head) = attempt.previous_head {
         unpacker = ObjectUnpacker::new(&env.host, attempt.bucket, head, false)?;
         catalog = match is_in_bucket(attempt, &head.catalog) {
             true => unpacker.read(&head.catalog)?,
             false => salvage_catalog(attempt, &unpacker, head, database_id)?,
         };
+        if head.has_tail() {
+            start_of_tail = tail_states::read_start_of_tail(&catalog, &unpacker)?;
+        }
         // The database sends the blocks of a damaged increment again.
-        tail_end = Tail::read(&unpacker, head, &mut catalog)?.end;
+        tail = Tail::read(&unpacker, head, &mut catalog)?;
     }
     if catalog.database_id != database_id {
         return Err(Error::invalid(format!(
@@ -361,7 +383,8 @@ fn read_previous_backup<'a>(
         )));
     }
     let logs = catalog.logs.clone();
-    Ok((PreviousPieces { unpacker, logs, removed_positions: BTreeMap::new() }, catalog, tail_end))
+    let pieces = PreviousPieces { unpacker, logs, removed_positions: BTreeMap::new() };
+    Ok(PreviousBackup { pieces, catalog, tail, start_of_tail })
 }
 
 /// Whether the bucket had an object at the beginning of the attempt, or has got it since.

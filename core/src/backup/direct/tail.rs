@@ -121,6 +121,13 @@ impl Increment {
         Ok(increment)
     }
 
+    /// Its time, if it erases or purges documents.
+    fn removal_us(&self) -> Option<i64> {
+        let has_erasure = self.growth.iter().any(|growth| !growth.erased.is_empty());
+        let has_purge = self.change.collections.iter().any(|(_, source)| source.is_purged());
+        (has_erasure || has_purge).then_some(self.change.time_us)
+    }
+
     /// The size of its leaves.
     pub fn leaf_bytes(&self) -> u64 {
         self.growth.iter().map(LogGrowth::leaf_bytes).sum()
@@ -135,6 +142,8 @@ pub(crate) struct Tail {
     pub end: Option<TailStart>,
     /// The size of its leaves.
     pub leaf_bytes: u64,
+    /// The time of the first increment that erases or purges documents.
+    pub first_removal_us: Option<i64>,
     /// The first damaged increment, and its error. It and all later ones are left out.
     pub damage: Option<(String, Error)>,
 }
@@ -173,6 +182,7 @@ impl Tail {
         for (name, content) in names.iter().zip(contents) {
             let change = Increment::unpack(unpacker, name, content).and_then(|increment| {
                 self.leaf_bytes += increment.leaf_bytes();
+                self.first_removal_us = self.first_removal_us.or(increment.removal_us());
                 catalog.add_increment(increment).ok_or_else(|| {
                     let path = unpacker.path(&StoredObject { name: name.clone(), bytes: 0 });
                     Error::corrupt(&path, 0, "it does not continue the logs before it")

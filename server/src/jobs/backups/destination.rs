@@ -168,7 +168,9 @@ impl BackupDestination {
     pub async fn is_empty(&self) -> Result<bool> {
         if let Some(dir) = self.storage.folder().map(Path::to_owned) {
             let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
-            let other_names = ["lost+found", OWNER_FILE, NEEDS_FILE, CLAIM_OBJECT];
+            // A run or a step may have created its folders again after the mount was lost.
+            let other_names =
+                ["lost+found", OWNER_FILE, NEEDS_FILE, CLAIM_OBJECT, "begun", "parts", TAIL_FOLDER];
             return Ok(entries.iter().all(|entry| other_names.contains(&entry.name.as_str())));
         }
         let (address, options) = (self.to_string(), self.store_options());

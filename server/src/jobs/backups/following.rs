@@ -220,7 +220,8 @@ impl BackupScheduler {
                 (Some(UNCONVERTED_CAUSE.to_owned()), true)
             }
             Ok(TailStep::NeedsRun) => {
-                wants_run |= has_backup;
+                // Another node may be about to make the first backup.
+                wants_run |= has_backup || status.lag() > Some(WAIT_MAX);
                 (
                     Some(run_failure.clone().unwrap_or_else(|| RUN_CAUSE.to_owned())),
                     run_failure.is_some(),

@@ -375,8 +375,12 @@ impl BackupScheduler {
         let Some(plan) = self.plan.load_full() else { return };
         let Ok(_turn) = self.run_lock.try_lock() else { return };
         let now_us = database.wall_us();
-        let must_reread_destination =
-            std::mem::take(&mut self.lock_state().must_reread_destination);
+        let must_reread_destination = {
+            let mut state = self.lock_state();
+            // The clock may have been far ahead.
+            state.due_us = state.due_us.min(plan.schedule.next_us(now_us));
+            std::mem::take(&mut state.must_reread_destination)
+        };
         if !must_reread_destination && !self.lock_state().is_due(now_us, rank) {
             return;
         }

@@ -150,7 +150,9 @@ impl BackupStatus {
         }
         self.last_backup_us = last_us.max(self.last_backup_us);
         let is_plausible = |last_us: &i64| *last_us <= now_us.saturating_add(FUTURE_SKEW_US_MAX);
-        if let Some(last_us) = self.last_backup_us.filter(is_plausible).max(self.last_started_us) {
+        if let Some(last_us) =
+            self.last_backup_us.filter(is_plausible).max(self.last_started_us.filter(is_plausible))
+        {
             self.due_us = plan.schedule.next_us(last_us);
         }
     }

@@ -69,7 +69,10 @@ impl BackupRun<'_> {
             match known
                 .filter(|(previous, count)| previous.head_hash != current.head_hash || *count > 1)
             {
-                None => self.catalog.advance_log(source, &Positions::default(), due_us),
+                None => {
+                    self.has_new_removals |=
+                        self.catalog.advance_log(source, &Positions::default(), due_us)
+                }
                 Some((previous, _)) => {
                     let changed_logs = changed_logs_by_group.entry(*group).or_default();
                     changed_logs.push((ChangedLog { previous, current }, source));
@@ -89,7 +92,8 @@ impl BackupRun<'_> {
                             "the log of {name} was rolled back or rewritten"
                         ))
                     })?;
-                    self.catalog.advance_log(source, &Positions::from_runs(erased), due_us);
+                    self.has_new_removals |=
+                        self.catalog.advance_log(source, &Positions::from_runs(erased), due_us);
                     archived_ends.push((source.descriptor.id, archived_end));
                 }
             }
