@@ -46,7 +46,7 @@ use crate::tasks::spawn_blocking;
 use completion::complete_backup;
 use following::TailFollower;
 pub use following::follow_log;
-use plan::BackupPlan;
+use plan::{BackupPlan, RunKind};
 use recovery_needs::RecoveryNeeds;
 use scrubbing::BackupScrubState;
 pub use status::BackupStatus;
@@ -272,7 +272,10 @@ impl BackupScheduler {
                 RecoveryNeeds::add_new_keys(&task_database, &destination.to_string(), &options)
             })
             .await?;
-            let (report, newest) = plan.run(database, keeps_state).await?;
+            let continues_backup =
+                scrub_state.had_backups() && self.lock_state().last_backup_us.is_some();
+            let (report, newest) =
+                plan.run(database, RunKind { continues_backup, keeps_state }).await?;
             let (plan, database, time_us) = (plan.clone(), database.clone(), newest.time_us);
             run_blocking(move || complete_backup(&plan, &database, time_us)).await?;
             Ok((report, newest))
@@ -412,7 +415,7 @@ impl BackupScheduler {
         if !self.lock_state().is_due(now_us, rank) {
             return;
         }
-        let keeps_state = now_us >= self.lock_state().state_due_us();
+        let keeps_state = self.lock_state().should_keep_state(now_us);
         match self.run_locked(&plan, database, keeps_state).await {
             Ok(BackupReport { blocks, bytes, .. }) => match partial_warning(&plan.skipped_groups) {
                 _ if !keeps_state => {

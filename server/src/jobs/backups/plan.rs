@@ -41,6 +41,15 @@ pub struct BackupPlan {
     pub take_over: String,
 }
 
+/// How a run relates to the one before and to the next one.
+#[derive(Clone, Copy, Debug)]
+pub struct RunKind {
+    /// Whether the destination must have a backup already.
+    pub continues_backup: bool,
+    /// Whether its state stays. Otherwise the next run replaces it.
+    pub keeps_state: bool,
+}
+
 /// The node that makes a backup now.
 #[derive(Debug, Serialize, Deserialize)]
 struct BackupClaim {
@@ -123,18 +132,17 @@ impl BackupPlan {
         .await
     }
 
-    /// Makes a backup now. Unless it `keeps_state`, the next run replaces its state.
+    /// Makes a backup now.
     pub async fn run(
         &self,
         database: &Arc<Database>,
-        keeps_state: bool,
+        kind: RunKind,
     ) -> Result<(BackupReport, NewestBackup)> {
         let (plan, task_database) = (self.clone(), database.clone());
         let (folder, needs_claim) =
             run_blocking(move || plan.inspect_before_run(&task_database)).await?;
         let (plan, task_database) = (self.clone(), database.clone());
-        let upload =
-            run_blocking(move || plan.store(&task_database, folder.as_deref(), keeps_state));
+        let upload = run_blocking(move || plan.store(&task_database, folder.as_deref(), kind));
         // A node that was killed need not wait for the end of its own claim.
         let member = database.restart_point_member_state();
         let id = format!("node-{}", member.map_or(0, |member| member.identity.node_id));
@@ -169,7 +177,7 @@ impl BackupPlan {
         &self,
         database: &Database,
         ledger_folder: Option<&Path>,
-        keeps_state: bool,
+        kind: RunKind,
     ) -> Result<BackupReport> {
         let BackupPlan { retention, skipped_groups, .. } = self;
         let add_to_ledgers = |dir| database.backups().write_backup(dir, retention, skipped_groups);
@@ -180,8 +188,9 @@ impl BackupPlan {
         if let Some(dir) = ledger_folder.filter(|_| needs_ledgers) {
             return add_to_ledgers(dir);
         }
-        let request = BackupRequest { retention, skipped_groups, keeps_state };
-        match (self.destination.bucket()?.upload_direct_backup(database, request), convertible) {
+        let request = BackupRequest { retention, skipped_groups, keeps_state: kind.keeps_state };
+        let bucket = self.destination.bucket()?.expecting_backup(kind.continues_backup);
+        match (bucket.upload_direct_backup(database, request), convertible) {
             // The backup may have the last copy of blocks that the database has lost.
             (Err(error), Some(dir)) if error.code() == Code::Corrupt => {
                 add_to_ledgers(dir)?;

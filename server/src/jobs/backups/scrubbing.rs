@@ -49,6 +49,11 @@ pub struct BackupScrubState {
 }
 
 impl BackupScrubState {
+    /// Whether the destination has ever had a backup of this database.
+    pub fn had_backups(&self) -> bool {
+        self.state.had_backups
+    }
+
     /// Whether [`BackupScrubState::run_step`] is due.
     pub fn is_due(&self, database: &Database) -> bool {
         database.host().clock.monotonic_us() >= self.next_check_us

@@ -97,8 +97,13 @@ impl BackupStatus {
         is_wanted && now_us >= self.retry_at_us
     }
 
+    /// Whether a run that begins now keeps its state. The one after a partial backup does, because the drill judges the last state.
+    pub(super) fn should_keep_state(&self, now_us: i64) -> bool {
+        now_us >= self.state_due_us() || !self.missing_groups.is_empty()
+    }
+
     /// When a run is due that keeps its state.
-    pub(super) fn state_due_us(&self) -> i64 {
+    fn state_due_us(&self) -> i64 {
         self.due_us.min(self.scrub_state.repair_due_us.unwrap_or(i64::MAX))
     }
 

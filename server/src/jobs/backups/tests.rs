@@ -15,6 +15,8 @@ use super::destination::NewestBackup;
 use super::status::NODE_STAGGER_US;
 use super::*;
 
+const NEXT_RUN: RunKind = RunKind { continues_backup: true, keeps_state: true };
+
 /// A database with backups in the folder `place`.
 struct BackupFixture {
     dir: TempDir,
@@ -149,7 +151,7 @@ async fn a_step_after_the_run_of_another_node_continues_that_backup() {
     for key in ["a", "b"] {
         fixture.insert(key);
         assert_eq!(fixture.follow().await, None);
-        fixture.backups.plan().unwrap().run(fixture.db.database(), true).await.unwrap();
+        fixture.backups.plan().unwrap().run(fixture.db.database(), NEXT_RUN).await.unwrap();
     }
     fixture.insert("c");
     assert_eq!(fixture.follow().await, None);
@@ -164,6 +166,7 @@ async fn a_step_writes_nothing_below_a_lost_mount_and_continues_when_it_returns(
     std::fs::rename(fixture.path("place"), fixture.path("away")).unwrap();
     fixture.insert("a");
     assert!(fixture.follow().await.is_some());
+    fixture.backups.plan().unwrap().run(fixture.db.database(), NEXT_RUN).await.unwrap_err();
     assert!(!fixture.path("place").exists());
 
     std::fs::rename(fixture.path("away"), fixture.path("place")).unwrap();

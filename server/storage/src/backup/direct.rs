@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::conversion::{EarlierStates, remove_ledgers};
+use super::conversion::{EarlierStates, has_ledgers, remove_ledgers};
 use super::fetch::fetch_states_to_temp_dir;
 use super::{
     BucketManifest, CONCURRENT_PARTS, CONCURRENT_REQUESTS, FORMAT_ARCHIVE_COPIES, FORMAT_DIRECT,
@@ -42,6 +42,8 @@ pub struct BlockingBucket {
     options: ObjectStoreOptions,
     /// The address and the storage of the archive from which it has last copied. The mutex is held during a copy.
     cached_archive: Mutex<Option<(String, ObjectStorage)>>,
+    /// See [`BlockingBucket::expecting_backup`].
+    expects_backup: bool,
     /// Runs the requests while the caller blocks.
     pub(super) runtime: BlockingRuntime,
 }
@@ -104,8 +106,14 @@ impl BlockingBucket {
             address,
             options,
             cached_archive,
+            expects_backup: false,
             runtime: BlockingRuntime::new()?,
         })
+    }
+
+    /// Whether a run fails if there is no backup to continue, as below a lost mount.
+    pub fn expecting_backup(self, expects_backup: bool) -> BlockingBucket {
+        BlockingBucket { expects_backup, ..self }
     }
 
     /// Stores the next backup of `database`. Damaged parts are sent again if they are marked, and a backup with the files of
@@ -200,6 +208,12 @@ impl BlockingBucket {
             .or(last_manifest.and_then(|(_, manifest)| manifest.direct));
         let earlier_states =
             previous_head.is_none().then(|| self.earlier_states(database)).transpose()?.flatten();
+        if self.expects_backup && number == 1 && !storage.folder().is_some_and(has_ledgers) {
+            return Err(Error::new(
+                Code::Unavailable,
+                format!("the earlier backup in {storage} has disappeared"),
+            ));
+        }
         // Let the engine send the parts that the bucket lacks.
         let save_progress = |head| {
             let text = to_json_bytes(&SavedProgress {
