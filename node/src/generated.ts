@@ -193,6 +193,18 @@ export interface EraseResult {
    * background.
    */
   isRemoved: boolean
+  /** What the backup has of the erasure. `null` without scheduled backups. */
+  backup?: {
+    /**
+     * Why the backup does not have the erasure yet, so that a restore would bring the documents back. `null` if it has
+     * it.
+     */
+    pending: string | null
+    /** When the documents leave the backup. `null` while the erasure is pending. */
+    removedAt: Timestamp | null
+    /** Whether the bucket may keep them for longer, in earlier versions of its objects. */
+    mayKeepVersions: boolean
+  } | null
 }
 
 /** What was erased about a person. It does not name the person. */
@@ -279,6 +291,18 @@ export interface SubjectReport {
   unconfirmedNodes: number[]
   /** The collections with damaged leaves, which could not be searched. */
   damagedCollections: string[]
+  /** What the backup has of the erasures. `null` without scheduled backups, or if nothing was erased. */
+  backup?: {
+    /**
+     * Why the backup does not have the erasure yet, so that a restore would bring the documents back. `null` if it has
+     * it.
+     */
+    pending: string | null
+    /** When the documents leave the backup. `null` while the erasure is pending. */
+    removedAt: Timestamp | null
+    /** Whether the bucket may keep them for longer, in earlier versions of its objects. */
+    mayKeepVersions: boolean
+  } | null
 }
 
 /** A page of the records about a person. */
@@ -557,6 +581,7 @@ export const TIMES = new Set([
   'last_time',
   'made_at',
   'next_at',
+  'removed_at',
   'retained_until',
   'set_at',
   'time',

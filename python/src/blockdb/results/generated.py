@@ -299,6 +299,21 @@ class EraseResult:
     is_removed: bool
     """Whether no file contains the documents any more, in a cluster on any node. Otherwise they are
     removed in the background."""
+    backup: BackupDelivery | None = None
+    """What the backup has of the erasure. `None` without scheduled backups."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupDelivery:
+    """What the scheduled backup has of an erasure."""
+
+    pending: str | None
+    """Why the backup does not have the erasure yet, so that a restore would bring the documents
+    back. `None` if it has it."""
+    removed_at: datetime | None
+    """When the documents leave the backup. `None` while the erasure is pending."""
+    may_keep_versions: bool
+    """Whether the bucket may keep them for longer, in earlier versions of its objects."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -337,6 +352,9 @@ class SubjectReportFields:
     files."""
     damaged_collections: list[str]
     """The collections with damaged leaves, which could not be searched."""
+    backup: BackupDelivery | None = None
+    """What the backup has of the erasures. `None` without scheduled backups, or if nothing was
+    erased."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -918,7 +936,7 @@ class ScheduledBackups:
     """The scheduled backups of a server."""
 
     last_at: datetime | None
-    """The time of the last good backup. `None` if there is none yet."""
+    """The time of the last state that the backup keeps. `None` if there is none yet."""
     next_at: datetime
     """When the next one is due."""
     is_running: bool
@@ -929,3 +947,8 @@ class ScheduledBackups:
     """The folder or bucket, as in the setting `backup.place`."""
     warning: str | None
     """A warning if the backups are on the disk of the database."""
+    lag_ms: int | None = None
+    """The backup has all writes that are older than this number of milliseconds. `None` on a node
+    that does not lead."""
+    lag_cause: str | None = None
+    """Why the backup does not get new writes now. `None` if it does."""

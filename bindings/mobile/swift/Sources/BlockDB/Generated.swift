@@ -248,6 +248,19 @@ public struct EraseResult: Codable, Hashable, Sendable {
     /// Whether no file contains the documents any more, in a cluster on any node. Otherwise they are removed in the
     /// background.
     public let isRemoved: Bool
+    /// What the backup has of the erasure. `nil` without scheduled backups.
+    public let backup: BackupDelivery?
+}
+
+/// What the scheduled backup has of an erasure.
+public struct BackupDelivery: Codable, Hashable, Sendable {
+    /// Why the backup does not have the erasure yet, so that a restore would bring the documents back. `nil` if it has
+    /// it.
+    public let pending: String?
+    /// When the documents leave the backup, RFC 3339. `nil` while the erasure is pending.
+    public let removedAt: String?
+    /// Whether the bucket may keep them for longer, in earlier versions of its objects.
+    public let mayKeepVersions: Bool
 }
 
 /// What was erased about a person. It does not name the person.
@@ -279,6 +292,8 @@ public struct SubjectReport: Codable, Hashable, Sendable {
     public let unconfirmedNodes: [Int64]
     /// The collections with damaged leaves, which could not be searched.
     public let damagedCollections: [String]
+    /// What the backup has of the erasures. `nil` without scheduled backups, or if nothing was erased.
+    public let backup: BackupDelivery?
 }
 
 /// What was erased from one collection.

@@ -285,6 +285,22 @@ data class EraseResult(
      * background.
      */
     val isRemoved: Boolean,
+    /** What the backup has of the erasure. `null` without scheduled backups. */
+    val backup: BackupDelivery? = null,
+)
+
+/** What the scheduled backup has of an erasure. */
+@Serializable
+data class BackupDelivery(
+    /**
+     * Why the backup does not have the erasure yet, so that a restore would bring the documents back. `null` if it has
+     * it.
+     */
+    val pending: String?,
+    /** When the documents leave the backup, RFC 3339. `null` while the erasure is pending. */
+    val removedAt: String?,
+    /** Whether the bucket may keep them for longer, in earlier versions of its objects. */
+    val mayKeepVersions: Boolean,
 )
 
 /** What was erased about a person. It does not name the person. */
@@ -325,6 +341,8 @@ data class SubjectReport(
     val unconfirmedNodes: List<Long>,
     /** The collections with damaged leaves, which could not be searched. */
     val damagedCollections: List<String>,
+    /** What the backup has of the erasures. `null` without scheduled backups, or if nothing was erased. */
+    val backup: BackupDelivery? = null,
 ) : SubjectReportMembers
 
 /** What was erased from one collection. */
