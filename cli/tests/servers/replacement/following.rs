@@ -71,10 +71,7 @@ fn only_the_option_undoes_the_purge_of_an_intruder() {
     server.kill();
 
     let notes = site.run_ok(&site.restore_command("purged", &format!("--at {good_time}")));
-    assert!(
-        notes.contains("they were purged since") && notes.contains("--undo-removals"),
-        "{notes}"
-    );
+    assert!(notes.contains("was purged since") && notes.contains("--undo-removals"), "{notes}");
     let restore =
         site.restore_command("shop", &format!("--replace --at {good_time} --undo-removals"));
     site.run_ok(&format!("rm -r shop && {restore}"));
