@@ -89,7 +89,14 @@ fn check_repetitions(life: &mut LifeSimulation) -> CheckResult {
                 Err(error) if error.reason() == Some(Reason::RequestIdReused) => {
                     is_erased && error.detail().contains("another token")
                 }
-                Err(error) => is_erased && error.reason() == Some(Reason::AlreadyCommitted),
+                // An insert of such a write can also be refused for its key.
+                Err(error) => {
+                    is_erased
+                        && matches!(
+                            error.reason(),
+                            Some(Reason::AlreadyCommitted | Reason::KeyErased)
+                        )
+                }
             };
             ensure!(is_right, "the repetition of {entry:?} in {name} gives {result:?}");
             events.push(if is_erased {
