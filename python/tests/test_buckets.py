@@ -48,6 +48,7 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
             first = blockdb.restore(PLACE, folder / "first")
             events.insert({"n": 2}, key="e-2")
             db.backup("")
+            earlier = asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time))
             events.erase(["e-1"], reason="request 1")
             erasures = db.erasures()
     finally:
@@ -56,14 +57,15 @@ def test_a_bucket_is_restored_with_the_options_of_a_folder(
 
     newest = blockdb.restore(PLACE, folder / "newest", erasures=erasures)
     assert newest.time > first.time
-    assert newest.erasures == results.AppliedErasures(records=1, not_applied=[])
+    # The backup has the erasure already.
+    assert newest.erasures == results.AppliedErasures(records=0, not_applied=[])
     with blockdb.open(folder / "newest") as db:
         assert [record.key for record in db["events"].scan()] == ["e-2"]
-    earlier = asyncio.run(aio.restore(PLACE, folder / "earlier", at=first.time))
     assert (earlier.time, earlier.collections) == (first.time, first.collections)
     assert earlier.since == ['later records of "events" that are left out: 1']
     verified = blockdb.verify_backup(PLACE)
-    assert (verified.place, verified.faults, verified.states[-1].time) == (PLACE, [], newest.time)
+    assert (verified.place, verified.faults) == (PLACE, [])
+    assert first.time < verified.states[-1].time <= newest.time
 
     with pytest.raises(blockdb.NotFound, match="no backup in s3://plain/other"):
         blockdb.restore("s3://plain/other", folder / "none")

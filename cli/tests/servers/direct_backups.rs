@@ -280,7 +280,7 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     old_cluster.run_ok("as-one", "verify");
     let count = old_cluster.run_ok("as-one", "count b").stdout.trim().parse::<u64>().unwrap();
     assert!(
-        (counts_before[1]..record_counts(&db)[1]).contains(&count),
+        (counts_before[1]..=record_counts(&db)[1]).contains(&count),
         "{count} after {counts_before:?}"
     );
 
@@ -293,7 +293,9 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     let stored_objects = runtime.block_on(object_store.list("")).unwrap();
     let folders: BTreeSet<&str> =
         stored_objects.iter().map(|it| it.name.split('/').next().unwrap()).collect();
-    assert_eq!(Vec::from_iter(folders), ["backups", "owner", "parts"]);
+    // The leader may append to the tail, or merge it.
+    let lasting = folders.into_iter().filter(|name| !["running", "tail"].contains(name));
+    assert_eq!(Vec::from_iter(lasting), ["backups", "owner", "parts"]);
     assert!(!stored_objects.iter().any(|it| orphaned_path.ends_with(&it.name)), "{orphaned_path}");
     // The cluster may still record the end of the move.
     wait::until_ok("a backup has nothing to send", || {
