@@ -114,16 +114,13 @@ test('copies next to the database do not count, and the auditor gets a file', as
   await page.getByText('proves nothing against its operator').waitFor()
   await assertAccessible(page)
 
-  // No backup has a newer collection, until the advice is followed.
+  // A newer collection reaches the backup without a command.
   blockdb('--db', server.url, 'create', 'newer')
-  await page.reload()
-  const backup = fact(page, 'newer', 'Backed up')
-  assert.equal(await backup.textContent(), 'Backed upMissing')
-  const advice = await card(page, 'newer').locator('code', { hasText: '--now' }).textContent()
-  blockdb(...advice.split(' ').slice(1))
   blockdb('--db', server.url, 'verify', 'newer')
-  await page.reload()
-  await backup.getByText('Last backup').waitFor()
+  await waitUntil('the backup has the newer collection', async () => {
+    await page.reload()
+    return (await fact(page, 'newer', 'Backed up').textContent()).includes('Last backup')
+  })
   await fact(page, 'newer', 'Verified').getByText('Last run').waitFor()
 })
 
