@@ -33,6 +33,7 @@ jobs:
           python-version: |
             3.14
             3.15
+      - uses: mamba-org/setup-micromamba@v2
       - name: Install the programs that the checks use
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -295,7 +295,7 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
         stored_objects.iter().map(|it| it.name.split('/').next().unwrap()).collect();
     // The leader may append to the tail, or merge it.
     let lasting = folders.into_iter().filter(|name| !["running", "tail"].contains(name));
-    assert_eq!(Vec::from_iter(lasting), ["backups", "owner", "parts"]);
+    assert_eq!(Vec::from_iter(lasting), ["backups", "owners", "parts"]);
     assert!(!stored_objects.iter().any(|it| orphaned_path.ends_with(&it.name)), "{orphaned_path}");
     // The cluster may still record the end of the move.
     wait::until_ok("a backup has nothing to send", || {

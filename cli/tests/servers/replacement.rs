@@ -9,6 +9,8 @@ mod drills;
 mod following;
 mod life;
 mod operator_lives;
+mod owners;
+mod real_service;
 mod recovery_keys;
 mod site;
 
@@ -106,7 +108,7 @@ fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
         let server = protected.serve("shop");
         protected.run_ok_as("operator", "backup --now");
         assert!(server.terminate().success());
-        shell.run_ok("cd \"$(ls -d shop/backup/restore-* | tail -n 1)\" && find . -mindepth 1 ! -name owner -delete");
+        shell.run_ok("cd \"$(ls -d shop/backup/restore-* | tail -n 1)\" && find . -mindepth 1 -maxdepth 1 ! -name owners -exec rm -r {} +");
         shell.run_ok("rm -f shop/data/global_metadata/backups");
         shell.run_ok("ls -d shop/backup/restore-* | tail -n 1").trim().to_owned()
     };
@@ -131,7 +133,9 @@ fn a_missing_backup_is_never_answered_with_the_abandoned_history() {
     shell.run_ok(&format!("blockdb --db shop backup {middle_backup}"));
     shell.run_ok(&format!("blockdb --db shop backup {}", replace_and_get_new_backup(&second_time)));
 
-    shell.run_ok(&format!("find {middle_backup} -mindepth 1 ! -name continued -delete"));
+    shell.run_ok(&format!(
+        "find {middle_backup} -mindepth 1 -maxdepth 1 ! -name owners -exec rm -r {{}} +"
+    ));
     assert_refused(&format!("{restore} --at {second_time}"));
     let report = shell.run_json(&format!("--db current {restore}"), 0);
     assert!(report.iter().any(|it| it["name"] == "orders" && it["records"] == 2), "{report:?}");

@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 /// The content of the file.
 /// The mutex `Archive::claims` guards the copy in memory, and is held while the file is replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ArchiveClaims {
+pub(crate) struct ArchiveClaims {
     /// One claim for each pair of an address and a folder.
     pub claims: Vec<ArchiveClaim>,
     /// The backups that a copy of the folder has begun, with its fingerprint.
@@ -39,7 +39,7 @@ pub(super) struct ArchiveClaims {
 
 /// A folder in an object store that this database has marked as its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ArchiveClaim {
+pub(crate) struct ArchiveClaim {
     /// The path or URL of the object store.
     pub address: String,
     /// The folder of this database in the object store.

@@ -39,7 +39,7 @@ impl Archive {
         let fingerprint = self.fingerprint()?.hash;
         let is_former = |it: &ArchiveClaim| it.address != store.address();
         for _ in 0..ATTEMPTS_MAX {
-            let marker = OwnerMarker::read(&store, &folder)?
+            let marker = OwnerMarker::read(&store.markers(&folder))?
                 .filter(|it| it.owners.contains_key(&fingerprint));
             let Some(marker) = marker else { return Ok(false) };
             let mut former_claims = marker.former.clone();
@@ -63,7 +63,7 @@ impl Archive {
                 .for_each(|it| it.term = 0);
             if former_claims != marker.former {
                 OwnerMarker { number: marker.number + 1, former: former_claims, ..marker }
-                    .write(&store, &folder)?;
+                    .write(&store.markers(&folder))?;
                 continue;
             }
             let update_result = self.update_claims(|claims| {
@@ -84,6 +84,6 @@ impl Archive {
             });
             return update_result.map(|_| true);
         }
-        Err(contention_error(&store, &folder))
+        Err(contention_error(&store.markers(&folder)))
     }
 }

@@ -5,7 +5,7 @@
 //! with a *fingerprint* that tells its own folder from copies of it.
 
 mod cache;
-mod claims;
+pub(crate) mod claims;
 mod former_stores;
 mod lineage;
 #[cfg(any(test, feature = "simulated"))]
@@ -13,7 +13,7 @@ pub mod memory;
 mod object_store;
 mod owner_marker;
 mod ownership;
-mod ownership_rules;
+pub(crate) mod ownership_rules;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -35,7 +35,10 @@ pub(crate) use cache::ChunkCache;
 use claims::ArchiveClaims;
 pub use claims::OWNERSHIP_CLAIMS_FILE;
 pub use object_store::{ArchiveStore, ArchiveTraffic};
-pub use owner_marker::{OWNER_FOLDER, check_store_capabilities};
+pub use owner_marker::{
+    MarkerFolder, OWNER_FOLDER, OwnerMarker, WritableMarkerFolder, check_store_capabilities,
+    contention_error,
+};
 pub(crate) use ownership::ArchiveIdentity;
 use ownership::OwnershipState;
 pub use ownership::{ArchiveNodeReport, ArchivePeers};

@@ -1,15 +1,18 @@
-//! The objects with which a database marks its folder in an object store, and tests what the object store can do.
+//! The objects with which a database marks its archive or the destination of its backups, and tests what an object store
+//! can do.
 //!
 //! The marker names the folders of the database that may change objects. Like all objects it never changes: a writer
 //! creates the next number, and only one of two writers gets it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::claims::ArchiveClaim;
 use super::{ArchiveStore, ObjectStore};
+use crate::backup::ownership::SuccessorLink;
 use crate::error::{Code, Error, Result};
 
 /// The folder of markers and probes, next to those of the collections.
@@ -19,7 +22,7 @@ const READ_ATTEMPTS_MAX: usize = 8;
 
 /// Who owns the objects below one folder of an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OwnerMarker {
+pub struct OwnerMarker {
     /// The number in its name.
     #[serde(skip)]
     pub number: u64,
@@ -36,47 +39,118 @@ pub(super) struct OwnerMarker {
     pub owners: BTreeMap<String, String>,
     /// For a cluster: its claims of former object stores, without tokens. Those that it has given up have the term 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former: Vec<ArchiveClaim>,
+    pub(super) former: Vec<ArchiveClaim>,
+    /// For a backup: the id of the database.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub database: String,
+    /// For a backup: the generation that the last restore has given to the owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_generation: Option<u64>,
+    /// For a backup: the log generations of the earlier owners, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<u64>,
+    /// For a backup that has ended: where the backups continue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continued: Option<SuccessorLink>,
 }
 
-fn marker_name(folder: &str, number: u64) -> String {
-    format!("{folder}/{OWNER_FOLDER}/{number:012}")
+/// The folder that has the markers of an archive or of a backup. Names are relative to it.
+pub trait MarkerFolder {
+    /// Its path or address, for errors.
+    fn path(&self) -> PathBuf;
+    /// The names of its objects. They may be whole paths.
+    fn list(&self) -> Result<Vec<String>>;
+    /// Returns `None` if the object is missing.
+    fn read(&self, name: &str) -> Result<Option<Bytes>>;
 }
 
-/// The numbers of the markers of `folder`.
-fn marker_numbers(store: &ArchiveStore, folder: &str) -> Result<Vec<u64>> {
-    let listed = store.list(&format!("{folder}/{OWNER_FOLDER}"))?;
-    Ok(listed.iter().filter_map(|(name, _)| name.rsplit('/').next()?.parse().ok()).collect())
+/// A [`MarkerFolder`] in which markers can be replaced.
+pub trait WritableMarkerFolder: MarkerFolder {
+    /// Does nothing if the object exists.
+    fn create(&self, name: &str, content: Bytes) -> Result<()>;
+    /// Does nothing if the object is missing.
+    fn delete(&self, name: &str) -> Result<()>;
+}
+
+/// The markers of a database's folder in an archive.
+pub(super) struct ArchiveMarkers<'a> {
+    store: &'a ArchiveStore,
+    prefix: String,
+}
+
+impl ArchiveStore {
+    pub(super) fn markers(&self, folder: &str) -> ArchiveMarkers<'_> {
+        ArchiveMarkers { store: self, prefix: format!("{folder}/{OWNER_FOLDER}") }
+    }
+}
+
+impl MarkerFolder for ArchiveMarkers<'_> {
+    fn path(&self) -> PathBuf {
+        self.store.path(&self.prefix)
+    }
+
+    fn list(&self) -> Result<Vec<String>> {
+        Ok(self.store.list(&self.prefix)?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Bytes>> {
+        Ok(self.store.read(&format!("{}/{name}", self.prefix), None)?.map(|(bytes, _)| bytes))
+    }
+}
+
+impl WritableMarkerFolder for ArchiveMarkers<'_> {
+    fn create(&self, name: &str, content: Bytes) -> Result<()> {
+        self.store.create(&format!("{}/{name}", self.prefix), content).map(drop)
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        self.store.delete(&format!("{}/{name}", self.prefix))
+    }
+}
+
+fn marker_name(number: u64) -> String {
+    format!("{number:012}")
+}
+
+fn marker_numbers(folder: &dyn MarkerFolder) -> Result<Vec<u64>> {
+    Ok(folder.list()?.iter().filter_map(|name| name.rsplit('/').next()?.parse().ok()).collect())
 }
 
 impl OwnerMarker {
-    /// The newest marker of `folder`. A malformed one names no owner.
-    pub fn read(store: &ArchiveStore, folder: &str) -> Result<Option<OwnerMarker>> {
+    /// The newest marker of `folder`. A malformed one has no id, and names no owner.
+    pub fn read(folder: &dyn MarkerFolder) -> Result<Option<OwnerMarker>> {
         for _ in 0..READ_ATTEMPTS_MAX {
-            let Some(number) = marker_numbers(store, folder)?.into_iter().max() else {
+            let Some(number) = marker_numbers(folder)?.into_iter().max() else {
                 return Ok(None);
             };
-            if let Some((bytes, _)) = store.read(&marker_name(folder, number), None)? {
+            if let Some(bytes) = folder.read(&marker_name(number))? {
                 let marker = serde_json::from_slice(&bytes).unwrap_or_default();
                 return Ok(Some(OwnerMarker { number, ..marker }));
             }
         }
-        Err(contention_error(store, folder))
+        Err(contention_error(folder))
     }
 
-    /// Creates it, unless its number is taken. Then deletes the earlier ones.
-    pub fn write(&self, store: &ArchiveStore, folder: &str) -> Result<()> {
+    /// Creates it, unless its number is taken. Then deletes the earlier ones. Only a read shows whether it has won.
+    pub fn write(&self, folder: &dyn WritableMarkerFolder) -> Result<()> {
         let text = serde_json::to_vec(self);
         let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-        store.create(&marker_name(folder, self.number), text.into())?;
+        folder.create(&marker_name(self.number), text.into())?;
         let mut earlier_numbers =
-            marker_numbers(store, folder)?.into_iter().filter(|it| *it < self.number);
-        earlier_numbers.try_for_each(|number| store.delete(&marker_name(folder, number)))
+            marker_numbers(folder)?.into_iter().filter(|it| *it < self.number);
+        earlier_numbers.try_for_each(|number| folder.delete(&marker_name(number)))
+    }
+
+    /// Begins the next term, in which nobody is an owner yet.
+    pub fn end_term(&mut self) {
+        self.term += 1;
+        self.owners.clear();
     }
 }
 
-pub(super) fn contention_error(store: &ArchiveStore, folder: &str) -> Error {
-    let detail = format!("the owner of {} keeps changing", store.path(folder).display());
+/// The error of a writer that has lost each attempt to another one.
+pub fn contention_error(folder: &dyn MarkerFolder) -> Error {
+    let detail = format!("the marker in {} keeps changing", folder.path().display());
     Error::new(Code::Unavailable, detail)
 }
 

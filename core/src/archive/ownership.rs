@@ -49,7 +49,7 @@ pub(crate) struct ArchiveIdentity {
 
 impl ArchiveIdentity {
     /// Whether the database existed before a folder that was created at `folder_created_us`.
-    pub(super) fn predates_folder(&self, folder_created_us: Option<i64>) -> bool {
+    pub(crate) fn predates_folder(&self, folder_created_us: Option<i64>) -> bool {
         let creation_times = folder_created_us.zip(self.created_us);
         creation_times.is_some_and(|(folder_created_us, created_us)| {
             folder_created_us > created_us + COPY_THRESHOLD_US
@@ -59,7 +59,7 @@ impl ArchiveIdentity {
 
 /// Distinguishes the local folder of a database from its copies.
 #[derive(Debug, Default)]
-pub(super) struct FolderFingerprint {
+pub(crate) struct FolderFingerprint {
     /// A hash of the machine, the inode and the path of the folder.
     pub hash: String,
     /// When the folder was created, in microseconds since the epoch. `None` if the system does not report it.
@@ -232,7 +232,7 @@ impl Archive {
 
     /// When a copy of this database last used `folder`, in microseconds since the epoch. `None` if it has no marker.
     pub(crate) fn last_use_us(&self, store: &ArchiveStore, folder: &str) -> Result<Option<i64>> {
-        Ok(OwnerMarker::read(store, folder)?.map(|marker| marker.time_us))
+        Ok(OwnerMarker::read(&store.markers(folder))?.map(|marker| marker.time_us))
     }
 
     /// Whether `first_store` and `second_store` are two addresses of the same `folder`.
@@ -294,7 +294,7 @@ impl Archive {
         self.create_store_if_new(store)?;
         for _ in 0..ATTEMPTS_MAX {
             // Read the newest marker, and decide who owns the objects.
-            let marker = OwnerMarker::read(store, folder)
+            let marker = OwnerMarker::read(&store.markers(folder))
                 .inspect_err(|_| self.cache_marker(&folder_path, None))?;
             let was_owner = token_renewed_at_us.contains_key(&folder_path);
             let status = self.evaluate_ownership(
@@ -335,14 +335,12 @@ impl Archive {
             // Otherwise, write the next marker. The next iteration shows whether this write has won.
             let mut new_marker = self.next_marker(marker.as_ref());
             match status {
-                _ if is_takeover => {
-                    (new_marker.term, new_marker.owners) = (new_marker.term + 1, BTreeMap::new())
-                }
+                _ if is_takeover => new_marker.end_term(),
                 OwnershipStatus::Owner => self.drop_former_nodes(&mut new_marker, &fingerprint)?,
                 OwnershipStatus::MayClaim => {}
                 OwnershipStatus::MustDispute => {
-                    (new_marker.term, new_marker.owners) = (new_marker.term + 1, BTreeMap::new());
-                    new_marker.write(store, folder)?;
+                    new_marker.end_term();
+                    new_marker.write(&store.markers(folder))?;
                     continue;
                 }
                 OwnershipStatus::NotOwner => {
@@ -362,10 +360,10 @@ impl Archive {
             let tokens: Vec<String> = old_token.into_iter().chain([&new_token]).cloned().collect();
             self.save_claim(store, folder, marker.as_ref(), &tokens)?;
             new_marker.owners.insert(fingerprint.clone(), new_token.clone());
-            new_marker.write(store, folder)?;
+            new_marker.write(&store.markers(folder))?;
             written_token = Some(new_token);
         }
-        Err(contention_error(store, folder))
+        Err(contention_error(&store.markers(folder)))
     }
 
     /// Collects the evidence for [`decide_ownership`]. It sends requests to the object store and to other nodes only
@@ -541,7 +539,7 @@ impl Archive {
     }
 
     /// Returns a hash that distinguishes the folder of the database from its copies, and the folder's creation time.
-    pub(super) fn fingerprint(&self) -> Result<FolderFingerprint> {
+    pub(crate) fn fingerprint(&self) -> Result<FolderFingerprint> {
         let path = self.vfs.resolve_symlinks(&self.dir).during("resolve", &self.dir)?;
         let identity = self.vfs.folder_identity(&path).during("inspect", &path)?;
         let digest = Sha256::digest(format!("{} {}", identity.id, path.display()));
@@ -555,7 +553,7 @@ impl Archive {
         Ok(FolderFingerprint { hash: hex(&digest[..8]), created_us })
     }
 
-    fn new_token(&self) -> String {
+    pub(crate) fn new_token(&self) -> String {
         hex(&self.random.random_bytes::<12>())
     }
 }

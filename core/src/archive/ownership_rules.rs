@@ -1,5 +1,5 @@
-//! Decides whether a folder of a database owns the objects in an object store. Nothing here accesses a file
-//! or the object store. The *marker* in the store names the owners, and a *claim* is the folder's own note of
+//! Decides whether a folder of a database owns its archive, or the destination of its backups. Nothing here accesses
+//! a file or the object store. The *marker* in the store names the owners, and a *claim* is the folder's own note of
 //! a marker. The *term* of a marker increases when the ownership is taken or disputed.
 //!
 //! | what differs | between the original and |
@@ -16,7 +16,7 @@ use super::owner_marker::OwnerMarker;
 
 /// The facts about the local folder from which its ownership is decided.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OwnershipEvidence<'a> {
+pub(crate) struct OwnershipEvidence<'a> {
     pub fingerprint: &'a str,
     pub log_generation: u64,
     pub is_replica: bool,
@@ -35,7 +35,7 @@ pub(super) struct OwnershipEvidence<'a> {
 
 /// Whether the local folder owns the objects, and what it may do to the marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OwnershipStatus {
+pub enum OwnershipStatus {
     /// The marker names this folder.
     Owner,
     /// It may add itself to the marker, or write the first one.
@@ -49,7 +49,7 @@ pub(super) enum OwnershipStatus {
 }
 
 /// Decides the ownership from the newest marker, if there is one, and from the local facts.
-pub(super) fn decide_ownership(
+pub(crate) fn decide_ownership(
     marker: Option<&OwnerMarker>,
     evidence: &OwnershipEvidence<'_>,
 ) -> OwnershipStatus {

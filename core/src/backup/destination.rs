@@ -28,7 +28,7 @@ impl BackupManager<'_> {
     /// Refuses a folder within the database, and one that another copy of the database has taken.
     pub fn check_may_back_up_into(&self, dir: &Path) -> Result<()> {
         self.check_destination(dir)?;
-        self.check_not_taken_over(dir)
+        self.check_folder_not_taken_over(dir)
     }
 
     /// Fails with `invalid_argument` if `dir` is within the folder of this database, or in memory like its files.

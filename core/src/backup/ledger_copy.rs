@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::archive::{ARCHIVE_SETTINGS_FILE, Archive};
+use crate::backup::ownership::MARKER_FOLDER;
 use crate::collection::CollectionId;
 use crate::database::recovery::{
     DATABASE_FOLDERS, SHARD_NUMBER, acquire_folder_lock, check_no_orphaned_data, make_folders,
@@ -391,8 +392,8 @@ pub(crate) fn check_folder<T>(
 fn reject_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let entries = list_if_exists(vfs, dir)?;
     let is_expected = |name: &str| {
-        // A server claims a new destination of backups with the file `owner`.
-        ["LOCK", ARCHIVE_SETTINGS_FILE, "lost+found", "owner"].contains(&name)
+        // Servers claim a new destination of backups with a marker, and those of 0.3 with the file `owner`.
+        ["LOCK", ARCHIVE_SETTINGS_FILE, "lost+found", MARKER_FOLDER, "owner"].contains(&name)
             || DATABASE_FOLDERS.contains(&name)
             || name.starts_with(ENCRYPTION_KEY_FILES[0])
     };

@@ -14,27 +14,10 @@ use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::disk::Vfs;
 use crate::disk::encryption::EncryptedVfs;
-use crate::disk::if_exists::{list_if_exists, read_if_exists};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::proof;
 use crate::shard::Shard;
-
-/// The file in a backup's destination that names the next destination, after another history has begun.
-pub const SUCCESSOR_LINK_FILE: &str = "continued";
-/// The file in a destination that names the copy of the database which may write there.
-pub const OWNER_FILE: &str = "owner";
-const OWNER_FILE_BYTES_MAX: usize = 1 << 20;
-
-/// The fields of that file which a backup by hand needs. Servers write it.
-#[derive(serde::Deserialize)]
-struct Owner {
-    database: String,
-    generation: u64,
-    /// The generations of the earlier owners.
-    earlier: Vec<u64>,
-    token: Option<String>,
-}
 
 impl Database {
     /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
@@ -115,50 +98,6 @@ impl BackupManager<'_> {
             Some(view) => Ok(!view.collection.ledger.has_block(end_seq, head_hash)?),
             None => Ok(state.multi_group_directory().is_none()),
         }
-    }
-
-    /// Refuses a folder that this copy of the database has lost to another one.
-    pub(super) fn check_not_taken_over(&self, dir: &Path) -> Result<()> {
-        let vfs = &*self.shard.env.host.vfs;
-        // These files are never encrypted.
-        let vfs = vfs.encryption().map_or(vfs, |encryption| &**encryption.inner());
-        let entries = list_if_exists(vfs, dir)?;
-        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-        let read_owner = || read_if_exists(vfs, &dir.join(OWNER_FILE), OWNER_FILE_BYTES_MAX);
-        let generation = database_generation(self.shard);
-        // A server reports a damaged record, and ignores that of another database.
-        let owner = has(OWNER_FILE).then(read_owner).transpose()?.flatten();
-        let owner = owner.and_then(|it| serde_json::from_slice::<Owner>(&it).ok());
-        let owner =
-            owner.filter(|it| it.database == self.shard.env.system_collection_id.to_string());
-        let (has_other_owner, is_used_by_clone) = match owner {
-            Some(Owner { generation: theirs, token: Some(token), .. }) if theirs == generation => {
-                (false, !self.is_own_token(&token)?)
-            }
-            Some(Owner { generation: theirs, earlier, .. }) if theirs != generation => {
-                (theirs > generation || earlier.contains(&generation), false)
-            }
-            _ => (false, false),
-        };
-        let dir = dir.display();
-        let detail = if has(SUCCESSOR_LINK_FILE) {
-            format!(
-                "a restored copy has replaced the database of the backup in {dir}, so a restore would not find a new backup there; \
-                 use the folder that {dir}/{SUCCESSOR_LINK_FILE} names, or a new one"
-            )
-        } else if has_other_owner {
-            format!(
-                "a restored copy of this database has taken over the backups in {dir}; use a new folder"
-            )
-        } else if is_used_by_clone {
-            format!(
-                "another copy of this database's folder has used the backups in {dir}, so one of the two is a clone or a snapshot; \
-                 use a new folder"
-            )
-        } else {
-            return Ok(());
-        };
-        Err(Error::new(Code::PreconditionFailed, detail))
     }
 
     /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.

@@ -8,6 +8,7 @@
 //! replaced last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted,
 //! with keys of its own. A *reference* stands for a segment that is in the archive, instead of a copy of it.
 
+mod appender;
 mod deferred_removals;
 
 use std::collections::btree_map::Entry;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use crate::archive::Archive;
 use crate::backup::ledger_copy::{LedgerCopies, prepare_folder};
 use crate::backup::references::{ArchiveAlignment, BackupPassOutcome};
+use crate::backup::restore::rehearsal::ErasureBalance;
 use crate::backup::restore::{erased_positions_from, read_descriptors};
 use crate::backup::retention::BackupRetention;
 use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
@@ -29,18 +31,17 @@ use crate::backup::{
 use crate::collection::{CollectionDescriptor, CollectionId, CollectionStatus};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
-use crate::document::{Document, Timestamp};
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::host::cancel::Cancellation;
-use crate::ledger::{
-    BackupSourceArchive, Ledger, LedgerBodySlot, LedgerPosition, SegmentReference, StoredLeaf,
-};
+use crate::ledger::{BackupSourceArchive, LedgerPosition, SegmentReference};
 use crate::maps::audit::{MapAudit, MapAuditResult};
-use crate::proof::answer::MapCommitment;
-use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
+use crate::proof::{Hash, Leaf, Positions, hash_leaf};
 use crate::shard::restart_point::{FolderCopyKind, PartialBackup, RestartPoint};
 
+use appender::LogAppender;
+pub(crate) use appender::to_stored_leaf;
 pub use deferred_removals::{DeferredRemovals, MirroredLogReader};
 
 /// A backup folder that grows by verified leaves.
@@ -60,22 +61,6 @@ pub struct BackupMirror {
     /// The erasures and purges that are not yet carried out in this folder.
     deferred_removals: BTreeMap<CollectionId, DeferredRemovals>,
     _lock: Box<dyn VfsLock>,
-}
-
-/// The copy of one log.
-#[derive(Debug)]
-struct LogAppender {
-    ledger: Ledger,
-    next_seq: u64,
-    /// The leaves after the last whole block.
-    pending_leaves: Vec<StoredLeaf>,
-    first_erasure_seq: Option<u64>,
-    /// The new records without a document whose erasure leaves have not arrived yet.
-    awaiting_erasure: Positions,
-    /// Whether one of the new leaves is a map commitment, or can be one.
-    has_map_commitment: bool,
-    /// Bytes of the blocks that were added.
-    appended_bytes: u64,
 }
 
 impl BackupMirror {
@@ -173,7 +158,7 @@ impl BackupMirror {
     /// be erased while the leaves before its erasure are copied.
     pub fn has_leaves_and_their_erasures(&self, id: CollectionId) -> bool {
         self.leaf_count(id) > 0
-            && self.appenders.get(&id).is_none_or(|it| it.awaiting_erasure.is_empty())
+            && self.appenders.get(&id).is_none_or(|it| it.erasures.missing.is_empty())
     }
 
     /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `salted_body` is the salt and
@@ -189,40 +174,20 @@ impl BackupMirror {
         if leaf.seq < self.leaf_count(id) {
             return Ok(());
         }
-        let appender = self.appender_mut(id)?;
-        if leaf.seq != appender.next_seq {
-            let detail = format!("leaf {} of collection {id} is missing", appender.next_seq);
-            return Err(Error::new(Code::IntegrityViolation, detail));
-        }
-        match leaf.kind {
-            LeafKind::BlockHeader => {
-                appender.appended_bytes +=
-                    appender.ledger.append_received(&appender.pending_leaves, leaf)?;
-                appender.pending_leaves.clear();
-            }
-            kind => {
-                if kind == LeafKind::Erasure {
-                    appender.first_erasure_seq.get_or_insert(leaf.seq);
-                }
-                appender.has_map_commitment |= kind == LeafKind::Settings
-                    && salted_body
-                        .as_ref()
-                        .is_none_or(|(_, body)| MapCommitment::is_marked_in_leaf(kind, body));
-                match &salted_body {
-                    None => appender.awaiting_erasure.push_last(leaf.seq),
-                    Some((_, body)) if kind == LeafKind::Erasure => {
-                        let body = Document::from_canonical(body.clone())?;
-                        appender
-                            .awaiting_erasure
-                            .remove(&Erasure::from_document(&body, leaf.seq)?.positions);
-                    }
-                    Some(_) => {}
-                }
-                appender.pending_leaves.push(to_stored_leaf(leaf, salted_body));
-            }
-        }
-        appender.next_seq += 1;
+        self.appender_mut(id)?.append_leaf(leaf, salted_body)
+    }
+
+    /// Lets the folder check the next blocks of the log `id` without storing them. It keeps the first one, because a ledger
+    /// cannot end with a reference.
+    pub(super) fn discard_blocks(&mut self, id: CollectionId) -> Result<()> {
+        self.appender_mut(id)?.discards_blocks = true;
         Ok(())
+    }
+
+    /// What the discarded blocks have said about the documents of their logs.
+    pub(super) fn discarded_logs(&self) -> BTreeMap<CollectionId, ErasureBalance> {
+        let appenders = self.appenders.iter().filter(|(_, it)| it.discards_blocks);
+        appenders.map(|(id, it)| (*id, it.erasures.clone())).collect()
     }
 
     /// Adds an archived segment of the log `id`, unless the folder has a part of it or cannot use references. Returns
@@ -250,18 +215,7 @@ impl BackupMirror {
             Entry::Vacant(vacant) => {
                 let start =
                     self.restart_point.ledger_positions.get(&id).copied().unwrap_or_default();
-                let ledger = self.ledgers.open_for_append(id, start)?;
-                let next_seq = start.end_seq;
-                let pending_leaves = Vec::new();
-                vacant.insert(LogAppender {
-                    ledger,
-                    next_seq,
-                    pending_leaves,
-                    first_erasure_seq: None,
-                    awaiting_erasure: Positions::default(),
-                    has_map_commitment: false,
-                    appended_bytes: 0,
-                })
+                vacant.insert(LogAppender::new(self.ledgers.open_for_append(id, start)?))
             }
         })
     }
@@ -299,7 +253,7 @@ impl BackupMirror {
 
     /// The end of [`BackupMirror::finish_with_deferred_removals`].
     fn finish(mut self) -> Result<BackupReport> {
-        self.appenders.retain(|_, appender| appender.awaiting_erasure.is_empty());
+        self.appenders.retain(|_, appender| appender.erasures.missing.is_empty());
         let report = self.sync()?;
         self.merge_group_descriptors()?;
         self.store_and_apply_removals(&BTreeMap::new())?.first_failure?;
@@ -362,8 +316,10 @@ impl BackupMirror {
         let vfs = self.host.vfs.clone();
         let previous_restart_point = self.restart_point.clone();
         let mut report = self.sync()?;
-        let other_logs =
-            self.check_log_ends(snapshot.collections.iter().map(|(_, source)| source))?;
+        let other_logs = self.check_log_ends(
+            snapshot.collections.iter().map(|(_, source)| source),
+            &BTreeMap::new(),
+        )?;
         if let Some(id) = other_logs.keys().next().filter(|_| snapshot.partial.is_none()) {
             return Err(history_mismatch_error(&self.dir, format!("collection {id} is missing")));
         }
@@ -423,25 +379,31 @@ impl BackupMirror {
         descriptors: Vec<CollectionDescriptor>,
         retained: BTreeMap<CollectionId, Positions>,
     ) -> Result<()> {
+        let appenders = self.appenders.iter();
+        let discarded_ends = appenders.filter_map(|(id, it)| Some((*id, it.discarded_end()?)));
+        let discarded_ends = discarded_ends.collect();
         self.sync()?;
         self.retain_documents(retained)?;
-        self.check_log_ends(sources)?;
+        self.check_log_ends(sources, &discarded_ends)?;
         self.restart_point.other_group_descriptors = descriptors;
         self.store_and_apply_removals(&BTreeMap::new())?.first_failure?;
         self.finish_encryption()
     }
 
     /// Checks that the logs end with `sources`, and stores their last checkpoints. Returns the other
-    /// logs.
+    /// logs. `discarded_ends` has the number of leaves and the last hash of those whose blocks were not stored.
     fn check_log_ends<'o>(
         &mut self,
         sources: impl Iterator<Item = &'o SourceCollection>,
+        discarded_ends: &BTreeMap<CollectionId, (u64, Hash)>,
     ) -> Result<BTreeMap<CollectionId, LedgerPosition>> {
         let mut ends = self.restart_point.ledger_positions.clone();
         for source in sources {
             let SourceCollection { descriptor, end_seq, head_hash, last_checkpoint } = source;
             let end = ends.remove(&descriptor.id).unwrap_or_default();
-            if (end.end_seq, end.head_hash) != (*end_seq, *head_hash) {
+            let end =
+                discarded_ends.get(&descriptor.id).copied().unwrap_or((end.end_seq, end.head_hash));
+            if end != (*end_seq, *head_hash) {
                 return Err(history_mismatch_error(
                     &self.dir,
                     format!("the log of {} was rolled back or rewritten", descriptor.name),
@@ -563,27 +525,5 @@ impl BackupMirror {
         } else {
             Ok(())
         }
-    }
-}
-
-/// A verified leaf as a ledger stores it.
-pub(crate) fn to_stored_leaf(leaf: &Leaf, salted_body: Option<([u8; 16], Bytes)>) -> StoredLeaf {
-    StoredLeaf {
-        seq: leaf.seq,
-        kind: leaf.kind,
-        key: leaf.key.clone().map(Bytes::from),
-        is_key_in_body: false,
-        revision: leaf.revision,
-        prev_seq: leaf.prev_seq,
-        time_us: leaf.time_us,
-        schema_version: leaf.schema,
-        txn: leaf.txn.clone().map(Bytes::from),
-        actor: leaf.actor.clone(),
-        commitment_algorithm: leaf.commit_alg,
-        body_len: leaf.body_len,
-        body_slot: match salted_body {
-            Some((salt, body)) => LedgerBodySlot::Live { salt, body },
-            None => LedgerBodySlot::Erased(leaf.commitment),
-        },
     }
 }

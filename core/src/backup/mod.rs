@@ -24,7 +24,7 @@ mod folder;
 pub(crate) mod ledger_copy;
 pub mod lineage;
 pub mod mirror;
-mod owner_tokens;
+pub mod ownership;
 pub mod partial;
 pub(crate) mod references;
 pub mod restore;

@@ -11,6 +11,7 @@
 mod ledgers;
 mod losses;
 mod point_in_time;
+pub(super) mod rehearsal;
 mod report;
 mod revocations;
 mod single_ledger;
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::ledgers::{check_target_is_new, check_target_path};
+use self::rehearsal::ErasureBalance;
 pub(crate) use self::revocations::{PROTECTIONS_RECORD_KEY, TOKEN_RECORD_PREFIX};
 use crate::backup::destination::check_has_no_pieces;
 use crate::backup::ledger_copy::{LedgerCopies, check_folder};
@@ -86,6 +88,8 @@ pub(super) struct RestoreSource<'a> {
     pub other_group_collections: Vec<SourceCollection>,
     /// The logs that the folder has only up to a lost part, with its error.
     pub truncated_logs: BTreeMap<CollectionId, Error>,
+    /// The logs whose blocks the fetch of a rehearsal has checked and discarded.
+    pub discarded_logs: BTreeMap<CollectionId, ErasureBalance>,
 }
 
 /// What a restore creates.
@@ -285,6 +289,7 @@ impl Options {
             newest_restart_point: latest,
             other_group_collections: Vec::new(),
             truncated_logs: BTreeMap::new(),
+            discarded_logs: BTreeMap::new(),
         };
         if let Some(time) =
             time.filter(|time| time.micros() < source.newest_restart_point.last_time_us)
@@ -324,8 +329,9 @@ impl Options {
 
     /// Whether `error` means that a part of the backup is lost, so that a restore continues without it.
     fn is_data_loss(&self, error: &Error) -> bool {
-        error.code() == Code::Corrupt
-            || self.accepts_partial_restore && error.reason() == Some(Reason::ArchiveUnavailable)
+        let is_loss = error.code() == Code::Corrupt
+            || self.accepts_partial_restore && error.reason() == Some(Reason::ArchiveUnavailable);
+        is_loss && !self.is_rehearsal
     }
 
     /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.

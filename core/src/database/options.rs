@@ -54,6 +54,8 @@ pub struct Options {
     pub(crate) backup_starter: Option<Arc<dyn crate::backup::schedule::BackupStarter>>,
     /// See [`Options::undo_removals`].
     pub(crate) undoes_removals: bool,
+    /// See [`Options::rehearse`].
+    pub(crate) is_rehearsal: bool,
     /// The number of nodes of the new cluster, if a restore keeps the groups.
     pub(crate) restore_cluster_node_count: Option<u32>,
     /// The settings of the archive. `None` for those in the folder.
@@ -102,6 +104,7 @@ impl Default for Options {
             accepts_partial_restore: false,
             backup_starter: None,
             undoes_removals: false,
+            is_rehearsal: false,
             restore_cluster_node_count: None,
             archive: None,
             store_factory: None,

@@ -75,7 +75,7 @@ pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
 pub use tree::tiles::LedgerTiles;
 pub(crate) use verify::VERIFY_WORKERS_MAX;
 pub use verify::{LedgerFault, LedgerFaultKind, VerifyScope, VerifySummary, verify};
-pub use write::import::ReceivedBlock;
+pub use write::import::{ChainEnd, ReceivedBlock};
 pub use write::seal::{PreparedBlock, SealedBlock};
 
 use files::LedgerFiles;

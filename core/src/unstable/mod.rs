@@ -47,9 +47,11 @@ pub mod access {
 
 /// Backups and archives in buckets, their schedule, and the copy that a monitor keeps.
 pub mod backups {
+    pub use crate::archive::ownership_rules::OwnershipStatus;
     pub use crate::archive::{
-        ARCHIVE_SETTINGS_FILE, ArchiveStore, ObjectStore, ObjectStoreFactory,
-        check_store_capabilities, is_archive_object,
+        ARCHIVE_SETTINGS_FILE, ArchiveStore, MarkerFolder, ObjectStore, ObjectStoreFactory,
+        OwnerMarker, WritableMarkerFolder, check_store_capabilities, contention_error,
+        is_archive_object,
     };
     pub use crate::backup::direct::objects::sha256_hex;
     pub use crate::backup::direct::tail::TAIL_FOLDER;
@@ -57,8 +59,9 @@ pub mod backups {
     pub use crate::backup::direct::{
         BackupAttempt, BackupBucket, BackupHead, BackupRequest, UploadedBackup,
     };
-    pub use crate::backup::lineage::{OWNER_FILE, SUCCESSOR_LINK_FILE, behind_original_error};
+    pub use crate::backup::lineage::behind_original_error;
     pub use crate::backup::mirror::{BackupMirror, DeferredRemovals, MirroredLogReader};
+    pub use crate::backup::ownership::{MARKER_FOLDER, SUCCESSOR_LINK_FILE, SuccessorLink};
     pub use crate::backup::partial::format_group_names;
     pub use crate::backup::schedule::{BackupSchedule, BackupStarter, RunningBackups};
     pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 use blockdb_storage::ObjectStoreOptions;
-use blockdb_storage::backup_successor::locate_backup;
+use blockdb_storage::backup_successor::{locate_backup, read_marker};
 
 use super::{DrillFindings, RecoveryFolder, files};
 use crate::config::Config;
@@ -12,6 +12,8 @@ use crate::jobs::backups::recovery_needs::RecoveryNeeds;
 use crate::jobs::backups::server_files::{ServerFiles, named_file};
 
 const OTHER_MASTER_KEY_ADVICE: &str = "if the server has its key from a secret manager, set BLOCKDB_MASTER_KEY or BLOCKDB_MASTER_KEY_COMMAND";
+const DISPUTE_DOUBT: &str = "a server and its clone or snapshot have both used this backup, so it gets no more writes, and its last \
+                             ones can be those of either. The alert of the server says how to continue";
 
 /// The sources of one command.
 #[derive(Debug)]
@@ -52,8 +54,11 @@ impl RestoreSources {
                 .or_else(|error| Err(explain_refusal(error, &location, needs, &recovery)?))?,
             None => None,
         };
-        let findings =
+        let mut findings =
             DrillFindings::new(&recovery, key.is_some(), needs.as_ref(), sealed.as_ref())?;
+        if read_marker(&address, &store_options)?.is_some_and(|marker| marker.owners.is_empty()) {
+            findings.doubts.push(DISPUTE_DOUBT.to_owned());
+        }
 
         let server_file = server_settings.map(|it| Path::new(&it.encryption.master_key));
         let sealed_master_key = sealed.as_ref().and_then(ServerFiles::master_key);

@@ -4,55 +4,36 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::unstable::backups::SUCCESSOR_LINK_FILE;
+use blockdb::unstable::backups::{MARKER_FOLDER, OwnerMarker, SUCCESSOR_LINK_FILE, SuccessorLink};
 use blockdb::{Code, Error, Result, Timestamp};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
+use crate::backup::BlockingBucket;
 use crate::runtime::block_on;
 use crate::{ObjectStorage, ObjectStoreOptions, backup, folder_from_file_url};
 
 /// More links than this are a cycle.
 const LINKS_MAX: usize = 1000;
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Link {
-    /// The address of the next backup.
-    #[serde(rename = "place")]
-    destination: String,
-    /// The same address from the folder of this link, as `restore-7` or `../restore-7`. It stays valid if both backups
-    /// are copied or moved together. Version 0.2 neither writes nor reads it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    relative: Option<String>,
-    /// When its database has replaced the earlier one, in microseconds since 1970.
-    time_us: i64,
-    /// The time of the state with which that database began, RFC 3339. `None` if no time describes it.
-    restored: Option<String>,
+fn describe(link: &SuccessorLink) -> String {
+    format!(
+        "a restore or a recovery has replaced this database at {}",
+        Timestamp::from_micros(link.time_us)
+    )
 }
 
-impl Link {
-    fn describe(&self) -> String {
-        format!(
-            "a restore or a recovery has replaced this database at {}",
-            Timestamp::from_micros(self.time_us)
-        )
-    }
-
-    /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
-    fn missing_backup_error(&self) -> Error {
-        let advice = match &self.restored {
-            Some(time) => {
-                format!("`blockdb restore --at {time}` gives the state with which it began")
-            }
-            None => "use `blockdb restore --at` with a time before the replacement".to_owned(),
-        };
-        let detail = format!(
-            "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {advice}",
-            self.describe(),
-            self.destination
-        );
-        Error::new(Code::NotFound, detail)
-    }
+/// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
+fn missing_backup_error(link: &SuccessorLink) -> Error {
+    let advice = match &link.restored {
+        Some(time) => format!("`blockdb restore --at {time}` gives the state with which it began"),
+        None => "use `blockdb restore --at` with a time before the replacement".to_owned(),
+    };
+    let detail = format!(
+        "{}, but its destination {} has no backup; mount it, or name a later backup. If the new server has left none, {advice}",
+        describe(link),
+        link.destination
+    );
+    Error::new(Code::NotFound, detail)
 }
 
 /// The result of [`locate_backup`].
@@ -74,22 +55,22 @@ pub fn locate_backup(
     let mut located = LocatedBackup { address: first_address.to_owned(), note: None };
     let Some(first_address) = first_address.to_str() else { return Ok(located) };
     let links = read_links(first_address, at, options)?;
-    let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
+    let has_begun = |link: &&SuccessorLink| at.is_none_or(|at| link.time_us <= at.micros());
     let (begun_links, later_links) = links.split_at(links.iter().take_while(has_begun).count());
-    if let Some(link @ Link { destination: place, .. }) = begun_links.last() {
+    if let Some(link @ SuccessorLink { destination: place, .. }) = begun_links.last() {
         if !has_backup(place, options)? {
-            return Err(link.missing_backup_error());
+            return Err(missing_backup_error(link));
         }
         located.address = place.into();
         located.note = Some(format!(
             "{}, so the backups of {first_address} continue in {place}",
-            link.describe()
+            describe(link)
         ));
     }
-    if let Some(link @ Link { destination: place, .. }) = later_links.first() {
+    if let Some(link @ SuccessorLink { destination: place, .. }) = later_links.first() {
         located.note = Some(format!(
             "warning: {}; later records, erasures and revocations can only be in {place}",
-            link.describe()
+            describe(link)
         ));
     }
     Ok(located)
@@ -125,25 +106,12 @@ pub fn read_file(address: &str, name: &str, options: &ObjectStoreOptions) -> Res
     block_on(|| storage.get(name))
 }
 
-/// Records in the backup `earlier` that it continues in `next_address` from `time` on. `restored_time` is the time of the
-/// restored state.
-pub fn write_link(
-    earlier: &str,
-    next_address: &str,
-    time: Timestamp,
-    restored_time: Option<String>,
-    options: &ObjectStoreOptions,
-) -> Result<()> {
-    let relative = relative_address(earlier, next_address);
-    let link = Link {
-        destination: next_address.to_owned(),
-        relative,
-        time_us: time.micros(),
-        restored: restored_time,
-    };
-    let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
-    let earlier_storage = ObjectStorage::open(earlier, options)?;
-    block_on(|| earlier_storage.put(SUCCESSOR_LINK_FILE, text.into()))
+/// The newest marker of the folder or bucket at `address`. The folder may be missing.
+pub fn read_marker(address: &str, options: &ObjectStoreOptions) -> Result<Option<OwnerMarker>> {
+    if as_folder(address).is_some_and(|folder| !folder.join(MARKER_FOLDER).exists()) {
+        return Ok(None);
+    }
+    BlockingBucket::open(address, options)?.markers().newest()
 }
 
 /// Whether the folder or bucket at `address` has a backup, which may be damaged.
@@ -156,7 +124,7 @@ pub fn has_backup(address: &str, options: &ObjectStoreOptions) -> Result<bool> {
 }
 
 /// The address `to` as seen from `from`, if it is a subfolder or a neighbour.
-fn relative_address(from: &str, to: &str) -> Option<String> {
+pub fn relative_address(from: &str, to: &str) -> Option<String> {
     let from = from.trim_end_matches('/');
     let (parent, name) = to.rsplit_once('/')?;
     match from.rsplit_once('/') {
@@ -185,30 +153,35 @@ fn read_links(
     first_address: &str,
     until: Option<Timestamp>,
     options: &ObjectStoreOptions,
-) -> Result<Vec<Link>> {
-    let mut links: Vec<Link> = Vec::new();
+) -> Result<Vec<SuccessorLink>> {
+    let mut links: Vec<SuccessorLink> = Vec::new();
     while links.len() < LINKS_MAX {
         if links.last().zip(until).is_some_and(|(link, until)| link.time_us > until.micros()) {
             return Ok(links);
         }
         let address = links.last().map_or(first_address, |link| &link.destination);
-        let Some(bytes) = read_file(address, SUCCESSOR_LINK_FILE, options)? else {
-            return Ok(links);
-        };
-        let mut link: Link = serde_json::from_slice(&bytes).map_err(|error| {
-            let detail = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
-            Error::corrupt(&Path::new(address).join(SUCCESSOR_LINK_FILE), 0, detail)
-        })?;
+        let Some(mut link) = read_link(address, options)? else { return Ok(links) };
         if let Some(relative) = &link.relative {
             link.destination = resolve_address(address, relative);
         }
         links.push(link);
     }
-    Err(Error::corrupt(
-        &Path::new(first_address).join(SUCCESSOR_LINK_FILE),
-        0,
-        "the backups continue each other in a cycle",
-    ))
+    Err(Error::corrupt(Path::new(first_address), 0, "the backups continue each other in a cycle"))
+}
+
+fn read_link(address: &str, options: &ObjectStoreOptions) -> Result<Option<SuccessorLink>> {
+    if let Some(marker) = read_marker(address, options)? {
+        return Ok(marker.continued);
+    }
+    let parse = |bytes: Bytes| {
+        serde_json::from_slice(&bytes).map_err(|error| {
+            let detail = format!(
+                "the address of the next backup is damaged: {error}; name that backup, or delete this file"
+            );
+            Error::corrupt(&Path::new(address).join(SUCCESSOR_LINK_FILE), 0, detail)
+        })
+    };
+    read_file(address, SUCCESSOR_LINK_FILE, options)?.map(parse).transpose()
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub use published::{PublishedCheckpoints, PublishedReport, checkpoint_object_nam
 pub use publishing::{
     publish_signed_checkpoint, publish_without_updating_latest, read_latest_checkpoint,
 };
-pub use restore::{RestoreOptions, restore};
+pub use restore::{RestoreOptions, rehearse_restore, restore};
 use s3::S3Storage;
 pub use verify_published::{PublishedOptions, verify_published};
 

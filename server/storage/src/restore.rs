@@ -5,6 +5,7 @@
 //! ```
 
 mod download;
+mod rehearsal;
 
 use std::path::Path;
 
@@ -16,6 +17,7 @@ use crate::backup_successor::{LocatedBackup, locate_backup};
 use crate::runtime::block_on;
 use crate::{ObjectStorage, ObjectStoreOptions};
 use download::{DownloadFolder, missing_folders, remove_empty_folders};
+pub use rehearsal::rehearse_restore;
 
 /// Options of [`restore`]. By default, the newest state is restored completely.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

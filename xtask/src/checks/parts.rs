@@ -120,7 +120,9 @@ impl CiPart {
                 node::install_tools().and_then(|()| storage::install_moto_s3_mock()).map(drop)
             }
             CiPart::Verifier | CiPart::Wasm => node::install_tools(),
-            CiPart::Storage => storage::install_moto_s3_mock().map(drop),
+            CiPart::Storage => {
+                storage::install_moto_s3_mock().and_then(|_| storage::install_minio()).map(drop)
+            }
             CiPart::Console => console::install_packages(),
             CiPart::Otlp => otlp::install_packages(),
             CiPart::Openapi => openapi::install_packages(),

@@ -16,11 +16,12 @@ use crate::languages::verifier;
 use crate::{packages, terminal, tools, workspace};
 
 /// The programs without which the run cannot end, and how to get each on Debian.
-const REQUIRED_PROGRAMS: [(&str, &str); 6] = [
+const REQUIRED_PROGRAMS: [(&str, &str); 7] = [
     ("cargo-clippy", "rustup component add clippy"),
     ("rustfmt", "rustup component add rustfmt"),
     ("git", "apt-get install git"),
     ("strip", "apt-get install binutils"),
+    ("micromamba", "install it from conda-forge"),
     ("node", "install Node 26 or later"),
     ("npm", "install Node 26 or later"),
 ];

@@ -1,6 +1,6 @@
-//! `storage`: tests buckets with a real S3-compatible server (`server/storage/tests/s3.rs`), and a server that keeps its backups and
-//! checkpoints there (`cli/tests/servers/storage_faults.rs`). The S3-compatible server is moto, with pinned versions. Each test starts
-//! its own one on a free loopback port.
+//! `storage`: tests buckets (`server/storage/tests/s3.rs`), and a server that keeps its backups and checkpoints there
+//! (`cli/tests/servers`). The main path runs against MinIO, and the faults against moto, a mock of S3. Both have pinned versions.
+//! Each test starts its own one on a free loopback port.
 
 use std::path::PathBuf;
 
@@ -9,9 +9,30 @@ use crate::step::TaskStep;
 use crate::workspace;
 use crate::workspace::path_arg;
 
+const MINIO_VERSION: &str = "2025.01.20.14.49.07";
+
 /// Installs moto, and returns its Python interpreter.
 pub fn install_moto_s3_mock() -> anyhow::Result<PathBuf> {
     python_venv("storage", &workspace::root().join("server/storage/tests/moto/requirements.txt"))
+}
+
+/// Installs MinIO from conda-forge, and returns the program.
+pub fn install_minio() -> anyhow::Result<PathBuf> {
+    let prefix = workspace::target_dir().join("storage").join(format!("minio-{MINIO_VERSION}"));
+    let program = prefix.join("bin/minio");
+    if program.exists() {
+        return Ok(program);
+    }
+    // micromamba refuses the folder of an installation that has failed.
+    if prefix.exists() {
+        std::fs::remove_dir_all(&prefix)?;
+    }
+    let options = ["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"];
+    TaskStep::new("storage: MinIO", options)
+        .override_program("micromamba")
+        .args(["--prefix".to_owned(), path_arg(&prefix), format!("minio-server={MINIO_VERSION}")])
+        .run()?;
+    Ok(program)
 }
 
 /// Runs the tests.
@@ -25,5 +46,6 @@ pub fn run() -> anyhow::Result<()> {
     TaskStep::cargo_workspace("storage", ["test"], test_args)
         .args(skip_args)
         .env("BLOCKDB_MOTO_PYTHON", path_arg(&install_moto_s3_mock()?))
+        .env("BLOCKDB_MINIO", path_arg(&install_minio()?))
         .run()
 }

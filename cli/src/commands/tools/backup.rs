@@ -34,8 +34,8 @@ can be a bucket, and gets each write within seconds. --now keeps the current sta
 
 --verify needs no database. Its master key is that of the server's folder in --db, or of the
 environment. It marks damage in the backup, so that the next backup repairs it, and then exits with
-status 3. With --recovery, it is the drill: it takes the keys from the backup, and also fails if the
-backup is stale or could not rebuild the server.")]
+status 3. With --recovery, it is the drill: it takes the keys from the backup, and runs a restore that
+keeps no records. It also fails if the backup is stale or could not rebuild the server.")]
 pub struct BackupCommand {
     /// Backup folder, created if it is missing
     #[arg(required_unless_present_any = ["now", "verify"])]
@@ -121,7 +121,7 @@ impl BackupCommand {
         let store_options = &sources.store_options;
         let (_, report) = sources.with_master_key(|key| {
             let options = blockdb_command::open::options().master_key(key);
-            blockdb_storage::verify_backup(&options, location, store_options)
+            blockdb_storage::rehearse_restore(&options, location, store_options)
         });
         let report = report?;
         print_verification_report(

@@ -84,6 +84,8 @@ pub fn check_standalone_restore(life: &mut LifeSimulation, backup: &Backup) -> C
         life.leader_machine().copy_with_disk(&backup.disk, life.true_time_us, life.rng.next_u64());
     machine.bucket = backup.referenced_objects.clone().map(Bucket::with_content_for_restore);
     machine.archive_settings = ArchiveSettings::default();
+    let drill_result = machine.options().rehearse().restore(BACKUP_FOLDER, "/drill", &[]);
+    drill_result.map_err(|error| Failure(format!("a backup fails its drill: {error}")))?;
     let restore_result = machine.options().restore(BACKUP_FOLDER, DB_FOLDER, &[]);
     restore_result.map_err(|error| Failure(format!("a backup cannot be restored: {error}")))?;
     compare_restored(life, backup, machine)

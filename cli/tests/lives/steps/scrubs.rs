@@ -109,11 +109,6 @@ fn damage_and_repair(life: &mut LifeSimulation) -> CheckResult {
         backup_result?;
         life.restart(0, stop_mode, |_| Ok(()))?;
         checks::check_records(life)?;
-        // The next repair does not sync a file that the killed one has replaced. A real system does so within seconds.
-        let disk = &life.leader_machine().disk;
-        for file in disk.files().iter().filter(|path| path.starts_with(BACKUP_FOLDER)) {
-            file.parent().map(|folder| disk.sync_dir(folder)).transpose()?;
-        }
     }
     back_up(life)?;
     let after = scrub(life)?;

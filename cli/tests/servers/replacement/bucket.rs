@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 /// The content of the objects, by their keys.
 pub type Objects = BTreeMap<String, Vec<u8>>;
@@ -13,6 +13,7 @@ pub type Objects = BTreeMap<String, Vec<u8>>;
 pub struct Bucket {
     pub endpoint: String,
     service: Arc<Service>,
+    allowed_prefix: &'static str,
 }
 
 #[derive(Default)]
@@ -20,6 +21,10 @@ struct Service {
     objects: Mutex<Objects>,
     ignores_conditions: AtomicBool,
     refuses_writes: AtomicBool,
+    /// Uploads of keys with this prefix get no response until it is removed.
+    held_prefix: Mutex<Option<&'static str>>,
+    held_prefix_removed: Condvar,
+    has_held_upload: AtomicBool,
 }
 
 impl Bucket {
@@ -35,7 +40,30 @@ impl Bucket {
                 std::thread::spawn(move || respond(stream, &service, allowed_prefix));
             }
         });
-        Bucket { endpoint, service }
+        Bucket { endpoint, service, allowed_prefix }
+    }
+
+    /// Starts another service with the same objects.
+    pub fn start_copy(&self) -> Bucket {
+        let copy = Bucket::start(self.allowed_prefix);
+        *copy.objects() = self.objects().clone();
+        copy
+    }
+
+    /// Lets the uploads of keys with `prefix` hang until [`Bucket::release_uploads`].
+    pub fn hold_uploads(&self, prefix: &'static str) {
+        self.service.has_held_upload.store(false, Ordering::Relaxed);
+        *self.service.held_prefix.lock().unwrap() = Some(prefix);
+    }
+
+    pub fn has_held_upload(&self) -> bool {
+        self.service.has_held_upload.load(Ordering::Relaxed)
+    }
+
+    /// Stores the uploads that hang, also if their client has gone.
+    pub fn release_uploads(&self) {
+        *self.service.held_prefix.lock().unwrap() = None;
+        self.service.held_prefix_removed.notify_all();
     }
 
     pub fn objects(&self) -> MutexGuard<'_, Objects> {
@@ -54,6 +82,7 @@ impl Bucket {
 
 impl Drop for Bucket {
     fn drop(&mut self) {
+        self.release_uploads();
         // The listening thread ends at the first connection after the service is gone.
         self.service = Arc::default();
         let _ = TcpStream::connect(self.endpoint.trim_start_matches("http://"));
@@ -73,6 +102,13 @@ fn respond(mut stream: TcpStream, service: &Service, allowed_prefix: &str) -> Op
     let prefix = query.split('&').find_map(|parameter| parameter.strip_prefix("prefix="));
     let key = prefix.unwrap_or(path.strip_prefix("/b")?.trim_start_matches('/'));
     let key = key.replace("%2F", "/");
+
+    let is_held = |prefix: &mut Option<&str>| {
+        let is_held = method == "PUT" && prefix.is_some_and(|prefix| key.starts_with(prefix));
+        service.has_held_upload.fetch_or(is_held, Ordering::Relaxed);
+        is_held
+    };
+    drop(service.held_prefix_removed.wait_while(service.held_prefix.lock().unwrap(), is_held));
 
     let is_conditional =
         header("if-none-match").is_some() && !service.ignores_conditions.load(Ordering::Relaxed);

@@ -88,13 +88,41 @@ fn the_drill_reads_the_archive_to_which_a_backup_in_a_bucket_refers() {
         site.run_ok(&format!("blockdb --db shop {command}"));
     }
     site.serve_and_back_up();
-    // An object that an erasure has replaced is no damage.
+    site.run_ok(&site.drill_command());
+    // The backup lacks this erasure, which has replaced an object.
     site.run_ok("blockdb --db shop erase events e3 --reason asked --yes");
+    site.run_refused(&site.restore_command("trial", ""), "erased after the backup");
+    site.run_refused(&site.drill_command(), "erased or purged after the backup");
+    site.serve_and_back_up();
     site.run_ok(&site.drill_command());
 
     site.run_ok("find old -type f -size +1k -delete");
     let output = site.run(&site.drill_command());
     assert!(output.status == 3 && output.stdout.contains("/old/"), "{output:?}");
+}
+
+#[test]
+fn the_drill_needs_no_space_for_the_records_and_finds_their_damage() {
+    for back_up in [Site::serve_and_back_up, |site: &Site| drop(site.run_ok(BACK_UP_BY_HAND))] {
+        let site = Site::with_folder();
+        site.run_ok(
+            "blockdb --db shop create events --block-records 2 && head -c 9000000 /dev/urandom | base64 -w 200000 | \
+             sed 's/.*/{\"pad\":\"&\"}/' > events.jsonl && blockdb --db shop import events events.jsonl",
+        );
+        back_up(&site);
+        // No file may have more than some MiB. The second command shows that the records need more.
+        let limited = |line: String| site.run(&format!("trap '' XFSZ; ulimit -f 6000; {line}"));
+        let drill = limited(site.drill_command());
+        assert_eq!(drill.status, 0, "{drill:?}");
+        assert_ne!(limited(site.restore_command("trial", "")).status, 0);
+
+        site.run_ok(
+            "file=$(find share -type f -size +1000k | head -n 1) && \
+             dd if=/dev/zero of=$file bs=1000 seek=900 count=1 conv=notrunc",
+        );
+        let drill = site.run(&site.drill_command());
+        assert!(drill.status == 3 && drill.stdout.contains("damaged: "), "{drill:?}");
+    }
 }
 
 #[test]

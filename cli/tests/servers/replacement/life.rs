@@ -3,7 +3,8 @@
 use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
-use super::site::{Keys, Site, commit_time};
+use super::bucket::Bucket;
+use super::site::{BACK_UP_NOW, Keys, Site, commit_time};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Step {
@@ -15,6 +16,13 @@ pub enum Step {
     ChangeAuthority,
     EditSetting,
     ReplaceRecoveryKey,
+    /// A copy of the server's folder runs, and purges the collection.
+    RunClone,
+    MoveDestination,
+    /// The server is killed while it uploads a write.
+    KillDuringUpload,
+    /// The destination hangs or is away until the alert is raised.
+    LoseDestination,
     /// The drill, and a replacement whose traces in the destination are undone.
     Drill,
     /// `restore --replace` in the folder of the server, which has lost only its database.
@@ -84,6 +92,14 @@ impl Life {
             Step::EditSetting => self.edit_setting(),
             Step::BackUp => self.back_up("shop"),
             Step::ReplaceRecoveryKey => self.replace_recovery_key(),
+            Step::RunClone => self.run_clone(),
+            Step::MoveDestination => {
+                self.stop();
+                self.site.move_destination();
+                self.start("shop");
+            }
+            Step::KillDuringUpload => self.kill_during_upload(),
+            Step::LoseDestination => self.lose_destination(),
             Step::Drill => self.rehearse(),
             Step::Replace(state) => self.replace_database(state),
             Step::Abandon { state, has_run } => self.abandon_replacement(state, has_run),
@@ -138,6 +154,50 @@ impl Life {
         self.back_up("shop");
         let with_stolen_key = self.site.drill_command().replace("safe", "stolen.key");
         self.site.run_refused(&with_stolen_key, "another recovery key");
+    }
+
+    fn run_clone(&mut self) {
+        // The clone of a whole cluster cannot be recognised.
+        if self.is_node {
+            return;
+        }
+        self.stop();
+        self.site.run_ok("mv shop original && cp -a original shop");
+        self.site.run_ok("blockdb --db shop drop orders --purge --yes");
+        self.start("shop");
+        self.site.run_refused(BACK_UP_NOW, "a clone or a snapshot");
+        self.stop();
+        self.site.run_ok("rm -r shop && mv original shop");
+        self.start("shop");
+    }
+
+    fn kill_during_upload(&mut self) {
+        self.site.bucket.iter().for_each(|bucket| bucket.hold_uploads("shop/"));
+        self.write();
+        if let Some(bucket) = &self.site.bucket {
+            wait::until("an upload hangs", || bucket.has_held_upload());
+        }
+        self.server.take().unwrap().kill();
+        self.site.bucket.iter().for_each(Bucket::release_uploads);
+        self.start("shop");
+    }
+
+    fn lose_destination(&mut self) {
+        let alert_count = |life: &Life| {
+            life.server.as_ref().unwrap().log().matches("the backup lacks the writes").count()
+        };
+        let earlier_count = alert_count(self);
+        match &self.site.bucket {
+            Some(bucket) => bucket.hold_uploads("shop/"),
+            // A file in its place keeps the server from creating the folder again.
+            None => drop(self.site.run_ok("mv share away && touch share")),
+        }
+        self.write();
+        wait::until("the alert is raised", || alert_count(self) > earlier_count);
+        match &self.site.bucket {
+            Some(bucket) => bucket.release_uploads(),
+            None => drop(self.site.run_ok("rm -r share && mv away share")),
+        }
     }
 
     fn rotate_signing_key(&mut self) {
@@ -282,11 +342,7 @@ impl Life {
         self.start("shop");
 
         self.write();
-        let refusal = self.site.run_refused("blockdb --db shop backup --now", "has taken over");
-        let advice = refusal.split_once("set backup.take_over = \"").expect(&refusal).1;
-        let value = advice.split_once('"').unwrap().0;
-        self.site.protected.append_settings("shop", &format!("[backup]\ntake_over = {value:?}\n"));
-        self.back_up("shop");
+        self.site.take_over("has taken over");
     }
 
     fn recover_cluster(&mut self) {

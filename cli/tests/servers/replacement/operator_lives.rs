@@ -14,6 +14,9 @@ use super::site::Site;
 const CHANGES: [Step; 4] =
     [Step::RotateSigningKey, Step::RotateMasterKey, Step::ChangeAuthority, Step::EditSetting];
 const ROUTINES: [Step; 4] = [Step::Write, Step::Erase, Step::ReplaceRecoveryKey, Step::BackUp];
+/// The steps in which the destination or a copy of the server gets in the way. Each life has half of them.
+const DISTURBANCES: [Step; 4] =
+    [Step::RunClone, Step::MoveDestination, Step::KillDuringUpload, Step::LoseDestination];
 /// The steps that take longest, because they start another server.
 const INCIDENTS: [Step; 8] = [
     Step::Drill,
@@ -48,16 +51,21 @@ fn chapter(change: Step, routine: Step, incident: Step, rng: &mut SeededRng) -> 
 fn draw_lives(seed: u64, further_chapters: u64) -> [LifePlan; 2] {
     let rng = &mut SeededRng::new(seed);
     let mut incidents = shuffled(INCIDENTS, rng).into_iter();
+    let mut disturbances = shuffled(DISTURBANCES, rng).into_iter();
     let mut lives = ["folder", "bucket"].map(|destination| {
         let mut steps = Vec::new();
         for (change, routine) in shuffled(CHANGES, rng).into_iter().zip(shuffled(ROUTINES, rng)) {
             steps.extend(chapter(change, routine, incidents.next().unwrap(), rng));
+        }
+        for disturbance in disturbances.by_ref().take(DISTURBANCES.len() / 2) {
+            steps.insert(rng.next_below(steps.len() as u64) as usize, disturbance);
         }
         LifePlan { destination, steps }
     });
     for _ in 0..further_chapters {
         for life in &mut lives {
             let [change, routine] = [CHANGES, ROUTINES].map(|steps| shuffled(steps, rng)[0]);
+            life.steps.push(shuffled(DISTURBANCES, rng)[0]);
             life.steps.extend(chapter(change, routine, shuffled(INCIDENTS, rng)[0], rng));
         }
     }
@@ -71,7 +79,7 @@ fn a_drill_that_passes_can_rebuild_the_server() {
         .in_package("blockdb-cli");
     campaign.run_rounds(|campaign, seed| {
         let lives = draw_lives(seed, campaign.case_count);
-        for step in CHANGES.iter().chain(&ROUTINES).chain(&INCIDENTS) {
+        for step in CHANGES.iter().chain(&ROUTINES).chain(&DISTURBANCES).chain(&INCIDENTS) {
             assert!(lives.iter().any(|life| life.steps.contains(step)), "no life has {step:?}");
         }
         campaign.for_each_parallel(&lives, |LifePlan { destination, steps }| {

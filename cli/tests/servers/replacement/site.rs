@@ -10,39 +10,46 @@ use crate::shell::protected_server::{KEEP_KEYS_AND_TOKENS, ProtectedServer};
 use crate::shell::{CommandOutput, Shell, parse_json_lines};
 
 pub const BACK_UP_NOW: &str = "blockdb --db shop backup --now";
+pub const ACCESS_KEY: &str = "operator";
+pub const SECRET_KEY: &str = "secret-of-tests";
+
+type Variables = Vec<(&'static str, String)>;
 
 /// The keys of the records in the collection `orders`.
 pub type Keys = BTreeSet<String>;
+
+pub fn keys<const COUNT: usize>(keys: [&str; COUNT]) -> Keys {
+    keys.map(str::to_owned).into()
+}
 
 pub struct Site {
     pub protected: ProtectedServer,
     /// The first address of the backups.
     pub address: String,
     pub bucket: Option<Bucket>,
-    variables: Vec<(&'static str, String)>,
+    variables: Variables,
 }
 
 impl Site {
     /// A site with backups in the folder `share`.
     pub fn with_folder() -> Site {
-        Site::new(Shell::new(), "share", None)
+        Site::new("share", None, Vec::new())
     }
 
     /// A site with backups in a bucket. Its credentials cover only `prefix`, which is empty or ends with a slash.
     pub fn with_bucket(prefix: &'static str) -> Site {
-        let address = format!("s3://b/{prefix}");
-        Site::new(Shell::new(), address.trim_end_matches('/'), Some(Bucket::start(prefix)))
+        let bucket = Bucket::start(prefix);
+        let variables = aws_variables(&bucket.endpoint);
+        Site::new(format!("s3://b/{prefix}").trim_end_matches('/'), Some(bucket), variables)
     }
 
-    fn new(shell: Shell, address: &str, bucket: Option<Bucket>) -> Site {
-        let variables = bucket.as_ref().map_or_else(Vec::new, |bucket| {
-            vec![
-                ("AWS_ENDPOINT_URL", bucket.endpoint.clone()),
-                ("AWS_ENDPOINT_URL_S3", bucket.endpoint.clone()),
-                ("AWS_ACCESS_KEY_ID", "key".to_owned()),
-                ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
-            ]
-        });
+    /// A site with backups in the bucket `address` of the service at `endpoint`, which accepts [`ACCESS_KEY`] and [`SECRET_KEY`].
+    pub fn with_service(endpoint: &str, address: &str) -> Site {
+        Site::new(address, None, aws_variables(endpoint))
+    }
+
+    fn new(address: &str, bucket: Option<Bucket>, variables: Variables) -> Site {
+        let shell = Shell::new();
         shell.run_ok(&format!(
             "{}blockdb init shop --backup {address} && {KEEP_KEYS_AND_TOKENS}",
             exports(&variables)
@@ -95,6 +102,30 @@ impl Site {
         assert!(server.terminate().success());
     }
 
+    /// Follows the advice with which the running server refuses a backup for this `cause`, and makes one.
+    pub fn take_over(&self, cause: &str) {
+        let refusal = self.run_refused(BACK_UP_NOW, cause);
+        let advice = refusal.split_once("set backup.take_over = \"").expect(&refusal).1;
+        let value = advice.split_once('"').unwrap().0;
+        self.protected.append_settings("shop", &format!("[backup]\ntake_over = {value:?}\n"));
+        self.run_ok(BACK_UP_NOW);
+    }
+
+    /// Copies the backups of the stopped server to another disk or service, and shuts the old one down.
+    pub fn move_destination(&mut self) {
+        let Some(old) = &self.bucket else {
+            self.run_ok("cp -a share new-disk && rm -r share && mv new-disk share");
+            return;
+        };
+        let new = old.start_copy();
+        self.run_ok(&format!(
+            "sed 's,{},{},' shop/blockdb.toml > edited && cp edited shop/blockdb.toml",
+            old.endpoint, new.endpoint
+        ));
+        self.variables = aws_variables(&new.endpoint);
+        self.bucket = Some(new);
+    }
+
     /// The command line of the drill.
     pub fn drill_command(&self) -> String {
         format!("blockdb backup --verify {} --recovery safe", self.address)
@@ -124,6 +155,15 @@ impl Site {
         self.run_ok(&format!("rm -rf trial && {}", self.restore_command("trial", "")));
         self.exported_keys("BLOCKDB_MASTER_KEY=safe/master.key blockdb --db trial")
     }
+}
+
+fn aws_variables(endpoint: &str) -> Variables {
+    vec![
+        ("AWS_ENDPOINT_URL", endpoint.to_owned()),
+        ("AWS_ENDPOINT_URL_S3", endpoint.to_owned()),
+        ("AWS_ACCESS_KEY_ID", ACCESS_KEY.to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY.to_owned()),
+    ]
 }
 
 fn exports(variables: &[(&str, String)]) -> String {

@@ -122,6 +122,7 @@ impl BackupFetch<'_> {
         for (id, positions) in &mut retained {
             positions.remove(&progress.missing_documents.remove(id).unwrap_or_default());
         }
+        let discarded_logs = mirror.discarded_logs();
         mirror.finish_copy(newest_sources, descriptors, retained)?;
         let (_, newest_restart_point) = load_backup(&*self.options.host.vfs, folder)?;
 
@@ -159,6 +160,7 @@ impl BackupFetch<'_> {
                 target_restart_point,
                 other_group_collections,
                 truncated_logs,
+                discarded_logs,
             },
             state: snapshot,
             stored_state_us: progress.stored_state_us,
@@ -238,6 +240,9 @@ impl BackupFetch<'_> {
                     format!("the catalog lacks blocks of collection {:?}", descriptor.name);
                 Error::corrupt(&unpacker.path(&head.catalog), 0, detail)
             })?;
+            if self.options.discards(descriptor, catalog.database_id) {
+                mirror.discard_blocks(descriptor.id)?;
+            }
             let leaf_count = mirror.leaf_count(descriptor.id);
             let pieces = log.pieces.values().filter(|piece| piece.end_seq > leaf_count);
             missing_pieces.extend(pieces.map(|piece| (descriptor.id, piece)));
@@ -253,6 +258,7 @@ impl BackupFetch<'_> {
                     // A group that a cluster restores is tried again instead.
                     Err(error)
                         if error.code() == Code::Corrupt
+                            && !self.options.is_rehearsal
                             && self.group.is_none()
                             && *id != catalog.database_id =>
                     {

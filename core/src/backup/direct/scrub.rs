@@ -77,7 +77,7 @@ impl Scrubber {
             }
             objects.insert(&state.object.name, CatalogObject::State(&state.object));
         }
-        for (id, log) in &catalog.logs {
+        for (id, log) in catalog.logs.iter().filter(|_| !self.skips_pieces) {
             objects.extend(
                 log.pieces.values().map(|it| (&it.object.name, CatalogObject::Piece(*id, it))),
             );

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::losses::RestoreLosses;
+use super::rehearsal::LogRehearsal;
 use super::revocations::LaterRevocations;
 use super::single_ledger::{
     LedgerRestore, RestoredLedger, add_archive_outage_advice, count_records,
@@ -58,6 +59,7 @@ impl Options {
             target_restart_point: mut target_state,
             other_group_collections,
             truncated_logs,
+            mut discarded_logs,
         } = source;
         let erasure_file =
             self.erasure_file.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
@@ -188,6 +190,22 @@ impl Options {
                     .is_some_and(|erasure_file| erasure_file.has_purge_of(*id, &source_ledger));
             let archive_losses =
                 archived_ledgers.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
+            if let Some(descriptor) =
+                descriptors.get(id).filter(|it| self.discards(it, database_id))
+            {
+                let rehearsal = LogRehearsal {
+                    name: &descriptor.name,
+                    source: &source_ledger,
+                    is_purged: is_purged(&latest_descriptors, id),
+                    archive_losses: &archive_losses,
+                    fetched: discarded_logs.remove(id).unwrap_or_default(),
+                };
+                rehearsal.check()?;
+                source_ledger.release_memory();
+                ids_without_checkpoint.push(*id);
+                abandoned_descriptors.push(left_out(descriptor));
+                continue;
+            }
             // The copy of a monitor can keep documents that the newest state has removed.
             let retained_seqs = source_ledgers.load_retained_erased_seqs(*id)?;
             let is_purged_since = (is_purged(&latest_descriptors, id) && retained_seqs.is_none()
@@ -274,10 +292,7 @@ impl Options {
                 ids_without_checkpoint.push(*id);
             }
             if let Some(descriptor) = descriptor.filter(|_| end_seq == 0) {
-                abandoned_descriptors.push(CollectionDescriptor {
-                    status: CollectionStatus::Moved,
-                    ..descriptor.clone()
-                });
+                abandoned_descriptors.push(left_out(descriptor));
                 erasure_plans.retain(|(other, _)| other != id);
                 continue;
             }
@@ -489,6 +504,11 @@ impl Options {
         let now_ms = self.host.clock.wall_us() / 1000;
         u64::try_from(now_ms).unwrap_or(0).max(newest_generation.saturating_add(1))
     }
+}
+
+/// The descriptor of a collection that the new database does not get.
+fn left_out(descriptor: &CollectionDescriptor) -> CollectionDescriptor {
+    CollectionDescriptor { status: CollectionStatus::Moved, ..descriptor.clone() }
 }
 
 /// Refuses a name for the new database that is not that of a folder.

@@ -133,6 +133,8 @@ pub struct Scrubber {
     workers: Workers,
     /// Whether a server runs it. It then fails with `locked`, instead of waiting for a running backup to confirm a fault.
     pub(super) is_in_background: bool,
+    /// Whether it leaves out the pieces of a direct backup, because a rehearsal has read them.
+    pub(super) skips_pieces: bool,
 }
 
 impl Scrubber {
@@ -141,7 +143,13 @@ impl Scrubber {
         // The references of a backup name their archive, so no settings are needed.
         let archive = options.clone().archive(Default::default()).open_archive(location)?;
         let workers = Workers::for_host(&options.host);
-        Ok(Scrubber { host: options.host.clone(), archive, workers, is_in_background: false })
+        Ok(Scrubber {
+            host: options.host.clone(),
+            archive,
+            workers,
+            is_in_background: false,
+            skips_pieces: options.is_rehearsal,
+        })
     }
 }
 
@@ -155,6 +163,7 @@ impl BackupManager<'_> {
             archive,
             workers: Workers::single(),
             is_in_background: true,
+            skips_pieces: false,
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::database::recovery::{
 };
 use crate::disk::atomic_replace::replace_file;
 use crate::disk::encryption::key_file_repair::KeyFileStatus;
-use crate::disk::if_exists::remove_if_exists;
+use crate::disk::if_exists::{if_exists, remove_if_exists};
 use crate::error::{Error, IoResultExt, Result};
 use crate::ledger::{LedgerPosition, ReceivedBlock};
 use crate::proof::{LeafKind, hash_leaf};
@@ -158,9 +158,12 @@ impl BackupManager<'_> {
             }
             faults = remaining_faults;
         }
-        faults.first().map_or(Ok(()), |fault| {
-            Err(Error::corrupt(&fault.file, fault.offset.unwrap_or(0), &*fault.what))
-        })
+        if let Some(fault) = faults.first() {
+            return Err(Error::corrupt(&fault.file, fault.offset.unwrap_or(0), &*fault.what));
+        }
+        // A killed repair can have replaced a file without making this durable.
+        let folder = self.ledger_copies(dir).collection_dir(id);
+        if_exists(env.host.vfs.sync_dir(&folder)).during("sync folder", &folder).map(drop)
     }
 
     /// Fails unless the database has the last block of the backup's log `id`. Its hash covers all earlier leaves.

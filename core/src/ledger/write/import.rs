@@ -24,9 +24,10 @@ pub struct ReceivedBlock {
 
 /// The end of some whole blocks, which the next block must continue.
 #[derive(Clone, Debug)]
-pub(super) struct ChainEnd {
+pub struct ChainEnd {
+    /// The tree of their leaves.
     pub frontier: Frontier,
-    pub block_count: u64,
+    pub(super) block_count: u64,
     /// The hash of the last block.
     pub head_hash: Hash,
 }
@@ -54,7 +55,18 @@ impl Ledger {
         self.append(self.chain_end()?.seal_with_timestamp(&self.files, &leaves, time_us)?)
     }
 
-    fn chain_end(&self) -> Result<ChainEnd> {
+    /// Like [`Ledger::append_received`] for a ledger that ends with `end`, but only advances `end`, and stores nothing.
+    pub fn check_received(
+        &self,
+        end: &mut ChainEnd,
+        leaves: &[StoredLeaf],
+        header_leaf: &Leaf,
+    ) -> Result<()> {
+        end.seal_next_block(&self.files, leaves, header_leaf).map(drop)
+    }
+
+    /// The end of its blocks.
+    pub fn chain_end(&self) -> Result<ChainEnd> {
         let end = self.position();
         let frontier = load_frontier(&self.files, &end)?;
         Ok(ChainEnd { frontier, block_count: end.block_count, head_hash: end.head_hash })
@@ -64,7 +76,7 @@ impl Ledger {
 impl ChainEnd {
     /// Encodes the next block, whose header must be `header_leaf`, and advances to its end. After an error, this
     /// value must not be used.
-    pub fn seal_next_block(
+    pub(super) fn seal_next_block(
         &mut self,
         files: &LedgerFiles,
         leaves: &[StoredLeaf],

@@ -51,10 +51,6 @@ fn mark_earlier_destination(
     let endpoint = earlier.endpoint.clone().or_else(|| options.endpoint.clone());
     let options = &ObjectStoreOptions { endpoint, ..options.clone() };
     let is_node = database.restart_point_member_state().is_some();
-    // A database in another folder may be a copy whose original still uses the earlier place.
-    if !is_node && !earlier.is_in_recorded_folder(database)? {
-        return Ok(());
-    }
     let own_backup_us = earlier.last_backup_us;
     let earlier = BackupDestination::open(&earlier.destination, options.clone())?;
     let Some(earlier) = ownership::owned_by(&earlier, database)? else { return Ok(()) };

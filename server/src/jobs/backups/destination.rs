@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blockdb::unstable::Database;
-use blockdb::unstable::backups::{OWNER_FILE, ScrubOutcome, ScrubSlice, TAIL_FOLDER};
+use blockdb::unstable::backups::{MARKER_FOLDER, ScrubOutcome, ScrubSlice, TAIL_FOLDER};
 use blockdb::unstable::system::{RealVfs, list_if_exists};
 use blockdb::{Code, Error, Result};
 use blockdb_storage::backup::{self, BlockingBucket, BucketManifest};
@@ -15,6 +15,10 @@ use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor, folde
 use super::plan::CLAIM_OBJECT;
 use super::recovery_needs::NEEDS_FILE;
 use crate::config::BackupSettings;
+
+/// What a folder can have without a backup. A run or a step may have created its files again after a mount was lost.
+const NAMES_WITHOUT_BACKUP: [&str; 8] =
+    ["lost+found", "owner", MARKER_FOLDER, NEEDS_FILE, CLAIM_OBJECT, "begun", "parts", TAIL_FOLDER];
 
 /// Where scheduled backups are stored: a folder or a bucket. Its methods block, except for the asynchronous ones.
 #[derive(Clone, Debug)]
@@ -166,16 +170,16 @@ impl BackupDestination {
 
     /// Whether it has neither a backup nor a link to one, like a folder below a lost mount.
     pub async fn is_empty(&self) -> Result<bool> {
-        if let Some(dir) = self.storage.folder().map(Path::to_owned) {
-            let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
-            // A run or a step may have created its folders again after the mount was lost.
-            let other_names =
-                ["lost+found", OWNER_FILE, NEEDS_FILE, CLAIM_OBJECT, "begun", "parts", TAIL_FOLDER];
-            return Ok(entries.iter().all(|entry| other_names.contains(&entry.name.as_str())));
-        }
+        let has_no_backup = match self.storage.folder().map(Path::to_owned) {
+            Some(dir) => {
+                let entries = run_blocking(move || list_if_exists(&RealVfs, &dir)).await?;
+                entries.iter().all(|entry| NAMES_WITHOUT_BACKUP.contains(&entry.name.as_str()))
+            }
+            None => !backup::has_backup(&self.storage).await?,
+        };
         let (address, options) = (self.to_string(), self.store_options());
         let read_link = move || backup_successor::last_successor(&address, &options);
-        Ok(!backup::has_backup(&self.storage).await? && run_blocking(read_link).await?.is_none())
+        Ok(has_no_backup && run_blocking(read_link).await?.is_none())
     }
 
     /// Tests whether a bucket works as backups need it. Fails if an unused one does not. One that has backups continues to

@@ -1,45 +1,26 @@
 //! Decides which copy of a database may write to a destination. A restore changes nothing there: its server calls
 //! [`acquire`] when it starts.
 //!
+//! The *marker* in the destination names the owner. Its log generation tells a restored or recovered copy from the
+//! original, and the rules of the archive recognise a clone (`core/src/backup/ownership.rs`). A backup without a marker
+//! belongs to the copy that has made it.
+//!
 //! A backup has one history. A new owner that lacks records of the backup begins another one, in a subfolder, and
-//! leaves a link to it. Restores and servers follow the links, so the first address stays valid.
-//!
-//! ```text
-//!   shop/            continued ──┐
-//!   shop/restore-N/  owner     ◀─┘
-//! ```
-//!
-//! A backup without the file `owner` belongs to the copy that has made it. Each backup records that copy's generation.
-//! A clone of a folder has the generation of its original, so the owner also keeps a token in this file.
+//! leaves a link to it in the marker. Restores and servers follow the links, so the first address stays valid.
 
 use std::sync::Arc;
 
 use blockdb::unstable::Database;
-use blockdb::unstable::backups::OWNER_FILE;
-use blockdb::{Code, Error, Result, Timestamp};
-use blockdb_storage::runtime::block_on;
-use blockdb_storage::{ObjectStorage, ObjectStoreOptions, backup_successor};
-use serde::{Deserialize, Serialize};
+use blockdb::unstable::backups::{OwnerMarker, OwnershipStatus, SuccessorLink, contention_error};
+use blockdb::{Code, Error, Result};
+use blockdb_storage::backup_successor;
 
 use super::destination::BackupDestination;
 use super::recovery_needs::RecoveryNeeds;
 use super::state_file::{DestinationState, Replacement};
 
-/// The content of the file `owner`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Owner {
-    /// The id of the database.
-    database: String,
-    /// Each restore, and each recovery of a cluster, gives the database a higher one.
-    generation: u64,
-    /// The generation that the last restore has given to the database, if it is known.
-    copy_generation: Option<u64>,
-    /// The generations of the earlier owners, in their order.
-    earlier: Vec<u64>,
-    /// The last token of the owning folder or cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    token: Option<String>,
-}
+/// Limit of the markers that one call writes. Other servers may get their numbers.
+const ATTEMPTS_MAX: usize = 8;
 
 /// The result of [`acquire`].
 #[derive(Debug)]
@@ -50,9 +31,16 @@ pub struct OwnedDestination {
     pub notice: Option<String>,
 }
 
-/// The value of `backup.take_over` with which the restored `database` takes the destination of its original.
-fn restore_name(database: &Database) -> String {
-    format!("restore-{}", database.restore_generation())
+/// What a database has to do to the last destination.
+enum NextStep {
+    /// Nothing, because it is the owner.
+    Keep,
+    /// It writes a marker that names it.
+    Claim,
+    /// It writes a marker without an owner, so that its clone or its original stops too.
+    Dispute,
+    /// It begins another backup. This is the time of the state with which it has begun, if it was restored.
+    BeginSuccessor(Option<String>),
 }
 
 /// Follows the links from `first`, and takes the last destination if `database` may. Otherwise fails with
@@ -62,104 +50,270 @@ pub fn acquire(
     database: &Arc<Database>,
     take_over: &str,
 ) -> Result<OwnedDestination> {
-    let last = LastDestination::read(first, database)?;
-    let own_generation = database.restore_generation();
-    let kept = || OwnedDestination { destination: last.destination.clone(), notice: None };
-    let Some(owner) = &last.owner else { return Ok(kept()) };
-    if let Some(token) = owner.token_of_clone(database)? {
-        let value = format!("copy-{token}");
-        if take_over != value {
-            return Err(clone_refusal(first, &value));
+    let mut notice = None;
+    // The next round shows whether a write has won.
+    for _ in 0..ATTEMPTS_MAX {
+        let last = LastDestination::read(first, database)?;
+        match last.next_step(first, database, take_over)? {
+            NextStep::Keep => {
+                return Ok(OwnedDestination { destination: last.destination, notice });
+            }
+            NextStep::Claim => last.write(last.next_term(database)?)?,
+            NextStep::Dispute => {
+                let mut marker = last.marker.clone();
+                marker.time_us = database.wall_us();
+                marker.end_term();
+                last.write(marker)?;
+            }
+            NextStep::BeginSuccessor(restored_time) => {
+                notice = Some(last.begin_successor(first, database, restored_time)?);
+            }
         }
-        let new_owner = owner.with_new_token(database)?;
-        if last.backup_generation.is_some() && last.destination.is_ahead_of(database)? {
-            return begin_successor(first, &last.destination, database, &new_owner, None);
-        }
-        new_owner.write(&last.destination)?;
-        return Ok(kept());
     }
-    if owner.is(database) {
-        // The stored backups can include one of another owner, because version 0.2 did not read the record.
-        let has_foreign_backup = last.backup_generation.is_some_and(|it| it != own_generation);
-        return match has_foreign_backup && last.destination.is_ahead_of(database)? {
-            true => begin_successor(first, &last.destination, database, owner, None),
-            false => Ok(kept()),
-        };
-    }
-    let is_recovered = owner.is_recovered_as(database);
-    let replacement = DestinationState::load(database, &first.to_string())?.replacement;
-    let replacement =
-        replacement.filter(|it| it.generation == own_generation && owner.precedes(database));
-    let (may_continue, restored_time) = match replacement {
-        Some(it) if !it.is_overtaken(&last.destination)? => {
-            (it.has_all_of(&last.destination), it.restored_time)
-        }
-        // The other groups of a recovered cluster can still lose records.
-        _ if is_recovered || take_over == owner.take_over_value(database) => {
-            (!(is_recovered && database.status().has_groups), None)
-        }
-        _ => return Err(owner.refusal(first, database)),
-    };
-
-    let earlier = [&owner.earlier[..], &[owner.generation]].concat();
-    let new_owner = Owner { earlier, ..Owner::of(database) }.with_new_token(database)?;
-    let keeps_destination = match last.backup_generation {
-        None => true,
-        Some(generation) => {
-            may_continue
-                && generation <= own_generation
-                && !last.destination.is_ahead_of(database)?
-        }
-    };
-    if keeps_destination {
-        new_owner.write(&last.destination)?;
-        return Ok(kept());
-    }
-    begin_successor(first, &last.destination, database, &new_owner, restored_time)
+    Err(contention_error(&first.bucket()?.markers()))
 }
 
-/// Gives the destination the next token, so that each clone from before now is refused. Returns false, and does nothing,
-/// unless `database` owns it. This blocks.
+/// Gives the marker the next token, so that no snapshot from before now passes for the owner. Returns false, and does
+/// nothing, unless it names `database`. This blocks.
 pub fn renew(first: &BackupDestination, database: &Database) -> Result<bool> {
-    let state = DestinationState::load(database, &first.to_string())?;
     let last = LastDestination::read(first, database)?;
-    // An owner without this field is not recorded yet. The next backup records it.
-    let Some(owner) = last.owner.filter(|it| it.copy_generation.is_some()) else {
-        return Ok(false);
-    };
-    if !owner.is_folder_of(database)? || state.record_folder_or_detect_copy(database)?.is_copy {
+    if last.status(first, database)? != OwnershipStatus::Owner {
         return Ok(false);
     }
-    let renewed = owner.with_new_token(database)?;
-    if renewed != owner {
-        renewed.write(&last.destination)?;
+    let mut marker = last.marker.clone();
+    marker.time_us = database.wall_us();
+    database.backups().enter_as_owner(&mut marker)?;
+    if marker.owners != last.marker.owners {
+        last.write(marker)?;
     }
     Ok(true)
 }
 
-fn clone_refusal(first: &BackupDestination, take_over_value: &str) -> Error {
-    let detail = format!(
-        "another copy of this folder has used the backups in {first}, so one of the two is a clone or a snapshot. If this is a \
-         copy for tests, set another backup.place. To take the destination, stop the other copy, and set backup.take_over = \
-         \"{take_over_value}\""
-    );
-    Error::new(Code::PreconditionFailed, detail)
+/// Must be called after a backup to `used`. Writes the first marker there. Fails if another copy has taken the destination
+/// meanwhile, because a restore may then miss this backup. This blocks.
+pub fn confirm(
+    first: &BackupDestination,
+    used: &BackupDestination,
+    database: &Arc<Database>,
+) -> Result<()> {
+    let OwnedDestination { destination, .. } = acquire(first, database, "")?;
+    if destination.to_string() == used.to_string() {
+        return Ok(());
+    }
+    let detail = format!("the backups have just moved to {destination}; repeat this one");
+    Err(Error::new(Code::Unavailable, detail))
 }
 
-/// Gives a new destination to `new_owner`, and then links `last` to it.
-fn begin_successor(
+/// Returns the destination at the end of the links from `first`, if it is in use, and `database` owns it. This blocks.
+pub fn owned_by(
     first: &BackupDestination,
-    last: &BackupDestination,
     database: &Database,
-    new_owner: &Owner,
-    restored_time: Option<String>,
-) -> Result<OwnedDestination> {
-    let next = first.with_address(&successor_address(first, last, new_owner.generation))?;
-    new_owner.write(&next)?;
-    let now = Timestamp::from_micros(database.wall_us());
-    let (old, new) = (last.to_string(), next.to_string());
-    backup_successor::write_link(&old, &new, now, restored_time, &next.store_options())?;
-    Ok(OwnedDestination { destination: next, notice: Some(successor_notice(first, last, &new)) })
+) -> Result<Option<BackupDestination>> {
+    let last = LastDestination::read(first, database)?;
+    let status = last.status(first, database)?;
+    let is_owned = matches!(status, OwnershipStatus::Owner | OwnershipStatus::MayClaim);
+    Ok(is_owned.then_some(last.destination))
+}
+
+/// The destination at the end of the links.
+struct LastDestination {
+    destination: BackupDestination,
+    /// The generation of the database that has made its backup. `None` if it has none.
+    backup_generation: Option<u64>,
+    /// Its marker. If none names the owner, this one has no id, and the owner's generation. That is 0 if it is unused.
+    marker: OwnerMarker,
+}
+
+impl LastDestination {
+    fn read(first: &BackupDestination, database: &Database) -> Result<LastDestination> {
+        let successor =
+            backup_successor::last_successor(&first.to_string(), &first.store_options())?;
+        let destination = match &successor {
+            Some((address, _)) => first.with_address(address)?,
+            None => first.clone(),
+        };
+        let backup_generation = destination.backup_generation(database)?;
+        let mut marker =
+            backup_successor::read_marker(&destination.to_string(), &destination.store_options())?
+                .unwrap_or_default();
+        if marker.database != database.status().id.to_string() {
+            let number = marker.number;
+            marker = OwnerMarker::default();
+            marker.number = number;
+            // The generation of a restore is its time in milliseconds.
+            let link_generation = successor.map(|(_, time)| time.micros().unsigned_abs() / 1000);
+            marker.log_generation = backup_generation.or(link_generation).unwrap_or_default();
+        } else if let Some(generation) =
+            backup_generation.filter(|it| !marker.knows_generation(*it))
+        {
+            // A restored copy has continued the backup by hand.
+            marker.earlier.push(marker.log_generation);
+            (marker.log_generation, marker.copy_generation) = (generation, None);
+            marker.id.clear();
+        }
+        Ok(LastDestination { destination, backup_generation, marker })
+    }
+
+    fn status(&self, first: &BackupDestination, database: &Database) -> Result<OwnershipStatus> {
+        if self.marker.log_generation != database.restore_generation() {
+            return Ok(OwnershipStatus::NotOwner);
+        }
+        if !self.marker.id.is_empty() {
+            return database.backups().ownership(&self.marker);
+        }
+        // A copy has inherited the memory of backups that are older than its folder.
+        let made_us = DestinationState::load(database, &first.to_string())?.last_backup_us;
+        let is_copy =
+            made_us.map_or(Ok(false), |it| database.backups().is_folder_newer_than(it))?;
+        Ok(if is_copy { OwnershipStatus::NotOwner } else { OwnershipStatus::MayClaim })
+    }
+
+    fn next_step(
+        &self,
+        first: &BackupDestination,
+        database: &Arc<Database>,
+        take_over: &str,
+    ) -> Result<NextStep> {
+        let own_generation = database.restore_generation();
+        if self.marker.log_generation == 0 {
+            return Ok(NextStep::Keep);
+        }
+        let (may_continue, restored_time) = match self.status(first, database)? {
+            OwnershipStatus::Owner => {
+                // Another copy can have made a backup by hand since the take-over.
+                let is_foreign = self.backup_generation.is_some_and(|it| it != own_generation);
+                return Ok(match is_foreign && self.destination.is_ahead_of(database)? {
+                    true => NextStep::BeginSuccessor(None),
+                    false => NextStep::Keep,
+                });
+            }
+            // Nodes of 0.3 know no markers.
+            OwnershipStatus::MayClaim if !database.backups().may_follow() => {
+                return Ok(NextStep::Keep);
+            }
+            OwnershipStatus::MayClaim => return Ok(NextStep::Claim),
+            OwnershipStatus::MustDispute => return Ok(NextStep::Dispute),
+            OwnershipStatus::NotOwner | OwnershipStatus::MarkerMissing => {
+                self.check_may_take_over(first, database, take_over)?
+            }
+        };
+        let keeps_destination = match self.backup_generation {
+            None => true,
+            Some(generation) => {
+                may_continue
+                    && generation <= own_generation
+                    && !self.destination.is_ahead_of(database)?
+            }
+        };
+        Ok(if keeps_destination {
+            NextStep::Claim
+        } else {
+            NextStep::BeginSuccessor(restored_time)
+        })
+    }
+
+    /// Returns whether the new owner can have all records of the backup, and the time of the state with which it has begun.
+    fn check_may_take_over(
+        &self,
+        first: &BackupDestination,
+        database: &Database,
+        take_over: &str,
+    ) -> Result<(bool, Option<String>)> {
+        let (marker, own_generation) = (&self.marker, database.restore_generation());
+        let is_newer = !marker.knows_generation(own_generation);
+        let replacement = DestinationState::load(database, &first.to_string())?.replacement;
+        if let Some(it) = replacement.filter(|it| is_newer && it.generation == own_generation)
+            && !it.is_overtaken(&self.destination)?
+        {
+            return Ok((it.has_all_of(&self.destination), it.restored_time));
+        }
+        if is_newer
+            && marker.copy_generation.unwrap_or(marker.log_generation) == database.copy_generation()
+        {
+            // `cluster recover` has made this database from the owner. Its other groups can still lose records.
+            return Ok((!database.status().has_groups, None));
+        }
+        // Each value works once, so two servers never take the destination in turn. And it works for one copy, so a trial or a
+        // clone with the settings of its original does not take it.
+        let value = match is_newer {
+            true => format!("restore-{own_generation}"),
+            false => format!("{}-{}", database.backups().owner_name()?, marker.term),
+        };
+        if take_over == value {
+            return Ok((true, None));
+        }
+        let advice = if is_newer {
+            format!(
+                "this database is a restored copy, and {first} has the backups of its original; set backup.place to a new \
+                 destination, or, if the original is gone for good,"
+            )
+        } else if marker.log_generation != own_generation {
+            format!(
+                "a restored copy or another recovery of this database has taken over the backups in {first}, so a restore returns \
+                 its records. If that copy is in use, stop this server. To take the destination back, stop that copy, and"
+            )
+        } else {
+            let cause = match marker.owners.is_empty() && !marker.id.is_empty() {
+                true => {
+                    "two copies of it have used them, of which one is a clone or a snapshot, so both have stopped"
+                }
+                false => "it was moved, or one of two copies is a clone or a snapshot",
+            };
+            format!(
+                "this folder does not own the backups in {first}: {cause}. If this is a copy for tests, set another \
+                 backup.place. To take the destination, stop any other copy, and"
+            )
+        };
+        let detail = format!("{advice} set backup.take_over = \"{value}\"");
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// The marker of the next term, in which `database` is the owner.
+    fn next_term(&self, database: &Database) -> Result<OwnerMarker> {
+        let mut marker = self.marker.clone();
+        marker.end_term();
+        if marker.log_generation != database.restore_generation() {
+            marker.earlier.push(marker.log_generation);
+        }
+        marker.database = database.status().id.to_string();
+        marker.log_generation = database.restore_generation();
+        marker.copy_generation = Some(database.copy_generation());
+        marker.time_us = database.wall_us();
+        database.backups().enter_as_owner(&mut marker)?;
+        Ok(marker)
+    }
+
+    /// Writes `marker` as the next one, unless another server was faster.
+    fn write(&self, mut marker: OwnerMarker) -> Result<()> {
+        marker.number = self.marker.number + 1;
+        marker.write(&self.destination.bucket()?.markers())
+    }
+
+    /// Gives a new destination to `database`, and then links this one to it. Returns the notice for the operator.
+    fn begin_successor(
+        &self,
+        first: &BackupDestination,
+        database: &Database,
+        restored_time: Option<String>,
+    ) -> Result<String> {
+        let mut marker = self.next_term(database)?;
+        let address = successor_address(first, &self.destination, marker.log_generation);
+        let next = first.with_address(&address)?;
+        let next_bucket = next.bucket()?;
+        let next_markers = next_bucket.markers();
+        // An earlier attempt can have left a marker there.
+        marker.number = next_markers.newest()?.map_or(1, |it| it.number + 1);
+        marker.write(&next_markers)?;
+
+        marker.continued = Some(SuccessorLink {
+            destination: next.to_string(),
+            relative: backup_successor::relative_address(&self.destination.to_string(), &address),
+            time_us: marker.time_us,
+            restored: restored_time,
+        });
+        self.write(marker)?;
+        Ok(successor_notice(first, &self.destination, &address))
+    }
 }
 
 fn successor_notice(
@@ -209,170 +363,6 @@ fn newest_backup_us(destination: &BackupDestination) -> Result<Option<i64>> {
     Ok(needs.map(|it| it.backup_us))
 }
 
-/// Must be called after a backup to `used`. Fails if another copy has taken the destination meanwhile, because a restore
-/// may then miss this backup. This blocks.
-pub fn confirm(
-    first: &BackupDestination,
-    used: &BackupDestination,
-    database: &Arc<Database>,
-) -> Result<()> {
-    let last = LastDestination::read(first, database)?;
-    match last.owner {
-        Some(owner) if !owner.is(database) => Err(owner.refusal(first, database)),
-        _ if last.destination.to_string() != used.to_string() => Err(Error::new(
-            Code::Unavailable,
-            format!("the backups have just moved to {}; repeat this one", last.destination),
-        )),
-        Some(owner) if owner.copy_generation.is_some() => Ok(()),
-        owner => {
-            let earlier = owner.map(|it| it.earlier).unwrap_or_default();
-            Owner { earlier, ..Owner::of(database) }.with_new_token(database)?.write(used)
-        }
-    }
-}
-
-/// Returns the destination at the end of the links from `first`, if `database` owns it. This blocks.
-pub fn owned_by(
-    first: &BackupDestination,
-    database: &Database,
-) -> Result<Option<BackupDestination>> {
-    let last = LastDestination::read(first, database)?;
-    let Some(owner) = last.owner else { return Ok(None) };
-    Ok(owner.is_folder_of(database)?.then_some(last.destination))
-}
-
-/// The destination at the end of the links.
-struct LastDestination {
-    destination: BackupDestination,
-    /// The generation of the database that has made its backup. `None` if it has none.
-    backup_generation: Option<u64>,
-    /// `None` if it is unused.
-    owner: Option<Owner>,
-}
-
-impl LastDestination {
-    fn read(first: &BackupDestination, database: &Database) -> Result<LastDestination> {
-        let options = first.store_options();
-        let successor = backup_successor::last_successor(&first.to_string(), &options)?;
-        let destination = match &successor {
-            Some((address, _)) => first.with_address(address)?,
-            None => first.clone(),
-        };
-        let backup_generation = destination.backup_generation(database)?;
-        let recorded = Owner::read(&destination, &options)?
-            .filter(|owner| owner.database == Owner::of(database).database);
-        // Version 0.2 and backups by hand leave the record as it is. A link of 0.2 has only its time.
-        let link_generation = successor.map(|(_, time)| time.micros().unsigned_abs() / 1000);
-        let owner = match (recorded, backup_generation) {
-            (Some(owner), Some(generation)) if !owner.knows(generation) => {
-                let earlier = [&owner.earlier[..], &[owner.generation]].concat();
-                Some(Owner { generation, earlier, ..Owner::default() })
-            }
-            (Some(owner), _) => Some(owner),
-            (None, _) => backup_generation
-                .or(link_generation)
-                .map(|generation| Owner { generation, ..Owner::default() }),
-        };
-        Ok(LastDestination { destination, backup_generation, owner })
-    }
-}
-
-impl Owner {
-    fn of(database: &Database) -> Owner {
-        Owner {
-            database: database.status().id.to_string(),
-            generation: database.restore_generation(),
-            copy_generation: Some(database.copy_generation()),
-            ..Owner::default()
-        }
-    }
-
-    /// Its token, if another folder with the generation of `database` has written it.
-    fn token_of_clone(&self, database: &Database) -> Result<Option<&str>> {
-        match self.token.as_deref().filter(|_| self.is(database)) {
-            Some(token) if !database.backups().is_own_token(token)? => Ok(Some(token)),
-            _ => Ok(None),
-        }
-    }
-
-    /// Whether it is `database`, and not a clone of it.
-    fn is_folder_of(&self, database: &Database) -> Result<bool> {
-        Ok(self.is(database) && self.token_of_clone(database)?.is_none())
-    }
-
-    fn with_new_token(&self, database: &Database) -> Result<Owner> {
-        let token = Some(database.backups().next_token(self.token.as_deref())?);
-        Ok(Owner { token, ..self.clone() })
-    }
-
-    fn read(
-        destination: &BackupDestination,
-        options: &ObjectStoreOptions,
-    ) -> Result<Option<Owner>> {
-        let bytes = backup_successor::read_file(&destination.to_string(), OWNER_FILE, options)?;
-        let parse = |bytes: bytes::Bytes| {
-            serde_json::from_slice(&bytes).map_err(|error| {
-                let detail = format!(
-                    "{destination}/{OWNER_FILE} is damaged: {error}; delete it, and the copy that has made the last backup continues"
-                );
-                Error::new(Code::PreconditionFailed, detail)
-            })
-        };
-        bytes.map(parse).transpose()
-    }
-
-    fn write(&self, destination: &BackupDestination) -> Result<()> {
-        let text = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
-        let storage = ObjectStorage::open(&destination.to_string(), &destination.store_options())?;
-        block_on(|| storage.put(OWNER_FILE, text.into()))
-    }
-
-    fn is(&self, database: &Database) -> bool {
-        self.generation == database.restore_generation()
-    }
-
-    /// Whether a backup of this generation can be from before this owner's first one, or is its own.
-    fn knows(&self, generation: u64) -> bool {
-        generation <= self.generation || self.earlier.contains(&generation)
-    }
-
-    /// Whether `database` is newer than this owner, and has never lost the destination.
-    fn precedes(&self, database: &Database) -> bool {
-        !self.knows(database.restore_generation())
-    }
-
-    /// Whether `cluster recover` has made `database` from this owner.
-    fn is_recovered_as(&self, database: &Database) -> bool {
-        let copy_generation = self.copy_generation.unwrap_or(self.generation);
-        self.precedes(database) && copy_generation == database.copy_generation()
-    }
-
-    /// The value of `backup.take_over` with which `database` takes the destination. Each value works once, so two
-    /// servers never take it in turn, and a trial with the settings of its original does not take it.
-    fn take_over_value(&self, database: &Database) -> String {
-        match self.precedes(database) {
-            true => restore_name(database),
-            false => format!("from-{}-{}", self.generation, self.earlier.len()),
-        }
-    }
-
-    fn refusal(&self, first: &BackupDestination, database: &Database) -> Error {
-        let value = self.take_over_value(database);
-        let detail = match self.precedes(database) {
-            true => format!(
-                "this database is a restored copy, and {first} has the backups of its original; set backup.place to a new \
-                 destination, or, if the original is gone for good, set backup.take_over = \"{value}\""
-            ),
-            false => format!(
-                "a restored copy or another recovery of this database has taken over the backups in {first}, so a restore returns \
-                 its records. If that copy is in use, stop this server. To take the destination back, stop that copy, and set \
-                 backup.take_over = \"{value}\""
-            ),
-        };
-        Error::new(Code::PreconditionFailed, detail)
-    }
-}
-
 /// The address of the destination after `last`. It is within `first`, because credentials and rules of a bucket often
 /// cover only that prefix. All nodes compute the same one.
 fn successor_address(
@@ -388,6 +378,8 @@ fn successor_address(
 
 #[cfg(test)]
 mod tests {
+    use blockdb_storage::ObjectStoreOptions;
+
     use super::*;
 
     #[test]

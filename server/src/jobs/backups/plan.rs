@@ -116,15 +116,19 @@ impl BackupPlan {
         if first.to_string() == self.destination.to_string() {
             return Ok(());
         }
+        let successor = self.destination.clone();
         run_blocking(move || {
+            let successor = successor.bucket()?;
             for address in
                 backup_successor::abandoned_addresses(&first.to_string(), &first.store_options())?
             {
                 let context = format!(
                     "erased documents stay in the earlier backup {address}, unless you delete it"
                 );
-                let result =
-                    first.with_address(&address)?.bucket()?.remove_due_documents(&database);
+                let result = first
+                    .with_address(&address)?
+                    .bucket()?
+                    .remove_due_documents(&database, &successor);
                 result.map_err(|error| error.with_context(context))?;
             }
             Ok(())

@@ -131,7 +131,7 @@ impl BackupScrubState {
         Ok(self.state.cursor.is_some())
     }
 
-    /// Looks for marks of damage. Fails if the earlier backups are gone, or belong to the original of this database.
+    /// Looks for marks of damage. Fails if the earlier backups are gone.
     pub async fn inspect_destination(
         &mut self,
         plan: &BackupPlan,
@@ -142,22 +142,15 @@ impl BackupScrubState {
         if self.persisted.is_none() || self.write_refusal_reason.is_some() && is_stored {
             self.load(plan, database).await?;
         }
-        let DestinationState { destination, database_folder: folder, .. } = &self.state;
-        let file = DestinationState::path(database);
-        let file = file.display();
-        self.write_refusal_reason = if self.state.is_copy {
-            Some(format!(
-                "this database is a copy of the one in {folder}, whose backups are in {destination}; set another backup.place. If the original \
-                 is gone for good, delete {file}"
-            ))
-        } else if self.state.had_backups && plan.first_destination.is_empty().await? {
-            Some(format!(
-                "the earlier backups in {destination} are gone; mount it again, or check its endpoint. To begin without them, set another \
-                 backup.place, or delete {file}"
-            ))
-        } else {
-            None
-        };
+        let is_gone = self.state.had_backups && plan.first_destination.is_empty().await?;
+        self.write_refusal_reason = is_gone.then(|| {
+            format!(
+                "the earlier backups in {} are gone; mount it again, or check its endpoint. To begin without them, set another \
+                 backup.place, or delete {}",
+                self.state.destination,
+                DestinationState::path(database).display()
+            )
+        });
         if let Some(refusal) = &self.write_refusal_reason {
             self.next_check_us = 0;
             return Err(Error::new(Code::PreconditionFailed, refusal.clone()));
@@ -241,10 +234,7 @@ impl BackupScrubState {
         let destination = plan.first_destination.to_string();
         let persisted =
             run_blocking(move || DestinationState::load(&task_database, &destination)).await?;
-        let task_database = database.clone();
-        let state = persisted.clone();
-        self.state =
-            run_blocking(move || state.record_folder_or_detect_copy(&task_database)).await?;
+        self.state = persisted.clone();
         self.persisted = Some(persisted);
         // A restart may have interrupted the repair.
         self.repair_due_us = self.state.is_damaged.then(|| database.wall_us());

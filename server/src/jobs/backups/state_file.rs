@@ -1,7 +1,7 @@
 //! What a node remembers about the destination of its backups, in the file `global_metadata/backups`. No backup
 //! contains this file, so a restored database begins without it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use blockdb::unstable::Database;
 use blockdb::unstable::backups::ScrubCursor;
@@ -21,11 +21,6 @@ pub struct DestinationState {
     pub destination: String,
     /// Whether the destination has ever had a backup of this database.
     pub had_backups: bool,
-    /// The folder of the database that has made them.
-    #[serde(rename = "folder")]
-    pub database_folder: String,
-    /// Whether this database was found to be a copy of the one in `database_folder`.
-    pub is_copy: bool,
     /// The time of the last state that this node has stored.
     #[serde(rename = "made_us")]
     pub last_backup_us: Option<i64>,
@@ -107,40 +102,5 @@ impl DestinationState {
     pub fn store(&self, database: &Database) -> Result<()> {
         let bytes = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
         replace_file(&*database.host().vfs, &DestinationState::path(database), &bytes)
-    }
-
-    /// Whether `database` is in the folder that has made the backups, or no folder is recorded.
-    pub fn is_in_recorded_folder(&self, database: &Database) -> Result<bool> {
-        let own_dir = database.host().vfs.resolve_symlinks(database.dir());
-        let own_dir = own_dir.map_err(|error| Error::storage("inspect", database.dir(), error))?;
-        Ok(self.database_folder.is_empty() || Path::new(&self.database_folder) == own_dir)
-    }
-
-    /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
-    /// copy.
-    pub fn record_folder_or_detect_copy(mut self, database: &Database) -> Result<DestinationState> {
-        let vfs = &database.host().vfs;
-        let storage_error = |error| Error::storage("inspect", database.dir(), error);
-        let own_dir = vfs.resolve_symlinks(database.dir()).map_err(storage_error)?;
-        let recorded_dir = Path::new(&self.database_folder);
-        // All nodes of a cluster have the same database.
-        let is_cluster_node = database.restart_point_member_state().is_some();
-        if !is_cluster_node
-            && self.had_backups
-            && !self.database_folder.is_empty()
-            && recorded_dir != own_dir
-        {
-            // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
-            let system_collection_dir =
-                recorded_dir.join("collections").join(database.status().id.folder_name());
-            let own_id = vfs.folder_identity(&own_dir).map_err(storage_error)?.id;
-            self.is_copy |= vfs.list(&system_collection_dir).is_ok()
-                && vfs.folder_identity(recorded_dir).is_ok_and(|identity| identity.id != own_id)
-                && vfs.is_locked(&recorded_dir.join("LOCK")).is_ok_and(|is_locked| is_locked);
-        }
-        if !self.is_copy {
-            self.database_folder = own_dir.to_string_lossy().into_owned();
-        }
-        Ok(self)
     }
 }

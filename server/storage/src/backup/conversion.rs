@@ -20,8 +20,8 @@ use crate::{ObjectStorage, ObjectStoreOptions, folder_from_file_url};
 /// The folders that have the data of a backup with ledgers. The last one has its states.
 pub const LEDGER_FOLDERS: [&str; 4] = ["collections", "global_metadata", "log", "shard"];
 /// The other names that a folder can have before its first backup is complete.
-const OTHER_NAMES: [&str; 7] =
-    ["archive.toml", "begun", "damaged", "lost+found", "needs", "owner", "running"];
+const OTHER_NAMES: [&str; 8] =
+    ["archive.toml", "begun", "damaged", "lost+found", "needs", "owner", "owners", "running"];
 
 /// The folder at `address`, unless this is a bucket or has a backup with pieces. It may be missing. This blocks.
 pub fn ledger_folder(address: &Path) -> Result<Option<PathBuf>> {

@@ -146,8 +146,12 @@ impl BlockingBucket {
     }
 
     /// Removes the erased documents that are due from a backup that `database` does not continue. Merges its tail first, so that
-    /// later calls only read the manifest.
-    pub fn remove_due_documents(&self, database: &Database) -> Result<()> {
+    /// later calls only read the manifest. `successor` is the destination that `database` must still own.
+    pub fn remove_due_documents(
+        &self,
+        database: &Database,
+        successor: &BlockingBucket,
+    ) -> Result<()> {
         let Some((last_number, manifest)) =
             self.runtime.block_on(|| newest_manifest(&self.storage))?
         else {
@@ -163,6 +167,7 @@ impl BlockingBucket {
         let owner = (manifest.database, manifest.incarnation);
         let manifest = BucketManifest::new(&uploaded, owner, manifest.skipped_groups);
         let used_parts = uploaded.objects.keys().map(String::as_str).collect();
+        successor.check_not_taken_over(database)?;
         self.runtime
             .block_on(|| commit_backup(&self.storage, last_number + 1, &manifest, &used_parts))
     }
@@ -259,6 +264,8 @@ impl BlockingBucket {
             skipped_groups.to_vec(),
         );
         let used_parts = uploaded.objects.keys().map(String::as_str).collect();
+        // A run can take hours, and its end deletes parts.
+        self.check_not_taken_over(database)?;
         self.runtime.block_on(|| async {
             commit_backup(storage, number, &manifest, &used_parts).await?;
             damage_marks::remove_for_replaced_objects(storage, damaged, &used_parts).await?;

@@ -317,7 +317,9 @@ fn the_own_client_puts_long_lists_together() {
     assert_eq!(history.len(), 9);
     let page = |db: &Db| db.collection("events").find(doc! {}).unwrap().page(9, None).unwrap();
     assert_eq!(page(&remote).records.len(), 9);
-    assert_eq!(page(&remote), page(&server.db));
+    // A cursor has the number of leaves, which grows when a block ends.
+    assert_eq!(page(&remote).records, page(&server.db).records);
+    assert!(page(&remote).next_cursor.is_some());
     let run_result = remote.run(&list_of_get_operations(&keys), Default::default()).unwrap();
     let found: Vec<OperationResult> = found.into_iter().map(OperationResult::Read).collect();
     assert_eq!(run_result.results, found);
