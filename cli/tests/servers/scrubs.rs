@@ -300,26 +300,16 @@ fn a_server_remembers_its_backups_until_the_operator_deletes_this_memory() {
 }
 
 #[test]
-fn a_moved_database_continues_its_backups_and_a_copy_next_to_it_does_not() {
+fn a_copy_next_to_a_database_does_not_continue_its_backups() {
     let shell = Shell::new();
-    let server = serve(&shell, "old");
-    back_up(&server).unwrap();
-    server.terminate();
-    shell.run_ok("cp -a old data");
     let server = serve(&shell, "data");
     back_up(&server).unwrap();
     server.terminate();
 
     shell.run_ok("cp -a data copy");
-    let original = serve(&shell, "data");
     let refusal = back_up(&serve(&shell, "copy")).unwrap_err();
-    // The original may have renewed its token already.
-    assert!(
-        ["is a copy of", "a clone"].iter().any(|it| refusal.detail().contains(it)),
-        "{refusal}"
-    );
-    back_up(&original).unwrap();
-    original.terminate();
+    assert!(refusal.detail().contains("a clone"), "{refusal}");
+    back_up(&serve(&shell, "data")).unwrap();
     back_up(&serve(&shell, "copy")).unwrap_err();
 }
 

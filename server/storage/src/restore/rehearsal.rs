@@ -22,8 +22,11 @@ pub fn rehearse_restore(
     folder.close().map_err(temp_error)?;
     match result {
         Ok(_) => verify_backup(&options, backup, storage_options),
-        // The restore has stopped at the first damage, and has not marked it for a repair.
-        Err(error) if error.code() == Code::Corrupt => {
+        // The restore has stopped at the first damage, and has not marked it for a repair. Lost files of keys or
+        // states look like a wrong key or address to it.
+        Err(error)
+            if matches!(error.code(), Code::Corrupt | Code::InvalidArgument | Code::NotFound) =>
+        {
             let report = verify_backup(database_options, backup, storage_options)?;
             if report.faults.is_empty() { Err(error) } else { Ok(report) }
         }
